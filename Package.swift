@@ -19,6 +19,7 @@ let nio: [Target.Dependency] = [
     .product(name: "NIOCore", package: "swift-nio"),
     .product(name: "NIOPosix", package: "swift-nio"),
     .product(name: "NIOHTTP1", package: "swift-nio"),
+    .product(name: "NIOSSL", package: "swift-nio-ssl"),
 ]
 let log: Target.Dependency = .product(name: "Logging", package: "swift-log")
 let arguments: Target.Dependency = .product(
@@ -56,6 +57,7 @@ let package = Package(
     dependencies: [
         // Sources/Transport/SharedBytes.swift uses what only this minor release is known to have.
         .package(url: "https://github.com/apple/swift-nio", .upToNextMinor(from: "2.101.0")),
+        .package(url: "https://github.com/apple/swift-nio-ssl", from: "2.37.0"),
         .package(url: "https://github.com/apple/swift-log", from: "1.16.0"),
         .package(url: "https://github.com/apple/swift-argument-parser", from: "1.8.0"),
     ],
@@ -76,7 +78,8 @@ let package = Package(
 
         // Doors: the disk and the sockets.
         module("Storage", "Base", "Store", log),
-        module("Transport", "Base", "Wire", log, nio[0], nio[1], nio[2]),
+        module(
+            "Transport", "Base", "Wire", "CCrypto", log, nio[0], nio[1], nio[2], nio[3]),
         module("Node", "Base", "Store", "Storage", "Wire", "Transport", log, nio[0], nio[1]),
 
         // Roles.
@@ -95,7 +98,7 @@ let package = Package(
         tests("StyleTests", "Base", "Wire"),
         tests("StorageTests", "Base", "Store", "Storage", log),
         tests(
-            "TransportTests", "Base", "Wire", "Transport", log, nio[0], nio[1],
+            "TransportTests", "Base", "Wire", "Transport", log, nio[0], nio[1], nio[3],
             settings: unoptimized),
         tests(
             "NodeTests", "Base", "Store", "Storage", "Wire", "Transport", "Node", log, nio[0],
@@ -115,7 +118,7 @@ let package = Package(
         program("lossyfs", "CFuse", path: "tools/lossyfs"),
         program(
             "bench", "Base", "Namespace", "Store", "Storage", "Transport", "Client", "Wire", log,
-            path: "tools/bench", scripts: ["compare-target", "failover"]),
+            path: "tools/bench", scripts: ["compare-target", "network-target", "failover"]),
         tests("ReplicationTests", "Base", "Replication"),
         tests("NamespaceTests", "Base", "Namespace"),
         tests("PlacementTests", "Base", "Placement"),

@@ -6,7 +6,7 @@ say() { echo "martlet: $*" >&2; }
 fail() { say "$@"; exit 2; }
 
 BUILD_PACKAGES=(libfuse3-dev liblz4-dev libisal-dev libssl-dev fuse3 git ca-certificates)
-TEST_PACKAGES=(sqlite3 python3 attr acl iproute2 nftables rsync)
+TEST_PACKAGES=(sqlite3 python3 attr acl iproute2 nftables rsync curl)
 
 install_packages() { # install_packages PACKAGE...: those that are missing
     local package missing=() become=()
@@ -46,15 +46,16 @@ is_stale() { # is_stale STAMP: something is newer than the last build
 }
 
 # What the larger modules take of a whole build, in percent.
-declare -A SHARES=([NIOCore]=13 [NIOPosix]=13 [Store]=13 [ArgumentParser]=11 [Master]=9 [Namespace]=7
-    [martlet]=7 [Client]=5 [Base]=4 [Placement]=4 [Consensus]=4 [ChunkServer]=4 [Replication]=3 [Wire]=3)
+declare -A SHARES=([NIOCore]=9 [NIOPosix]=9 [Store]=9 [ArgumentParser]=8 [Master]=6 [Namespace]=5
+    [martlet]=5 [Client]=4 [Base]=3 [Placement]=3 [Consensus]=3 [ChunkServer]=2 [Replication]=2 [Wire]=2)
 
 follow_build() { # follow_build LOG: says every 20 s how far a first build is, and what it still takes
     local module done start=$SECONDS told=$SECONDS
     while kill -0 $$ 2>/dev/null; do
         sleep 1 >/dev/null 2>&1
         ((SECONDS - told >= 20)) || continue
-        told=$SECONDS done=0
+        # BoringSSL is the rest, in some 400 files.
+        told=$SECONDS done=$(($(grep -cE 'Compiling .*\.(cc|S)$' "$1" || :) * 30 / 400))
         for module in "${!SHARES[@]}"; do
             if grep -q "Compiling $module " "$1"; then ((done += SHARES[$module])); fi
         done
@@ -70,7 +71,7 @@ build_product() { # build_product NAME: release, if a source is newer than it
     install_packages "${BUILD_PACKAGES[@]}"
     check_fuse || :
     mkdir -p "$root/.build"
-    say "building $1 (3 to 8 minutes on two cores the first time)"
+    say "building $1 (6 to 12 minutes on two cores the first time)"
     touch "$stamp.new"
     : >"$log"
     local follower= status=0

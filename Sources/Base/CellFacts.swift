@@ -90,7 +90,7 @@ package struct CellFacts: Hashable, Listed {
         self.time = time
     }
     /// What this release writes.
-    package static let newestFormat: UInt16 = 1
+    package static let newestFormat: UInt16 = 2
     /// Servers in maintenance, and codes that are muted.
     package static let bound = 4_096
 
@@ -142,7 +142,14 @@ package struct CellEvent: Hashable, Listed {
         /// The subject is a format.
         case format = 23
         case adoption = 24
+        /// The name is that of a client's key, or of a token, here and below.
+        case keyMade = 25
+        case keyRevoked = 26
+        /// A host got the key of the cell by a token.
+        case joined = 27
     }
+    /// The format of the log that its kind came with.
+    package var format: UInt16 { kind.rawValue < Kind.keyMade.rawValue ? 1 : 2 }
     /// Ascending without gaps.
     package var number: UInt64
     package var time: Timestamp

@@ -79,12 +79,14 @@ package struct Timestamp: Hashable, Comparable, Sendable {
     package static func < (left: Timestamp, right: Timestamp) -> Bool {
         left.nanoseconds < right.nanoseconds
     }
-    /// Later by an interval.
+    /// Later by an interval. Clients say any time of a file: what is out of range is at its end.
     package static func + (left: Timestamp, right: Interval) -> Timestamp {
-        Timestamp(nanoseconds: left.nanoseconds + right.nanoseconds)
+        let (sum, isOver) = left.nanoseconds.addingReportingOverflow(right.nanoseconds)
+        return Timestamp(nanoseconds: isOver ? (right.nanoseconds < 0 ? .min : .max) : sum)
     }
-    /// The time from `right` to `left`.
+    /// The time from `right` to `left`; the longest there is, if it is longer.
     package static func - (left: Timestamp, right: Timestamp) -> Interval {
-        Interval(nanoseconds: left.nanoseconds - right.nanoseconds)
+        let (time, isOver) = left.nanoseconds.subtractingReportingOverflow(right.nanoseconds)
+        return Interval(nanoseconds: isOver ? (left < right ? .min : .max) : time)
     }
 }

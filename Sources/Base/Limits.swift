@@ -242,6 +242,10 @@ package enum Limits {
     package static let writerAhead = Interval.seconds(1)
     /// A client renews its session this often, so that it outlives 20 s without a network.
     package static let sessionRenewal = Interval.seconds(6)
+    /// So long a permit for a chunk holds (S13).
+    package static let permitTime = Interval.seconds(600)
+    /// Sessions that no client's own key opens: an operator needs one to revoke it.
+    package static let keptSessions = 1_024
     /// Sessions of a cell.
     package static let sessions = 16_384
     /// Remembered replies of one session (M12).

@@ -43,6 +43,10 @@ package enum Operation: Hashable, Sendable {
     case rest(ServerID, seconds: UInt32)
     /// The code of `martlet health` counts for nothing for so long; 0: it counts again.
     case mute(String, seconds: UInt32)
+    /// Clients get a key of their own, or a host may join.
+    case allow(ClientKey)
+    /// The key of this name opens nothing any more, and the sessions with it are over.
+    case revoke(String)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -98,6 +102,12 @@ package enum Operation: Hashable, Sendable {
             writer.write(15 as UInt8)
             writer.write(code)
             writer.write(seconds)
+        case .allow(let key):
+            writer.write(16 as UInt8)
+            key.encode(into: &writer)
+        case .revoke(let name):
+            writer.write(17 as UInt8)
+            writer.write(name)
         }
     }
     package init(from reader: inout ByteReader) throws(DecodeError) {
@@ -137,6 +147,8 @@ package enum Operation: Hashable, Sendable {
         case 15:
             self = .mute(
                 try reader.readString(bound: Mute.codeLength), seconds: try reader.read())
+        case 16: self = .allow(try ClientKey(from: &reader))
+        case 17: self = .revoke(try reader.readString(bound: ClientKey.nameLength))
         default: throw .invalid(field: "operation", value: UInt64(tag))
         }
     }
@@ -147,6 +159,7 @@ extension Operation {
     package var format: UInt16 {
         switch self {
         case .configure, .rest, .mute: 1
+        case .allow, .revoke: 2
         case .together(let operations, _): operations.map(\.format).max() ?? 0
         default: 0
         }
@@ -305,6 +318,9 @@ package struct Refusal: Error, Hashable, Sendable, CustomStringConvertible {
         /// The subject is a master that does not understand it, as far as is known.
         case olderMaster = 23
         case badSetting = 24
+        case usedName = 25
+        case unknownKey = 26
+        case tooManyKeys = 27
     }
     package var cause: Cause
     package var subject: UInt64
@@ -341,6 +357,9 @@ package struct Refusal: Error, Hashable, Sendable, CustomStringConvertible {
             "master \(subject) is of an older release, or was not heard since it is of this one: "
                 + "upgrade and start all masters first"
         case .badSetting: "that value makes no sense"
+        case .usedName: "another key has that name (martlet key list)"
+        case .tooManyKeys: "a cell has \(subject) keys at most: revoke some (martlet key list)"
+        case .unknownKey: "there is no key of that name (martlet key list)"
         case .nothingToAdopt: "every set goes on already: there is nothing to adopt"
         default: aboutMasters
         }

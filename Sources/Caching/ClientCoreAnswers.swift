@@ -144,4 +144,7 @@ extension ClientCore: KnownNames {
         opens[inode] = nil
         if part.home(of: inode) == nil { part.forget(nameless: inode, of: session) }
     }
+
+    /// A change as the masters would make it where root is nobody; nil: they will say why not.
+    package func withoutRoot(_ change: Change) -> Change? { try? part.withoutRoot(change) }
 }

@@ -105,6 +105,11 @@ package struct ChunkServerCore: NodeCore {
     var load = DiskLoad()
     var clientUse = ClientUse()
     var fences = Fences()
+    var permits = PermitBook()
+    /// Clients with keys of their own, and the numbers of these.
+    var guests: [ConnectionID: UInt64] = [:]
+    /// Requests without a good permit.
+    var unpermitted: UInt64 = 0
     var copies = CopyScrub()
     /// A block is being read, or written, as one extent.
     var isFolding = false
@@ -175,6 +180,7 @@ package struct ChunkServerCore: NodeCore {
             apply(store.completed(operation, result, now: now))
         case .frame(let peer, let frame): take(frame, from: peer)
         case .connected: break
+        case .guest(let connection, let grant): guests[connection] = grant
         case .measure: effects.append(.measured(measures))
         case .disconnected(let peer): lose(peer)
         case .surroundings(let seen):
@@ -195,6 +201,8 @@ package struct ChunkServerCore: NodeCore {
             takeReplication(frame, from: server)
         case (.orders, .master(let master)) where phase == .serving:
             takeOrders(frame, from: master)
+        case (.permits, .master):
+            if let secret = try? PermitSecret(frame) { permits.learn(secret, now: now) }
         default: break
         }
     }
@@ -203,6 +211,7 @@ package struct ChunkServerCore: NodeCore {
         switch peer {
         case .client(let connection):
             openRequests[connection] = nil
+            guests[connection] = nil
             for asker in transfers.keys.filter({ $0.connection == connection }) {
                 transfers[asker] = nil
             }

@@ -17,9 +17,15 @@ extension ChunkServerCore {
     mutating func takeCopy(_ frame: Frame, _ asker: Asker) {
         guard phase == .serving, let request = try? CopyRequest(frame),
             request.context.session != .none, let target = places[request.context.set],
-            let source = places[request.source.context.set]
+            let source = places[request.source.context.set], request.source.context.hasSoundCuts
         else {
             return send(asker, WriteReply(status: .unknownSet, epoch: .none, number: .none))
+        }
+        let old = request.source
+        if let status = refusal(asker, request.context, [request.chunk], .write)
+            ?? refusal(asker, old.context, [old.chunk], .read)
+        {
+            return send(asker, WriteReply(status: status, epoch: .none, number: .none))
         }
         guard admit(asker) else {
             let epoch = sets[target].replica.promised
@@ -36,7 +42,10 @@ extension ChunkServerCore {
         func end(_ core: inout ChunkServerCore, _ status: ChunkStatus) {
             core.finish(asker, WriteReply(status: status, epoch: epoch, number: .none))
         }
-        guard mayFill(copy, index, blocks.count) else { return end(&self, .notServing) }
+        // A read under the same number may have asked for more.
+        guard blocks.count <= copy.source.count, mayFill(copy, index, blocks.count) else {
+            return end(&self, .notServing)
+        }
         var extents: [Extent] = []
         for (offset, block) in blocks.enumerated() {
             if case .pieces(let pieces) = block, pieces.isEmpty { continue }

@@ -14,7 +14,7 @@ extension ChunkServerCore {
             Measure(.diskCapacity, store.usable), Measure(.diskUsed, store.living),
             Measure(.stored, usage.stored), Measure(.content, usage.logical),
             Measure(.refusesData, store.fill == .full ? 1 : 0),
-            Measure(.waiting, UInt64(waiters.count)),
+            Measure(.waiting, UInt64(waiters.count)), Measure(.unpermitted, unpermitted),
             Measure(.copies, UInt64(primaries), MeasureLabel("role", "primary")),
             Measure(.copies, UInt64(sets.count - primaries), MeasureLabel("role", "other")),
             Measure(.appended, cleaning.appended), Measure(.moved, cleaning.moved),

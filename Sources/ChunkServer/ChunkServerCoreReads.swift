@@ -31,12 +31,13 @@ struct ReadUnderWay: Sendable {
 
 extension ChunkServerCore {
     mutating func takeRead(_ frame: Frame, _ asker: Asker) {
-        guard let request = try? ReadRequest(frame),
-            request.context.cuts.allSatisfy({ $0.size < UInt64(Limits.chunk) })
-        else {
+        guard let request = try? ReadRequest(frame), request.context.hasSoundCuts else {
             return send(asker, Self.refusal(.invalid, .none))
         }
         guard phase == .serving else { return send(asker, Self.refusal(.notServing, .none)) }
+        if let status = refusal(asker, request.context, CollectionOfOne(request.chunk), .read) {
+            return send(asker, Self.refusal(status, .none))
+        }
         guard let index = places[request.context.set] else {
             leader.isUrgent = true
             return send(asker, Self.refusal(.unknownSet, .none))
@@ -77,6 +78,10 @@ extension ChunkServerCore {
         let epoch = sets[index].replica.promised
         let committed = sets[index].replica.committed
         if sets[index].isServing, context.epoch == epoch {
+            // The masters order the same cut. Who may only read cuts nothing.
+            if lacksCut, !context.mayWrite(request.chunk) {
+                return refuse(asker, .outdated, index)
+            }
             if lacksCut || sets[index].trims[request.chunk] != nil {
                 sets[index].afterTrim.append((asker, request))
                 return logCuts(context, request.chunk, index)

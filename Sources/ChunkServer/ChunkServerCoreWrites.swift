@@ -32,6 +32,10 @@ extension ChunkServerCore {
         guard let request = try? WriteRequest(frame), isWellFormed(request) else {
             return refuse(&self, .invalid, .none)
         }
+        let chunks = request.extents.lazy.map(\.chunk)
+        if let status = refusal(asker, request.context, chunks, .write) {
+            return refuse(&self, status, .none)
+        }
         guard let index = places[request.context.set] else {
             leader.isUrgent = true
             return refuse(&self, .unknownSet, .none)
@@ -59,8 +63,9 @@ extension ChunkServerCore {
             ($0.chunk == chunk || request.context.cuts.isEmpty) && $0.codec != .lost
                 && isSound(.write($0))
         }
-            && request.context.cuts.allSatisfy { $0.size < UInt64(Limits.chunk) }
+            && request.context.hasSoundCuts
             && request.context.session != .none
+            && request.sequence.rawValue < .max - UInt64(request.extents.count)
     }
 
     /// Why the primary of a set would not take the request; nil if it may wait for its turn.

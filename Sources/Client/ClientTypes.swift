@@ -3,6 +3,7 @@
 
 package import Base
 import Synchronization
+package import Transport
 package import Wire
 
 /// One master of a cell and how to reach it.
@@ -21,13 +22,13 @@ package struct MasterTarget: Hashable, Sendable {
 /// A cell to connect to: read from a CELL folder, or from a list of hosts and a key file.
 package struct CellTarget: Sendable {
     package var cell: CellID
-    package var key: CellKey
+    package var keys: KeyRing
     package var masters: [MasterTarget]
 
     /// All fields at once.
-    package init(cell: CellID, key: CellKey, masters: [MasterTarget]) {
+    package init(cell: CellID, keys: KeyRing, masters: [MasterTarget]) {
         self.cell = cell
-        self.key = key
+        self.keys = keys
         self.masters = masters
     }
 }
@@ -66,6 +67,8 @@ package enum ClientError: Error, Hashable, Sendable {
     case unreachable(String)
     /// A master answered and does not want this client.
     case refused(Refused.Reason, String)
+    /// The client's own key opens nothing any more.
+    case revoked
     /// The masters did not open a session.
     case session(String)
 }
@@ -112,6 +115,10 @@ package struct OpenOptions: Hashable, Sendable {
     package var append: Bool
     /// The file is emptied first (O_TRUNC).
     package var truncate: Bool
+    /// What it takes.
+    package var rights: Rights {
+        (read ? Rights.read : []).union(write || truncate ? .write : [])
+    }
 
     /// All fields at once.
     package init(

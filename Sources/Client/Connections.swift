@@ -28,6 +28,8 @@ extension PeerConnection: ServerConnection {}
 
 /// Makes connections. `expects` judges who answers.
 package protocol ServerDoor: Sendable {
+    /// Servers are shown a client's own key, not the cell's.
+    var isOfGuest: Bool { get }
     /// Connects and waits for it. Errors: unreachable, silent, refused, cancelled.
     func open(
         _ address: PeerAddress, expects: @escaping @Sendable (PeerIdentity) -> Bool,
@@ -41,6 +43,7 @@ package protocol ServerDoor: Sendable {
     func shutDown()
 }
 extension Dialer: ServerDoor {
+    package var isOfGuest: Bool { credentials.keys.current.grant != nil }
     package func open(
         _ address: PeerAddress, expects: @escaping @Sendable (PeerIdentity) -> Bool,
         isCancelled: () -> Bool

@@ -33,7 +33,7 @@ final class DataPath: Sendable {
         self.local = local
         routes = SetRoutes(metadata: metadata)
         pool = ConnectionPool(door: door)
-        lanes = WriteLanes(routes: routes, pool: pool)
+        lanes = WriteLanes(metadata: metadata, routes: routes, pool: pool)
         cache = Monitor(BlockCache(bound: options.cacheBytes))
         budget = WriteBudget(bound: options.writeBufferBytes)
     }

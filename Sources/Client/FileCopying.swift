@@ -106,11 +106,13 @@ extension DataPath {
         let new = try allocate(to.chunk, of: target, patience)
         guard let view = routes.view(of: new.set), let primary = SetRoutes.primary(of: view),
             let sourceView = routes.view(of: place.set),
-            sourceView.configuration.members.contains(primary.disk)
+            sourceView.configuration.members.contains(primary.disk),
+            let reading = try metadata.permits(.read, on: [place.chunk], source.session, patience),
+            let writing = try metadata.permits(.write, on: [new.chunk], target.session, patience)
         else { return 0 }
         let parts = target.state.withLock { $0.context(of: to) }
         let known = source.state.withLock { $0.context(of: from) }
-        var old = self.request(place, from, blocks, sourceView, known, source.session)
+        var old = self.request(place, from, blocks, sourceView, known, source.session, reading)
         old.backupFrom = nil
         if let first = SetRoutes.primary(of: sourceView), first.disk != primary.disk {
             // Another member than the old blocks' primary has to have what that one has now.
@@ -123,7 +125,7 @@ extension DataPath {
         let request = CopyRequest(
             context: ChunkContext(
                 set: new.set, epoch: view.configuration.epoch, session: target.session.id,
-                truncation: parts.truncation, cuts: parts.cuts),
+                truncation: parts.truncation, cuts: parts.cuts, permits: writing),
             chunk: new.chunk, block: to.blockInChunk,
             fileEnd: max(target.state.withLock { $0.size }, start + UInt64(blocks) * block),
             modified: metadata.writeTime(), source: old)

@@ -55,7 +55,9 @@ extension DataPath {
     }
 
     private func start(_ fetch: Fetch, _ parts: ChunkContextParts, of node: OpenInode) {
+        let session = node.session
         guard let view = routes.view(of: fetch.place.set),
+            let permits = metadata.permits(.read, on: CollectionOfOne(fetch.place.chunk), session),
             let location = routes.readers(of: view).first
         else { return end(fetch.id, .failed, of: node) }
         node.state.withLock { state in
@@ -64,7 +66,7 @@ extension DataPath {
             }
         }
         let request = self.request(
-            fetch.place, fetch.first, fetch.count, view, parts, node.session)
+            fetch.place, fetch.first, fetch.count, view, parts, session, permits)
         let replies = Monitor<[Frame]>([])
         pool.start(
             request.frame(), to: location, for: .reading, timeout: Limits.requestTimeout
@@ -250,7 +252,10 @@ extension DataPath {
     ) throws(FileError) -> Answer<Content> {
         let parts = node.state.withLock { $0.context(of: block) }
         let session = node.session
-        let request = self.request(place, block, count, view, parts, session)
+        guard let permits = try metadata.permits(.read, on: [place.chunk], session, patience) else {
+            return session.isDead ? .unavailable : .outdated
+        }
+        let request = self.request(place, block, count, view, parts, session, permits)
         let answer = Monitor<(frames: [Frame], isDone: Bool)>(([], false))
         let timeout = patience.bounded(Self.memberPatience)
         pool.start(
@@ -280,6 +285,9 @@ extension DataPath {
         case .outdated: return .outdated
         case .notPrimary, .staleEpoch, .unknownSet: return .moved
         case .notServing, .busy, .noSpace, .invalid: return .unavailable
+        case .unpermitted:
+            session.permits.forget([place.chunk])
+            return .unavailable
         case .fenced:
             // The file goes on in another session.
             session.die()
@@ -294,12 +302,12 @@ extension DataPath {
 
     func request(
         _ place: LayoutChunk, _ first: FileBlock, _ count: Int, _ view: SetView,
-        _ parts: ChunkContextParts, _ session: ClientSession
+        _ parts: ChunkContextParts, _ session: ClientSession, _ permits: [Permit]
     ) -> ReadRequest {
         ReadRequest(
             context: ChunkContext(
                 set: place.set, epoch: view.configuration.epoch, session: session.id,
-                truncation: parts.truncation, cuts: parts.cuts),
+                truncation: parts.truncation, cuts: parts.cuts, permits: permits),
             chunk: place.chunk, block: first.blockInChunk, count: UInt16(count),
             backupFrom: number(for: place.set, parts.heardAt))
     }

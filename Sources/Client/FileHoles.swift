@@ -107,12 +107,18 @@ extension DataPath {
         _ chunk: UInt32, of node: OpenInode, _ patience: Patience
     ) throws(FileError) -> [UInt32]? {
         let first = FileBlock(chunk: chunk, block: 0)
-        return try askAround(first, of: node, patience) {
-            (location, view, place) throws(FileError) in
-            try ask(location, view, place, first, count: 0, node, patience) { replies in
-                replies.last.flatMap { $0.stored.count == Limits.blocksPerChunk ? $0.stored : nil }
+        // There is no answer either when the file changed meanwhile, which makes it no hole.
+        while case .at = try locate(chunk, of: node, patience) {
+            let found: [UInt32]? = try askAround(first, of: node, patience) {
+                (location, view, place) throws(FileError) in
+                try ask(location, view, place, first, count: 0, node, patience) { replies in
+                    let stored = replies.last?.stored
+                    return stored?.count == Limits.blocksPerChunk ? stored : nil
+                }
             }
+            if let found { return found }
         }
+        return nil
     }
 
     /// Whether a block, of which so much is stored, has zeros alone.
@@ -121,6 +127,6 @@ extension DataPath {
     ) throws(FileError) -> Bool {
         guard stored > 0 else { return true }
         guard stored < Self.storedZeros else { return false }
-        return try readAround(block, of: node, patience)?.allSatisfy { $0 == 0 } ?? true
+        return try readAround(block, of: node, patience)?.allSatisfy { $0 == 0 } ?? false
     }
 }

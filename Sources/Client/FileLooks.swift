@@ -94,7 +94,14 @@ extension DataPath {
     /// (the masters do not have it any more), interrupted, timedOut.
     func revive(_ node: OpenInode, _ patience: Patience) throws(FileError) {
         while node.session.isDead {
-            let session = try metadata.session(patience)
+            let session: ClientSession
+            do throws(FileError) {
+                session = try metadata.session(patience)
+            } catch {
+                // The key was revoked: there will never be another.
+                if error == .accessDenied { node.change { $0.buffer.abandon(.io) } }
+                throw error
+            }
             do throws(FileError) {
                 let outcome = try metadata.outcome(
                     of: .open(node.inode), session: session, patience)

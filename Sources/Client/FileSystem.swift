@@ -17,6 +17,8 @@ package import Wire
 package final class FileSystem: Sendable {
     /// How long `close` tries to bring unsafe bytes into safety.
     private static let closingTime = Interval.seconds(30)
+    /// Orphans that one change releases: it has to fit an entry of the log.
+    private static let releases = 16_384
 
     let metadata: MetadataClient
     let local: LocalNames
@@ -38,7 +40,7 @@ package final class FileSystem: Sendable {
     package convenience init(target: CellTarget, options: ClientOptions) {
         self.init(
             masters: target.masters, options: options,
-            door: Dialer(clientOf: target.cell, target.key))
+            door: Dialer(clientOf: target.cell, target.keys))
     }
     /// The same through any door.
     package init(masters: [MasterTarget], options: ClientOptions, door: any ServerDoor) {
@@ -69,6 +71,7 @@ package final class FileSystem: Sendable {
         do throws(FileError) {
             _ = try metadata.reach(patience)
         } catch {
+            if error == .accessDenied { throw .revoked }
             switch metadata.lastError {
             case .refused(let reason, let text)?: throw .refused(reason, text)
             case let reason?: throw .unreachable("\(reason)")
@@ -118,8 +121,8 @@ package final class FileSystem: Sendable {
                     // One that got a name here is no orphan when that is told.
                     !table.isOpen(inode) && !local.state.withLock { $0.core.knows(inode) }
                 }
-            let released = orphans.filter(suspects.contains)
-            suspects = orphans.filter { !released.contains($0) }
+            let released = Array(orphans.filter(Set(suspects).contains).prefix(Self.releases))
+            suspects = Set(orphans).subtracting(released).sorted()
             if !released.isEmpty {
                 let patience = Patience(Limits.sessionRenewal)
                 _ = try metadata.change(.releaseOrphans(released), session: session, patience)
@@ -127,7 +130,8 @@ package final class FileSystem: Sendable {
             try tellAccesses(session)
             return isReopened
         } catch {
-            DataPath.log.warning("the session was not renewed: \(error)")
+            let reason = metadata.lastError.map { "; last of a master: \($0)" } ?? ""
+            DataPath.log.warning("the session was not renewed: \(error)\(reason)")
             return false
         }
     }
@@ -202,6 +206,9 @@ package final class FileSystem: Sendable {
         Patience(
             deadline: options.deadline.map { BootClock.now() + $0 }, cancellation: cancellation)
     }
+
+    /// What this client's key opens; nil: it has the cell's.
+    package var ownKey: ClientKey? { metadata.ownKey }
 
     /// The state of the cell, as the leader sees it.
     package func status(_ cancellation: Cancellation? = nil) throws(FileError) -> CellStatus {

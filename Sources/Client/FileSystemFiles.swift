@@ -60,6 +60,9 @@ extension FileSystem {
         }
         do throws(FileError) {
             if shown.flags.forbids(options) { throw FileError.notPermitted }
+            if let key = ownKey, !key.rights(on: shown).contains(options.rights) {
+                throw key.isReadOnly && options.write ? FileError.readOnly : .accessDenied
+            }
             if options.write { try file.node.state.wait(patience) { $0.loans > 0 ? nil : () } }
             guard options.truncate, shown.size > 0 || !file.isLocal else { return (file, shown) }
             return (file, try truncate(file.node, to: 0, patience))

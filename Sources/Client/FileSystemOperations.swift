@@ -55,6 +55,28 @@ extension FileSystem {
         return facts
     }
 
+    /// Keys of clients, and tokens: all, or the one that this client has. Errors as `facts`.
+    package func keys(_ cancellation: Cancellation? = nil) throws(FileError) -> [ClientKey] {
+        let patience = patience(cancellation)
+        // A token opens one session, and tells nobody else what it has.
+        let session = try metadata.session(patience)
+        let reply = try metadata.query(.keys, session: session, patience)
+        guard case .keys(let keys) = reply else { throw .io }
+        return keys
+    }
+    /// The time of the masters' log.
+    package func now(_ cancellation: Cancellation? = nil) throws(FileError) -> Timestamp {
+        _ = try metadata.session(patience(cancellation))
+        return metadata.writeTime()
+    }
+    /// Who the masters are.
+    package func masters(_ cancellation: Cancellation? = nil) throws(FileError) -> Membership {
+        guard case .masters(let view) = try metadata.query(.masters, patience(cancellation)) else {
+            throw .io
+        }
+        return view.membership
+    }
+
     /// What happened after an event. Errors as `facts`.
     package func events(
         after last: UInt64 = 0, _ cancellation: Cancellation? = nil

@@ -97,8 +97,11 @@ final class LocalNames: Sendable {
     ) throws(FileError) -> Outcome? {
         guard isOn else { return nil }
         let time = metadata.writeTime()
+        let isSquashed = metadata.ownKey?.squashesRoot ?? false
         let made = try state.wait(patience) { state -> Local<Outcome>? in
-            guard state.session?.isDead == false else { return .masters }
+            guard state.session?.isDead == false,
+                let change = isSquashed ? state.core.withoutRoot(change) : change
+            else { return .masters }
             let made = state.core.make(change, at: time, now: BootClock.now())
             if case .later = made { return nil }
             return made
@@ -390,24 +393,29 @@ final class LocalNames: Sendable {
     let lost = Mutex<Hook<[InodeID], Void>?>(nil)
 
     private func begin() {
+        let end = BootClock.now() + Limits.requestTimeout
         do throws(FileError) {
-            let session = try metadata.session(
-                Patience(deadline: BootClock.now() + Limits.requestTimeout, cancellation: ending))
-            let (count, changed) = state.withLock { ($0.core.untold, $0.core.changed) }
-            if count > 0 {
-                Self.log.error(
-                    "\(count) changes of names and attributes are lost with their session")
-                // Before anybody could believe that they were told.
-                try lost.withLock { $0 }?.call(changed)
-            }
-            state.update { state in
-                state.session = session
-                state.core.begin(session.id)
-                state.copies = DirectoryCopies(of: session.id)
-                state.lost += count
-            }
+            goOn(in: try metadata.session(Patience(deadline: end, cancellation: ending)))
         } catch {
+            if error == .accessDenied, state.withLock({ $0.session != nil }) {
+                Self.log.error("the key was revoked, or its time is over: all calls fail")
+                goOn(in: nil)
+            }
             _ = state.wait(atMost: Limits.retryLast) { $0.isClosed ? () : nil }
+        }
+    }
+    private func goOn(in session: ClientSession?) {
+        let (count, changed) = state.withLock { ($0.core.untold, $0.core.changed) }
+        if count > 0 {
+            Self.log.error("\(count) changes of names and attributes are lost with their session")
+            // Before anybody could believe that they were told; it throws nothing.
+            try? lost.withLock { $0 }?.call(changed)
+        }
+        state.update { state in
+            state.session = session
+            state.core.begin(session?.id ?? .none)
+            state.copies = DirectoryCopies(of: session?.id ?? .none)
+            state.lost += count
         }
     }
 
@@ -481,20 +489,4 @@ final class LocalNames: Sendable {
     func note(_ accesses: [Access]) { state.withLock { $0.core.note(accesses) } }
     func handOver(_ inode: InodeID) { state.withLock { $0.core.handOver(inode) } }
     func gave(_ directories: [InodeID]) { state.update { $0.core.gave(directories) } }
-}
-
-extension MetadataQuery {
-    /// The inodes that it is about, or the directory of a name.
-    fileprivate var subjects: [InodeID] {
-        switch self {
-        case .lookup(let inode, _), .attributes(let inode), .readLink(let inode),
-            .readDirectory(let inode, _, _, _), .extendedAttribute(let inode, _),
-            .extendedAttributes(let inode), .layout(let inode, _, _), .open(let inode),
-            .share(let inode, _, _):
-            [inode]
-        case .look(let files): files.map(\.inode)
-        case .obstacle(let lock), .awaitLock(let lock, _): [lock.inode]
-        default: []
-        }
-    }
 }

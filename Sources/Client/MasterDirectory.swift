@@ -5,7 +5,7 @@
 // that fell behind, or an address that can't be reached from here, never leaves it without any.
 
 package import Base
-import Transport
+package import Transport
 package import Wire
 
 /// The masters that a client tries.
@@ -46,10 +46,10 @@ struct MasterDirectory {
 
 extension Dialer {
     /// A client of a cell, under a name of its own.
-    package convenience init(clientOf cell: CellID, _ key: CellKey) {
+    package convenience init(clientOf cell: CellID, _ keys: KeyRing) {
         self.init(
             identity: PeerIdentity(cell: cell, role: .client, node: .random(in: 1 ... .max)),
-            key: key)
+            keys: keys)
     }
 }
 
@@ -60,8 +60,8 @@ extension MasterTarget {
     }
 
     /// Asks this very master what it knows, whether it leads or not.
-    package func ask(_ cell: CellID, _ key: CellKey) throws(ClientError) -> MastersView {
-        let dialer = Dialer(clientOf: cell, key)
+    package func ask(_ cell: CellID, _ keys: KeyRing) throws(ClientError) -> MastersView {
+        let dialer = Dialer(clientOf: cell, keys)
         defer { dialer.shutDown() }
         let target = self
         let reply: MetadataReply?

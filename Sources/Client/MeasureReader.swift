@@ -11,7 +11,7 @@ package final class MeasureReader: Sendable {
     private let connections = Mutex<[PeerAddress: PeerConnection]>([:])
 
     package init(of target: CellTarget) {
-        dialer = Dialer(clientOf: target.cell, target.key)
+        dialer = Dialer(clientOf: target.cell, target.keys)
     }
     package func close() { dialer.shutDown() }
 

@@ -20,6 +20,7 @@ final class ClientSession: Sendable {
     /// The numbers of its changes.
     let window = Monitor(RequestWindow(bound: Limits.repliesPerSession))
     let extends = ExtendQueue()
+    let permits = Permits()
 
     init(id: SessionID) { self.id = id }
     /// The masters forgot it: nothing of it is executed any more.
@@ -59,8 +60,14 @@ final class MetadataClient: Sendable {
     private let state: Monitor<State>
     /// What has to come before a request.
     let order = Mutex<Hook<(MetadataRequest.Body, Patience), Void>?>(nil)
+    /// This client has a key of its own.
+    let isGuest: Bool
+    private let key = Mutex<ClientKey?>(nil)
+    /// What a guest's key opens, once the leader was found.
+    var ownKey: ClientKey? { isGuest ? key.withLock { $0 } : nil }
 
     init(masters: [MasterTarget], label: String, door: any ServerDoor) {
+        isGuest = door.isOfGuest
         state = Monitor(State(masters: MasterDirectory(masters)))
         self.label = label
         self.door = door
@@ -96,9 +103,13 @@ final class MetadataClient: Sendable {
             let wait = Patience(patience.bounded(Self.reachTry))
             do throws(FileError) {
                 _ = try query(.statistics, wait)
+                if isGuest, case .keys(let keys) = try query(.keys, wait) {
+                    key.withLock { $0 = keys.first }
+                }
                 return
             } catch {
                 // Another cell or key does not get better by waiting.
+                if error == .accessDenied { throw error }
                 if case .refused(let reason, _)? = lastError, reason.isFinal { throw error }
                 try patience.check()
             }
@@ -120,8 +131,9 @@ final class MetadataClient: Sendable {
         let request = MetadataRequest(session: asking?.id ?? SessionID.none, query: query)
         let (reply, _) = try exchange(request, patience)
         guard case .outcome(.sessionDead) = reply else { return reply }
-        session?.die()
-        throw .io
+        asking?.die()
+        // What needs no session hears this when its key was revoked.
+        throw session == nil && isGuest ? .accessDenied : .io
     }
     /// Asks a question that is answered as a change is.
     func outcome(
@@ -144,7 +156,7 @@ final class MetadataClient: Sendable {
         connection.start(
             request.frame(), timeout: Limits.requestTimeout, isUrgent: false,
             isLast: { _ in true },
-            receive: { hear((try? $0.get()).flatMap { try? MetadataReply($0) }) })
+            receive: { hear(try? self.decode($0.get(), in: session.id)) })
     }
 
     /// Makes a change in `session`, or in the one that is alive.
@@ -245,7 +257,7 @@ extension MetadataClient {
                 let answer = try connection.call(
                     frame, timeout: patience.bounded(Limits.requestTimeout),
                     isCancelled: { patience.isCancelled })
-                reply = try Self.decode(answer)
+                reply = try decode(answer, in: request.session)
             } catch {
                 if error == .cancelled { throw .interrupted }
                 if error != .overloaded { isRepeated = true }
@@ -268,9 +280,15 @@ extension MetadataClient {
         }
     }
 
-    private static func decode(_ frame: Frame) throws(TransportError) -> MetadataReply {
+    /// An answer without the permits that came with it.
+    private func decode(_ frame: Frame, in session: SessionID) throws(TransportError)
+        -> MetadataReply
+    {
         do throws(DecodeError) {
-            return try MetadataReply(frame)
+            let reply = try MetadataReply(frame)
+            guard case .permitted(let permits, let answer) = reply else { return reply }
+            if let live = liveSession, live.id == session { live.permits.learn(permits) }
+            return answer
         } catch {
             throw .closed("an answer that does not decode: \(error)")
         }

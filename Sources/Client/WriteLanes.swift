@@ -9,6 +9,8 @@
 //                                                  several chunks goes again for each of them
 //  any       its session ended                     gone, outdated: the file goes on in another one
 //  flying    not primary, stale epoch, unknown     waiting, for the set's new place
+//  any       a guest has no permit that holds      waiting, for the masters' word: a new one, or
+//                                                  gone as above, outdated or denied
 //  flying    not serving, busy, no answer          waiting, longer each time, for ever (hard mount)
 //  waiting   its time came                         flying, with the same numbers (C15); not while
 //                                                  its primary is down and another is to come
@@ -84,6 +86,7 @@ final class WriteLanes: Sendable {
         }
         /// The set has moved, or its primary is gone.
         var needsRoute = false
+        var chunks: [ChunkID] { jobs.map(\.extent.chunk) }
     }
     /// What waits to travel together, and how many of its requests are on their way.
     private struct JobQueue {
@@ -150,11 +153,13 @@ final class WriteLanes: Sendable {
     private static let longestTry = Interval.seconds(16)
     private static let log = Logger(label: "martlet.client")
 
+    private let metadata: MetadataClient
     private let routes: SetRoutes
     private let pool: ConnectionPool
     private let state = Monitor(State())
 
-    init(routes: SetRoutes, pool: ConnectionPool) {
+    init(metadata: MetadataClient, routes: SetRoutes, pool: ConnectionPool) {
+        self.metadata = metadata
         self.routes = routes
         self.pool = pool
     }
@@ -206,12 +211,17 @@ final class WriteLanes: Sendable {
         guard primary.isUp || !view.locations.contains(where: \.isUp) else {
             return wait(request, needsRoute: true, hasFailed: false)
         }
+        let chunks = request.jobs.lazy.map(\.extent.chunk)
+        guard let permits = metadata.permits(.write, on: chunks, request.session) else {
+            return wait(request, until: BootClock.now())
+        }
         let first = request.jobs[0]
         let oldest = state.withLock { $0.lanes[request.key]?.window.first ?? request.sequence }
         let message = WriteRequest(
             context: ChunkContext(
                 set: request.key.set, epoch: view.configuration.epoch,
-                session: request.session.id, truncation: first.truncation, cuts: first.cuts),
+                session: request.session.id, truncation: first.truncation, cuts: first.cuts,
+                permits: permits),
             sequence: request.sequence, firstUnacked: oldest,
             extents: request.jobs.map(\.extent))
         pool.start(message.frame(), to: primary, for: .writing, timeout: request.timeout) {
@@ -228,13 +238,13 @@ final class WriteLanes: Sendable {
         case .done:
             routes.numbers { $0.wrote(request.key.set, reply.number) }
             finish(request, .done)
-        case .outdated, .invalid:
-            let parts = request.parts
-            if parts.count > 1 { return split(request, parts) }
-            if reply.status == .invalid {
-                Self.log.error("set \(request.key.set): a write was refused as invalid")
-            }
-            finish(request, reply.status == .invalid ? .failed(.io) : .outdated)
+        case .outdated: refuse(request, .outdated)
+        case .invalid:
+            Self.log.error("set \(request.key.set): a write was refused as invalid")
+            refuse(request, .failed(.io))
+        case .unpermitted:
+            request.session.permits.forget(request.chunks)
+            wait(request, needsRoute: false)
         case .noSpace: finish(request, .failed(.noSpace))
         case .fenced:
             request.session.die()
@@ -245,7 +255,9 @@ final class WriteLanes: Sendable {
     }
 
     /// Something of it was refused: each chunk is asked for by itself.
-    private func split(_ request: Request, _ parts: [Request]) {
+    private func refuse(_ request: Request, _ outcome: ExtentOutcome) {
+        let parts = request.parts
+        guard parts.count > 1 else { return finish(request, outcome) }
         state.withLock { state in
             state.lanes[request.key]?.change(.uncut) { $0.flying += parts.count - 1 }
         }
@@ -276,8 +288,11 @@ final class WriteLanes: Sendable {
         if hasFailed { request.failures += 1 }
         let now = BootClock.now()
         let pause = request.retry.next(now: now) ?? Limits.retryLast
+        wait(request, until: now + pause)
+    }
+    private func wait(_ request: Request, until due: Instant) {
         state.update { state in
-            if !state.isClosed { state.waiting.append((now + pause, request)) }
+            if !state.isClosed { state.waiting.append((due, request)) }
         }
     }
 
@@ -310,7 +325,20 @@ final class WriteLanes: Sendable {
         let moved = Set(requests.filter(\.needsRoute).map(\.key.set)).sorted()
         // A leader that does not answer is no reason not to try the old place again.
         if !moved.isEmpty { try? routes.refresh(moved, Patience(Limits.requestTimeout)) }
-        for request in requests { send(request) }
+        let patience = Patience(Limits.requestTimeout)
+        for request in requests {
+            do throws(FileError) {
+                let permits = try metadata.permits(
+                    .write, on: request.chunks, request.session, patience)
+                if permits == nil { refuse(request, .outdated) } else { send(request) }
+            } catch {
+                if error == .accessDenied {
+                    refuse(request, .failed(error))
+                } else {
+                    wait(request, needsRoute: false, hasFailed: false)
+                }
+            }
+        }
     }
     /// Ends `tend`; what waits is dropped.
     func close() {

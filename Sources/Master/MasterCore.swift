@@ -48,6 +48,8 @@ package struct MasterConfiguration: Sendable {
     package var rootGroup: UInt32
     /// Of everything random.
     package var seed: UInt64
+    /// What nobody can guess: permits are made with it.
+    package var secret: [UInt8]
     /// A set gets another member when it lacked one for so long (C19).
     package var repairDelay: Interval
     /// What a disk has of a set that it left by a failure is emptied after this (C14).
@@ -66,7 +68,8 @@ package struct MasterConfiguration: Sendable {
     /// Segments of production size and a root directory of root, unless given.
     package init(
         cell: CellID, id: MasterID, masters: [MasterAddress], isJoining: Bool = false, goal: Int,
-        disk: DiskID, seed: UInt64, segmentSize: Int? = nil, rootMode: UInt16 = 0o755,
+        disk: DiskID, seed: UInt64, secret: [UInt8] = [], segmentSize: Int? = nil,
+        rootMode: UInt16 = 0o755,
         rootUser: UInt32 = 0, rootGroup: UInt32 = 0,
         repairDelay: Interval = Limits.repairDelay, trashTime: Interval = Limits.trashTime,
         grayPause: Interval = Limits.grayPause, aloneTime: Interval = .seconds(60),
@@ -86,6 +89,7 @@ package struct MasterConfiguration: Sendable {
         self.rootUser = rootUser
         self.rootGroup = rootGroup
         self.seed = seed
+        self.secret = secret
         self.repairDelay = repairDelay
         self.trashTime = trashTime
         self.grayPause = grayPause
@@ -121,8 +125,12 @@ package struct MasterCore: NodeCore, Sendable {
     var space = SpaceWatch()
     /// Of disks that are down, as far as this master saw it in the log.
     var departures = Departures()
-    /// Of the protocol, that the other masters spoke when they were last connected.
-    var versions: [MasterID: UInt16] = [:]
+    /// Of the protocol, that peers spoke when they were last connected.
+    var versions: [Peer: UInt16] = [:]
+    /// Clients with keys of their own, and the numbers of these.
+    var guests: [ConnectionID: UInt64] = [:]
+    /// Requests that such a key did not open.
+    var unpermitted: UInt64 = 0
     private var recovered: [PaxosRecord] = []
     private var hasRot = false
     private var isRenaming = false
@@ -215,12 +223,16 @@ package struct MasterCore: NodeCore, Sendable {
                 carryOut(log.completed(operation, result, now: time.now))
             }
         case .frame(let peer, let frame): receive(frame, from: peer)
-        case .disconnected(.client(let connection)): lead?.forget(connection)
-        case .disconnected(.server(let server)): lead?.lose(server, at: time.now)
-        // It may come back as another release.
-        case .disconnected(.master(let master)): versions[master] = nil
-        case .connected(.server, _), .connected(.client, _): break
-        case .connected(.master(let master), let version): versions[master] = version
+        case .disconnected(let peer):
+            // It may come back as another release.
+            versions[peer] = nil
+            if case .server(let server) = peer { lead?.lose(server, at: time.now) }
+            if case .client(let connection) = peer {
+                guests[connection] = nil
+                lead?.forget(connection)
+            }
+        case .connected(let peer, let version): versions[peer] = version
+        case .guest(let connection, let grant): guests[connection] = grant
         case .measure: effects.append(.measured(measures))
         case .surroundings(let seen):
             connections = seen.connections
@@ -448,6 +460,7 @@ package struct MasterCore: NodeCore, Sendable {
                 leader: ballot.mark, older: sessions, pause: configuration.aloneTime / 60,
                 now: time.now),
             servers: namespace.serverRecords, sets: namespace.setRecords)
+        lead?.secret = Digest(hmacOf: Array("\(ballot.mark)".utf8), key: configuration.secret).bytes
         for index in lead?.sets.states.indices ?? 0..<0 { _ = hold(at: index) }
         let held = namespace.heldCount
         if held > 0 {

@@ -94,6 +94,8 @@ extension MasterCore {
                 endTurn(of: wish, session, isGranted: !isHeld)
             case .client(let session, _, _, .truncate(let inode, _)):
                 truncated(inode, by: session, outcome)
+            case .client(_, _, _, .operate(.allow)), .client(_, _, _, .operate(.revoke)):
+                for server in lead?.servers ?? [] where server.isUp { lead?.owe(server.id) }
             default: break
             }
             if case .set(let configuration) = outcome {
@@ -101,7 +103,9 @@ extension MasterCore {
                 lead?.isDirty = true
             }
             oweFences()
-            reply(told(outcome), to: address)
+            let answer = told(outcome)
+            guard address.grant == 0 else { return reply(answer, of: action, toGuest: address) }
+            reply(answer, to: address)
         case .register(let server):
             lead?.lastRegistration = time.now
             if outcome == .conflict {

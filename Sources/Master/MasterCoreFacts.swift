@@ -23,27 +23,26 @@ extension MasterCore {
     private static let moves = 8
     private static let pairs = 64
 
-    /// A master that does not understand what is new, as far as this one knows.
-    private var olderMaster: MasterID? {
-        located.members.map(\.id).first { master in
-            let unknown = master == configuration.id ? Self.version : Hello.versions.lowerBound
-            return versions[master, default: unknown] < Self.version
+    /// A master that does not understand a format, as far as this one knows.
+    private func master(before format: UInt16) -> MasterID? {
+        let version = Hello.version(ofFormat: format)
+        return located.members.map(\.id).first { master in
+            let unknown = master == configuration.id ? version : Hello.versions.lowerBound
+            return versions[.master(master), default: unknown] < version
         }
     }
-    /// Of the protocol, with which the newest format came.
-    private static let version = Hello.withFacts
 
     mutating func watchFormat() {
-        guard namespace.format < CellFacts.newestFormat, lead?.isOperating == false,
-            olderMaster == nil
-        else { return }
+        guard namespace.format < CellFacts.newestFormat, lead?.isOperating == false else { return }
+        let newer = namespace.format + 1...CellFacts.newestFormat
+        guard let format = newer.last(where: { master(before: $0) == nil }) else { return }
         lead?.isOperating = true
-        submit(.raise(format: CellFacts.newestFormat), for: .operate)
+        submit(.raise(format: format), for: .operate)
     }
     /// Why an operation can't be in the log yet; nil: it can.
     func refusal(ofFormat operation: Operation) -> Outcome? {
         guard operation.format > namespace.format else { return nil }
-        let subject = olderMaster ?? configuration.id
+        let subject = master(before: operation.format) ?? configuration.id
         return .refused(Refusal(.olderMaster, UInt64(subject.rawValue)))
     }
 

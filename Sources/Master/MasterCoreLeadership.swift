@@ -17,6 +17,8 @@ struct ReplyAddress: Hashable, Sendable {
     var peer: Peer
     /// The frame's request id.
     var request: UInt64
+    /// The number of the client's own key; 0: it has the cell's.
+    var grant: UInt64 = 0
 }
 
 /// Why a command was proposed.
@@ -61,6 +63,8 @@ struct QueuedQuery: Sendable {
     var query: MetadataQuery
     /// To be answered after this batch was applied.
     var barrier: PaxosTag
+    /// It stands for a request with a key that this leader did not know: only that is answered.
+    var isOfStranger = false
 }
 
 /// The log's time as its leader has it (M14): it goes on with CLOCK_BOOTTIME, from where it was
@@ -143,6 +147,8 @@ struct Leadership: Sendable {
     var shares = FileSystemShares()
     /// As of the last round.
     var view = ClusterView(servers: [], disks: [], sets: [])
+    /// What permits are made with.
+    var secret: [UInt8] = []
     var ordersDue: [ServerID] = []
     /// Orders and cuts whose confirmation is on its way.
     var confirmingDrops: [UInt64: Bool] = [:]

@@ -12,6 +12,7 @@ extension MasterCore {
             Measure(.leads, lead == nil ? 0 : 1),
             Measure(.chosenSlot, (paxos?.chosen ?? .none).rawValue),
             Measure(.appliedSlot, applied.rawValue), Measure(.masterFree, space.free),
+            Measure(.unpermitted, unpermitted),
         ]
         guard lead != nil else { return own }
         let (status, operations) = (status, operations)

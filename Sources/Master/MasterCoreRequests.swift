@@ -14,8 +14,10 @@ import Wire
 
 extension MasterCore {
     /// Changes that wait for their batch, and entries that are undecided at a time (S10, M7).
-    private static let queueBound = 8_192
+    static let queueBound = 8_192
     private static let batchesInFlight = 8
+    /// A change fits behind a batch that is nearly full, with the head of its command.
+    private static let changeBytes = EntryBody.bound - Limits.entry - 64
 
     mutating func reply(_ outcome: Outcome, to address: ReplyAddress) {
         reply(.outcome(outcome), to: address)
@@ -29,8 +31,9 @@ extension MasterCore {
     }
 
     mutating func receiveRequest(_ frame: Frame, from peer: Peer) {
-        let address = ReplyAddress(peer: peer, request: frame.request)
-        let request: MetadataRequest
+        var address = ReplyAddress(peer: peer, request: frame.request)
+        if case .client(let connection) = peer { address.grant = guests[connection] ?? 0 }
+        var request: MetadataRequest
         do throws(DecodeError) {
             request = try MetadataRequest(frame)
         } catch {
@@ -43,6 +46,7 @@ extension MasterCore {
             let hint = paxos?.leaderHint(now: time.now)
             return reply(.notLeader(hint, located), to: address)
         }
+        if address.grant != 0, turnsAway(&request, address) { return }
         switch request.body {
         case .query(.order(let order)): receiveOrder(order, from: address)
         case .query(.snapshot(let slot)): answerSnapshot(since: slot, to: address)
@@ -52,6 +56,9 @@ extension MasterCore {
             awaitLock(lock, atMost: interval, request.session, address)
         case .query(let query): receiveQuery(query, request.session, address)
         case .change(let change):
+            guard frame.head.count <= Self.changeBytes else {
+                return reply(.failed(.listTooLong), to: address)
+            }
             if let refusal = refusal(of: request, change) ?? caution(against: change)
                 ?? turn(before: request)
             {
@@ -136,20 +143,31 @@ extension MasterCore {
         var left: [Leadership.Reads] = []
         for var reads in lead.reads {
             if reads.isReady {
-                for query in reads.queries where query.barrier <= lead.appliedTag {
-                    if case .wanted(let backlog, _) = query.query {
-                        watch(query.session, backlog, query.address)
-                    } else if isForeign(query.query, for: query.session) {
-                        refuse(query)
-                    } else {
-                        reply(answer(query.query, by: query.session), to: query.address)
-                    }
-                }
+                for query in reads.queries where query.barrier <= lead.appliedTag { answer(query) }
                 reads.queries.removeAll { $0.barrier <= lead.appliedTag }
             }
             if !reads.queries.isEmpty { left.append(reads) }
         }
         self.lead?.reads = left
+    }
+
+    private mutating func answer(_ query: QueuedQuery) {
+        var query = query
+        let (session, address) = (query.session, query.address)
+        if address.grant != 0, let answer = answer(guest: &query) {
+            if case .open(let inode) = query.query { lead?.files.close(inode, by: session) }
+            reply(answer, to: address)
+        } else if case .wanted(let backlog, _) = query.query {
+            watch(session, backlog, address)
+        } else if isForeign(query.query, for: session) {
+            refuse(query)
+        } else {
+            var answer = answer(query.query, by: session)
+            if case .events(let events) = answer, let version = versions[address.peer] {
+                answer = .events(events.filter { Hello.version(ofFormat: $0.format) <= version })
+            }
+            reply(withPermits(answer, session, address), to: address)
+        }
     }
 
     private mutating func answer(
@@ -214,6 +232,8 @@ extension MasterCore {
             return .clients(clients)
         case .masters: return .masters(mastersView)
         case .facts: return .facts(namespace.cellFacts)
+        case .keys: return .keys(namespace.clientKeys)
+        case .permits: return .permits([])
         case .events(let last): return .events(namespace.events(after: last))
         case .order, .snapshot, .part, .awaitLock, .wanted, .obstacle, .unshare:
             preconditionFailure("handled elsewhere")
@@ -233,7 +253,9 @@ extension MasterCore {
             body.write(0 as UInt32)
             var submitted: [Submitted] = []
             while body.count < Limits.entry, let next = nextCommand() {
-                Command(time: time(of: next.action), action: next.action).encode(into: &body)
+                Command(
+                    time: time(of: next.action), action: next.action, grant: next.purpose.grant
+                ).encode(into: &body)
                 let names = next.action.madeNames
                 for name in names { lead?.names[name, default: 0] += 1 }
                 if next.action.isRemoval { lead?.removalTag = tag }
@@ -291,6 +313,7 @@ extension MasterCore {
     /// Adds to a change what only the leader can choose (M13); nil: it can't be done now.
     private mutating func prepare(_ queued: QueuedChange) -> Command.Action? {
         var change = queued.change
+        if queued.address.grant != 0, !isBelievable(change) { return nil }
         if isForeign(change, for: queued.request.session) { return nil }
         switch change {
         case .openSession(let nonce, let label): return .openSession(nonce: nonce, label: label)

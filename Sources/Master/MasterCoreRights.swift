@@ -36,17 +36,12 @@ struct DirectoryUses: Sendable {
 extension MasterCore {
     /// Whether a question is about what another session may be changing by itself.
     mutating func isForeign(_ query: MetadataQuery, for session: SessionID) -> Bool {
-        let touched: [InodeID]
+        var touched = query.subjects
         switch query {
         case .lookup(let parent, let name):
-            touched = [parent] + ((try? namespace.lookup(parent, name)).map { [$0.inode] } ?? [])
-        case .attributes(let inode), .readLink(let inode), .readDirectory(let inode, _, _, _),
-            .extendedAttribute(let inode, _), .extendedAttributes(let inode),
-            .content(let inode, _),
-            .layout(let inode, _, _), .open(let inode), .share(let inode, _, _):
-            touched = [inode]
-        case .look(let files): touched = files.map(\.inode)
-        default: return false
+            if let found = try? namespace.lookup(parent, name) { touched.append(found.inode) }
+        case .obstacle: return false
+        default: break
         }
         noteUse(of: touched, by: session)
         return recall(over: touched, for: session)

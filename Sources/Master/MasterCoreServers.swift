@@ -304,6 +304,7 @@ extension MasterCore {
         for server in due {
             let orders = orders(for: server)
             let report = lead?.server(server)?.report ?? 0
+            tellSecret(to: server)
             send(.server(server), orders.frame(request: report))
             let now = time.now
             lead?.update(server) { state in

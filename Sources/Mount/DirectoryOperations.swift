@@ -98,7 +98,13 @@ private struct NameBuffer {
 }
 
 extension FuseOperations {
-    func opendir(_ request: FuseRequest, _ info: UnsafeMutablePointer<fuse_file_info>) {
+    func opendir(
+        _ request: FuseRequest, _ number: fuse_ino_t, _ info: UnsafeMutablePointer<fuse_file_info>
+    ) {
+        let allowed: Void? = request.attempt { (cancellation) throws(FileError) in
+            try require(.read, on: number, request, cancellation)
+        }
+        guard allowed != nil else { return }
         let handle = Unmanaged.passRetained(DirectoryHandle())
         info.pointee.fh = UInt64(UInt(bitPattern: handle.toOpaque()))
         if !request.reply(open: info) { handle.release() }

@@ -105,6 +105,7 @@ extension FuseOperations {
     ) {
         let options = options(info.pointee.flags)
         let opened = request.attempt { (cancellation) throws(FileError) in
+            try require(options.rights, on: number, request, cancellation)
             let inode = inode(number)
             let (file, attributes) = try fileSystem.open(inode, options: options, cancellation)
             guard options.truncate else { return file }
@@ -131,6 +132,7 @@ extension FuseOperations {
         let created = request.attempt { (cancellation) throws(FileError) in
             let made = try inDirectory(parent, cancellation) {
                 (directory) throws(FileError) -> (OpenFile, Attributes)? in
+                try require([.write, .search], on: parent, request, cancellation)
                 // A file without a name (O_TMPFILE) comes with one that no other has.
                 let name = strcmp(name, "/") == 0 ? [] : try self.name(name)
                 while true {
@@ -173,6 +175,7 @@ extension FuseOperations {
             if found.kind == .directory { throw FileError.isDirectory }
             guard found.kind == .file else { throw FileError.exists }
             guard request.permits(found, options) else { throw FileError.accessDenied }
+            try require(options.rights, on: found.inode.rawValue, request, cancellation)
             return try fileSystem.open(found.inode, options: options, cancellation)
         } catch {
             guard error == .notFound || error == .stale else { throw error }

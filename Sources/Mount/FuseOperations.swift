@@ -27,11 +27,14 @@ final class FuseOperations: Sendable {
     let directories = KnownDirectories()
     let races = LostRaces()
     let options: SystemOptions
+    /// Root of this host is nobody (SquashedRoot.swift).
+    let squashesRoot: Bool
 
     init(fileSystem: FileSystem, root: InodeID, options: SystemOptions) {
         self.fileSystem = fileSystem
         self.root = root
         self.options = options
+        squashesRoot = fileSystem.ownKey?.squashesRoot ?? false
     }
 
     func inode(_ number: fuse_ino_t) -> InodeID {
@@ -50,6 +53,7 @@ final class FuseOperations: Sendable {
             do throws(FileError) {
                 return try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                     let name = try self.name(name)
+                    try require(.search, on: parent, request, cancellation)
                     let found = try fileSystem.lookup(directory, name, cancellation)
                     directories.note(found, directory, name)
                     return found
@@ -94,6 +98,7 @@ final class FuseOperations: Sendable {
             FUSE_SET_ATTR_MTIME, FUSE_SET_ATTR_MTIME_NOW, wanted.pointee.st_mtim)
         let size = isSet(FUSE_SET_ATTR_SIZE) ? UInt64(wanted.pointee.st_size) : nil
         let changed = request.attempt { (cancellation) throws(FileError) in
+            try require(changes, of: number, request, cancellation)
             let changed = try fileSystem.setAttributes(
                 inode(number), changes, size: size, cancellation)
             guard size != nil, changes.mode == nil, changed.mode & 0o2000 != 0 else {
@@ -126,6 +131,7 @@ final class FuseOperations: Sendable {
         let made = request.attempt { (cancellation) throws(FileError) in
             guard let kind = FileKind(typeBits: mode) else { throw .invalid }
             return try inDirectory(parent, cancellation) { (directory) throws(FileError) in
+                try require(name: name, in: parent, request, cancellation)
                 let name = try self.name(name)
                 let made = try fileSystem.makeNode(
                     directory, name, kind: kind, mode: UInt16(mode & 0o7777),
@@ -145,7 +151,8 @@ final class FuseOperations: Sendable {
         let caller = request.caller
         let made = request.attempt { (cancellation) throws(FileError) in
             try inDirectory(parent, cancellation) { (directory) throws(FileError) in
-                try fileSystem.makeSymlink(
+                try require(name: name, in: parent, request, cancellation)
+                return try fileSystem.makeSymlink(
                     directory, try self.name(name),
                     target: Array(UnsafeRawBufferPointer(start: target, count: strlen(target))),
                     user: caller.user, group: caller.group, cancellation)
@@ -160,7 +167,9 @@ final class FuseOperations: Sendable {
     ) {
         let linked = request.attempt { (cancellation) throws(FileError) in
             try inDirectory(parent, cancellation) { (directory) throws(FileError) in
-                try fileSystem.link(inode(number), directory, try self.name(name), cancellation)
+                try require(name: name, in: parent, request, cancellation)
+                return try fileSystem.link(
+                    inode(number), directory, try self.name(name), cancellation)
             }
         }
         if let linked { reply(request, linked, in: parent) }
@@ -169,6 +178,7 @@ final class FuseOperations: Sendable {
     func unlink(_ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>) {
         let done: Void? = request.attempt { (cancellation) throws(FileError) in
             try inDirectory(parent, cancellation) { (directory) throws(FileError) in
+                try require(name: name, in: parent, request, cancellation)
                 try fileSystem.unlink(directory, try self.name(name), cancellation)
             }
         }
@@ -178,6 +188,7 @@ final class FuseOperations: Sendable {
     func rmdir(_ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>) {
         let done: Void? = request.attempt { (cancellation) throws(FileError) in
             try inDirectory(parent, cancellation) { (directory) throws(FileError) in
+                try require(name: name, in: parent, request, cancellation)
                 try fileSystem.removeDirectory(directory, try self.name(name), cancellation)
             }
         }
@@ -196,6 +207,8 @@ final class FuseOperations: Sendable {
             let (user, group) = request.caller
             let whiteout = flags.contains(.whiteout) ? Whiteout(user: user, group: group) : nil
             try inDirectory(parent, cancellation) { (directory) throws(FileError) in
+                try require(name: name, in: parent, request, cancellation)
+                try require(name: newName, in: newParent, request, cancellation)
                 try fileSystem.rename(
                     directory, try self.name(name), inode(newParent), try self.name(newName),
                     flags: flags, whiteout: whiteout, cancellation)
@@ -268,7 +281,7 @@ extension FuseOperations {
     }
 
     func listxattr(_ request: FuseRequest, _ number: fuse_ino_t, _ room: Int) {
-        let isPrivileged = request.caller.user == 0
+        let isPrivileged = request.caller.user == 0 && !squashesRoot
         let names = request.attempt { (cancellation) throws(FileError) in
             try fileSystem.extendedAttributes(inode(number), cancellation).filter {
                 // As xattr(7) has it: others do not even see these.
@@ -289,6 +302,8 @@ extension FuseOperations {
             var wanted: ExtendedFlags = []
             if flags & MARTLET_XATTR_CREATE != 0 { wanted.insert(.create) }
             if flags & MARTLET_XATTR_REPLACE != 0 { wanted.insert(.replace) }
+            if isAccessList(name) { try requireOwner(of: number, request, cancellation) }
+            try require(.write, on: number, request, cancellation)
             try fileSystem.setExtendedAttribute(
                 inode(number), try check(name), Array(value),
                 flags: wanted, cancellation)
@@ -309,6 +324,8 @@ extension FuseOperations {
         _ request: FuseRequest, _ number: fuse_ino_t, _ name: UnsafePointer<CChar>
     ) {
         let done: Void? = request.attempt { (cancellation) throws(FileError) in
+            if isAccessList(name) { try requireOwner(of: number, request, cancellation) }
+            try require(.write, on: number, request, cancellation)
             try fileSystem.removeExtendedAttribute(
                 inode(number), try check(name), cancellation)
             if isAccessList(name) { _ = try attributes(number, cancellation) }

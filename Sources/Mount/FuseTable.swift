@@ -46,9 +46,7 @@ extension FuseOperations {
                 FuseRequest(raw: request!), parent, name!, newParent, newName!, flags: flags)
         }
         table.link = { of($0).link(FuseRequest(raw: $0!), $1, $2, $3!) }
-        table.opendir = { request, _, info in
-            of(request).opendir(FuseRequest(raw: request!), info!)
-        }
+        table.opendir = { of($0).opendir(FuseRequest(raw: $0!), $1, $2!) }
         table.readdir = { of($0).readdir(FuseRequest(raw: $0!), $1, $2, $3, $4!) }
         table.readdirplus = { request, number, size, offset, info in
             of(request).readdirplus(FuseRequest(raw: request!), number, size, offset, info!)

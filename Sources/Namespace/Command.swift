@@ -16,11 +16,14 @@ package struct Command: Hashable, Sendable {
     /// back because of it (M14).
     package var time: Timestamp
     package var action: Action
+    /// The number of the key with which a client came; 0: the cell's.
+    package var grant: UInt64
 
-    /// Both fields at once.
-    package init(time: Timestamp, action: Action) {
+    /// All fields at once.
+    package init(time: Timestamp, action: Action, grant: UInt64 = 0) {
         self.time = time
         self.action = action
+        self.grant = grant
     }
 
     /// What is to be done.

@@ -6,6 +6,9 @@ package import Base
 /// The version of the coding; another one is refused.
 private let version: UInt8 = 1
 
+/// What stands before the tag of a command that a client with a key of its own sent.
+private let guestTag: UInt8 = 18
+
 /// Bounds of the format; the rules' own bounds are in `Change.fault` and apply.
 private enum Bound {
     static let bytes = 128 << 10
@@ -18,6 +21,10 @@ extension Command {
     package func encode(into writer: inout ByteWriter) {
         writer.write(version)
         writer.write(time)
+        if grant != 0 {
+            writer.write(guestTag)
+            writer.write(grant)
+        }
         switch action {
         case .client(let session, let number, let firstIncomplete, let change):
             writer.write(1 as UInt8)
@@ -99,7 +106,15 @@ extension Command {
         let found = try reader.read(UInt8.self)
         guard found == version else { throw .version("command", found: UInt64(found)) }
         time = try reader.readTimestamp()
-        let tag = try reader.read(UInt8.self)
+        var tag = try reader.read(UInt8.self)
+        grant = 0
+        if tag == guestTag {
+            grant = try reader.read()
+            tag = try reader.read()
+            guard grant != 0, tag == 1 || tag == 2 else {
+                throw .invalid(field: "command of a client", value: UInt64(tag))
+            }
+        }
         switch tag {
         case 1:
             action = .client(

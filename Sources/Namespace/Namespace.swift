@@ -88,6 +88,9 @@ package struct Namespace: Sendable {
     var facts = CellFacts()
     /// The last ones, ascending.
     var events: [CellEvent] = []
+    /// Of clients, and tokens.
+    var keys = OrderedTable<ClientKey>()
+    var guests = OrderedTable<Guest>()
 
     /// Of a state that was loaded from a dump.
     var load: Load?
@@ -138,12 +141,17 @@ package struct Namespace: Sendable {
         now = time
         switch command.action {
         case .client(let session, let number, let firstIncomplete, let change):
+            if sessions.contains(session), grant(of: session) != command.grant {
+                return .failed(.accessDenied)
+            }
             return applyOnce(session, number, firstIncomplete, change)
-        case .openSession(let nonce, let label): return openSession(nonce, label)
+        case .openSession(let nonce, let label):
+            return openSession(nonce, label, with: command.grant)
         case .tick:
             expireSessions()
             sealDrops()
             endRests()
+            endKeys()
             return .done
         case .begin(let round, let master):
             leader = (round, master)

@@ -96,7 +96,7 @@ extension Namespace {
         return .done
     }
 
-    private func isAccessList(_ name: [UInt8]) -> Bool {
+    func isAccessList(_ name: [UInt8]) -> Bool {
         name == AccessList.access || name == AccessList.standard
     }
     private mutating func keep(_ list: AttributeList, of slot: Int) {
@@ -147,10 +147,7 @@ extension Namespace {
                 || child(newParent, newName).map { has(flagged, newParent, $0) } ?? false
         case .setAttributes(let inode, let changes):
             guard changes.flags == nil else { return false }
-            var rest = changes
-            if rest.accessed == .now { rest.accessed = nil }
-            if rest.modified == .now { rest.modified = nil }
-            return has(rest == AttributeChanges() ? .immutable : flagged, inode)
+            return has(changes.isTouch ? .immutable : flagged, inode)
         case .truncate(let inode, _), .setExtendedAttribute(let inode, _, _, _),
             .removeExtendedAttribute(let inode, _):
             return has(flagged, inode)

@@ -114,6 +114,8 @@ extension Namespace {
         if let usesJournals { sum.add { $0.write(usesJournals) } }
         if facts != CellFacts() { sum.add { facts.encode(into: &$0) } }
         for event in events { sum.add { event.encode(into: &$0) } }
+        for key in keys { sum.add { key.encode(into: &$0) } }
+        for guest in guests { sum.add { guest.encode(into: &$0) } }
     }
 
     private func addSets(to sum: inout DigestSum) {

@@ -71,10 +71,11 @@ extension Namespace {
 
     mutating func raise(_ format: UInt16) -> Outcome {
         guard format > facts.format else { return .done }
+        let isFirst = facts.format == 0
         facts.format = format
         note(.format, UInt64(format))
         // When that one began, nothing was noted yet.
-        if leader.round > 0 { note(.leader, UInt64(leader.master.rawValue)) }
+        if isFirst, leader.round > 0 { note(.leader, UInt64(leader.master.rawValue)) }
         return .done
     }
 
@@ -127,7 +128,9 @@ extension Namespace {
         facts.muted.removeAll { $0.until <= time }
     }
     /// Whether time has to pass for it.
-    package var awaitsEnds: Bool { !facts.resting.isEmpty || !facts.muted.isEmpty }
+    package var awaitsEnds: Bool {
+        !facts.resting.isEmpty || !facts.muted.isEmpty || keys.contains { $0.until > .zero }
+    }
 
     /// Begins a plan of the cell's own, or ends the open one. It gives way to an operator's.
     mutating func balance(_ plan: Rebalance?) throws(Refusal) {

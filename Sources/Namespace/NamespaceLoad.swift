@@ -77,6 +77,8 @@ extension Namespace {
             oweLocks(of: id)
             fences.append(id)
         }
+        // They may have been used since.
+        for key in keys.filter(\.isToken) { keys.remove(key.id) }
         // Held sets take no writes, and hear of the fences before they go on.
         for session in owing { freeLocks(of: session) }
         fences.removeFirst(max(0, fences.count - Limits.fences))

@@ -203,7 +203,7 @@ extension Namespace {
         inodes[slot].links -= 1
         noteChange(slot)
         removeHome(slot, directory)
-        if inodes[slot].links == 0 { orphan(entry.inode, holders) }
+        if inodes[slot].links == 0 { orphan(entry.inode, reaching(directory, holders)) }
     }
 
     /// Frees an inode that has no name and no holder, with all it has in other tables.

@@ -54,6 +54,8 @@ extension Namespace {
             case .configure(let settings): try configure(settings)
             case .rest(let server, let seconds): try rest(server, seconds)
             case .mute(let code, let seconds): try mute(code, seconds)
+            case .allow(let key): try allow(key)
+            case .revoke(let name): try revoke(name)
             }
             return .done
         } catch {

@@ -212,7 +212,7 @@ extension Namespace {
             return .failed(.notPermitted)
         }
         do throws(FileError) {
-            return try perform(entry.change, by: session)
+            return try perform(permitted(entry.change, by: session), by: session)
         } catch {
             return .failed(error)
         }

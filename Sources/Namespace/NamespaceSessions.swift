@@ -35,10 +35,11 @@ extension Namespace {
         }
         guard let known else { return .sessionDead }
         if let known { return known }
-        // Whoever has it for himself is asked to give it back (K1).
-        if obstacle(to: change, of: id) != nil { return .retry }
         let outcome: Outcome
         do throws(FileError) {
+            let change = try permitted(change, by: id)
+            // Whoever has it for himself is asked to give it back (K1).
+            if obstacle(to: change, of: id) != nil { return .retry }
             outcome = try perform(change, by: id)
         } catch {
             outcome = .failed(error)
@@ -116,6 +117,7 @@ extension Namespace {
     mutating func endSession(_ id: SessionID) {
         guard let session = sessions.remove(id) else { return }
         nonces.remove(session.nonce)
+        endGuest(id)
         let first = Holding(session: id, inode: InodeID(rawValue: 0))
         let held = holdings.elements(from: first).prefix { $0.session == id }.map(\.inode)
         for inode in held { release(inode, by: id) }

@@ -112,6 +112,23 @@ struct Session: Keyed, Sendable {
     }
 }
 
+/// A session that was opened with a client's own key.
+struct Guest: Keyed, Sendable {
+    var session: SessionID
+    /// The number of that key.
+    var grant: UInt64
+    var key: SessionID { session }
+
+    func encode(into writer: inout ByteWriter) {
+        writer.write(session)
+        writer.write(grant)
+    }
+}
+
+extension ClientKey: Keyed {
+    var key: UInt64 { id }
+}
+
 /// The way from a nonce to its session.
 struct SessionNonce: Keyed, Sendable {
     var nonce: UInt64

@@ -130,6 +130,14 @@ package struct SnapshotDecoder: Sendable {
             guard state.sessions.contains(holding.session),
                 state.inodes.isUnused(holding.inode), state.reserved.append(holding)
             else { throw Self.wrong("reservation", holding.inode.rawValue) }
+        case .settings, .facts, .event, .key, .guest: try read(ofCell: item, &reader, &state)
+        }
+    }
+    /// What operators set, and what happened.
+    private func read(
+        ofCell item: SnapshotItem, _ reader: inout ByteReader, _ state: inout Namespace
+    ) throws(DecodeError) {
+        switch item {
         case .settings:
             guard state.usesJournals == nil else { throw Self.wrong("settings") }
             state.usesJournals = try reader.readBool()
@@ -145,6 +153,15 @@ package struct SnapshotDecoder: Sendable {
                 event.number < .max / 2, state.events.count <= CellEvent.kept
             else { throw Self.wrong("event", event.number) }
             state.events.append(event)
+        case .key:
+            let key = try ClientKey(from: &reader)
+            guard state.keys.append(key) else { throw Self.wrong("order of keys", key.id) }
+        case .guest:
+            let guest = Guest(session: try reader.read(), grant: try reader.read())
+            guard state.sessions.contains(guest.session), state.keys.contains(guest.grant),
+                state.guests.append(guest)
+            else { throw Self.wrong("session of a key", guest.session.rawValue) }
+        default: preconditionFailure("read above")
         }
     }
 

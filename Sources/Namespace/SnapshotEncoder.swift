@@ -29,7 +29,7 @@ enum SnapshotItem: UInt8, Comparable {
     case head = 1
     case inode, directory, name, target, attributes, place, cuts, session, reply, holding
     case server, disk, set, operations, loose, drop, load, loadedSet, lock, reservation, settings
-    case facts, event
+    case facts, event, key, guest
 
     static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 }
@@ -149,10 +149,14 @@ package struct SnapshotEncoder: Sendable {
                 $1.lock.encode(into: &$0)
             }
         case .settings: encodeOnce(state.usesJournals) { $0.write($1) }
-        case .facts:
-            encodeOnce(state.facts == CellFacts() ? nil : state.facts) { $1.encode(into: &$0) }
+        case .facts: encodeFacts()
         case .event: encodeEvent()
+        case .key: walk(state.keys) { $1.encode(into: &$0) }
+        case .guest: walk(state.guests) { $1.encode(into: &$0) }
         }
+    }
+    private mutating func encodeFacts() {
+        encodeOnce(state.facts == CellFacts() ? nil : state.facts) { $1.encode(into: &$0) }
     }
 
     private mutating func begin(_ item: SnapshotItem) { writer.write(item.rawValue) }

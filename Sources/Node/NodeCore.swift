@@ -30,8 +30,10 @@ package enum NodeEvent: Hashable, Sendable {
     case start(DiskInventory)
     case disk(DiskOperation, DiskResult)
     case frame(from: Peer, Frame)
-    /// A master or chunk server is there, and speaks this version of the protocol.
+    /// A server is there, or an older client, and speaks this version of the protocol.
     case connected(Peer, version: UInt16)
+    /// This client has a key of its own, by its number; comes before its frames.
+    case guest(ConnectionID, grant: UInt64)
     /// The last connection with the peer is gone; what was sent may be lost.
     case disconnected(Peer)
     /// Somebody wants to know how it is: answered with `measured` in the same step.

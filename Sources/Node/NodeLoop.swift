@@ -118,7 +118,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
             let listener = try Listener.open(
                 network: configuration.network, socket: configuration.socket,
                 credentials: node.dialer.credentials, owner: node, counters: node.counters,
-                on: node.eventLoop,
+                on: node.eventLoop, names: configuration.names,
                 pages: { [pages = configuration.pages] in node.answer($0, pages, $1) })
             node.listener = listener
             node.address = listener.address
@@ -152,7 +152,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
         group = MultiThreadedEventLoopGroup(numberOfThreads: 1)
         eventLoop = group.next()
         dialer = Dialer(
-            credentials: Credentials(identity: configuration.identity, key: configuration.key),
+            credentials: Credentials(identity: configuration.identity, keys: configuration.keys),
             on: eventLoop, counters: counters)
         let own = Self.peer(configuration.identity)
         for master in configuration.masters where Peer.master(master.id) != own {
@@ -431,6 +431,10 @@ extension NodeLoop {
             let connection = ConnectionID(rawValue: lastTag + 1)
             use(link, .client(connection))
             clients[connection] = link
+            if proven.version < Hello.versions.upperBound {
+                add(.connected(.client(connection), version: proven.version))
+            }
+            if proven.grant != 0 { add(.guest(connection, grant: proven.grant)) }
         }
     }
 
@@ -439,7 +443,9 @@ extension NodeLoop {
         switch uses[link.tag] {
         case .client(let connection):
             if isTurnedAway(frame, on: link) { return }
-            if frame.kind == .measures { return tellMeasures(frame.request, link) }
+            if frame.kind == .measures, link.peer?.grant == 0 {
+                return tellMeasures(frame.request, link)
+            }
             budget.add(frame, from: connection, at: NodeTime.current.now)
             if budget.isOver(connection) || budget.isOver { hold(link) }
             add(.frame(from: .client(connection), frame))

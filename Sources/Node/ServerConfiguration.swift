@@ -25,7 +25,7 @@ package struct ServerConfiguration: Sendable {
     package var capacity: UInt64?
     /// Cell, role and node.
     package var identity: PeerIdentity
-    package var key: CellKey
+    package var keys: KeyRing
     /// `host:port` to listen on, port 0 for any; empty for no TCP.
     package var network: String
     /// `host:port` that others are told; empty: where it listens.
@@ -37,9 +37,15 @@ package struct ServerConfiguration: Sendable {
     /// What browsers get beside /metrics; nil: nothing.
     package var pages: WebPages?
 
+    /// `host:port`s by which others know it.
+    var names: [String] {
+        let own = masters.filter { identity.role == .master && $0.id.rawValue == identity.node }
+        return [told] + own.map(\.address.network)
+    }
+
     /// All fields at once.
     package init(
-        folder: String, capacity: UInt64? = nil, identity: PeerIdentity, key: CellKey,
+        folder: String, capacity: UInt64? = nil, identity: PeerIdentity, keys: KeyRing,
         network: String, told: String = "", socket: String, masters: [MasterAddress],
         pages: WebPages? = nil
     ) {
@@ -47,7 +53,7 @@ package struct ServerConfiguration: Sendable {
         self.folder = folder
         self.capacity = capacity
         self.identity = identity
-        self.key = key
+        self.keys = keys
         self.network = network
         self.told = told
         self.socket = socket

@@ -88,7 +88,7 @@ extension DiskStore {
         guard let ledger = ledger(set) else { return blocks.map { _ in 0 } }
         guard !ledger.isTailUnknown, ledger.holes.isEmpty else { return nil }
         return piles(ledger, chunk, blocks, through).map { pile in
-            pile.reduce(0) { $0 + $1.place.payloadLength }
+            UInt32(clamping: pile.reduce(0) { $0 + Int($1.place.payloadLength) })
         }
     }
 

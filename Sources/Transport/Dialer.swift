@@ -15,10 +15,11 @@ package final class Dialer: Sendable {
     /// The loop of the connections that `connect` makes.
     package let eventLoop: any EventLoop
     private let ownGroup: MultiThreadedEventLoopGroup?
+    private let secure: SecureSide
 
     /// A dialer with an event loop, and a thread for it, of its own; end it with `shutDown`.
-    package convenience init(identity: PeerIdentity, key: CellKey) {
-        self.init(credentials: Credentials(identity: identity, key: key))
+    package convenience init(identity: PeerIdentity, keys: KeyRing) {
+        self.init(credentials: Credentials(identity: identity, keys: keys))
     }
     /// A dialer with an event loop, and a thread for it, of its own; end it with `shutDown`.
     package convenience init(credentials: Credentials) {
@@ -41,6 +42,7 @@ package final class Dialer: Sendable {
         self.eventLoop = eventLoop
         self.counters = counters
         self.ownGroup = ownGroup
+        secure = SecureSide(calling: credentials.keys)
     }
     /// Ends the dialer's own thread and every connection on it. Blocks; not for event loops.
     package func shutDown() {
@@ -56,14 +58,18 @@ package final class Dialer: Sendable {
     ) -> Link {
         eventLoop.preconditionInEventLoop()
         let address = way.address
+        let isSecure = credentials.keys.current.isSecure && address.isElsewhere
         let link = Link.calling(
             CallerHandshake(credentials, version: way.version, expects: expects),
-            name: address.display, owner: owner, counters: counters, on: eventLoop)
+            isSecure: isSecure, name: address.display, owner: owner, counters: counters,
+            on: eventLoop)
         let bootstrap = ClientBootstrap(group: eventLoop)
             .connectTimeout(.nanoseconds(Limits.connectTimeout.nanoseconds))
-            .channelInitializer { channel in
+            .channelInitializer { [secure] channel in
                 channel.eventLoop.makeCompletedFuture {
-                    try channel.pipeline.syncOperations.addHandler(link)
+                    let handlers = channel.pipeline.syncOperations
+                    if isSecure { try handlers.addHandler(secure.handler()) }
+                    try handlers.addHandler(link)
                 }
             }
         let eventLoop = eventLoop

@@ -9,7 +9,8 @@
 //            any         other       failed      refused {badFrame}
 //
 // Invariants:
-//  1. A side is done only when the other has proved that it has the cell key.
+//  1. A side is done only when the other has proved that it has the cell's key, or a client that it
+//     has one of its own.
 //  2. The caller proves nothing to a listener that has not.
 
 import Base
@@ -22,6 +23,8 @@ package struct ProvenPeer: Hashable, Sendable {
     package var instance: UInt64
     /// Of the protocol, as both speak it.
     package var version: UInt16
+    /// The number of a client's own key; 0: it has the cell's.
+    package var grant: UInt64 = 0
 }
 
 /// Who this process is: what it says in handshakes and how it proves it.
@@ -29,7 +32,7 @@ package struct Credentials: Sendable {
     package let identity: PeerIdentity
     /// Random for each start of a process.
     package let instance: UInt64
-    package let key: CellKey
+    package let keys: KeyRing
     /// Versions of the protocol in which it answers.
     package let versions: ClosedRange<UInt16>
 
@@ -38,12 +41,12 @@ package struct Credentials: Sendable {
 
     /// Credentials of this process, unless `instance` says otherwise.
     package init(
-        identity: PeerIdentity, key: CellKey, instance: UInt64 = Credentials.processInstance,
+        identity: PeerIdentity, keys: KeyRing, instance: UInt64 = Credentials.processInstance,
         versions: ClosedRange<UInt16> = Hello.versions
     ) {
         self.versions = versions
         self.identity = identity
-        self.key = key
+        self.keys = keys
         self.instance = instance
     }
 }
@@ -85,6 +88,9 @@ extension PeerRole {
 /// The side that dialed.
 struct CallerHandshake {
     private let credentials: Credentials
+    private let passes: [KeyRing.Pass]
+    /// The one that the listener chose, once it did.
+    private(set) var pass: KeyRing.Pass?
     private let hello: Hello
     private let expects: (@Sendable (PeerIdentity) -> Bool)?
     private var proven: ProvenPeer?
@@ -96,9 +102,10 @@ struct CallerHandshake {
     ) {
         self.credentials = credentials
         self.expects = expects
+        passes = credentials.keys.passes(in: version)
         hello = Hello(
             identity: credentials.identity, instance: credentials.instance, nonce: nonce,
-            version: version)
+            version: version, keys: passes.map(\.key))
     }
 
     /// The first frame of the connection.
@@ -125,9 +132,11 @@ struct CallerHandshake {
             return .refuse(
                 Refused(reason: .otherCell, text: "this is cell \(listener.cell)"))
         }
-        let expected = credentials.key.listenerProof(
-            hello: hello, listener: listener, nonce: challenge.nonce)
-        guard challenge.proof == expected else {
+        pass = passes.first { [hello] pass in
+            challenge.proof
+                == pass.key.listenerProof(hello: hello, listener: listener, nonce: challenge.nonce)
+        }
+        guard let key = pass?.key else {
             return .refuse(
                 Refused(reason: .wrongKey, text: "the listener has another cell key"))
         }
@@ -138,7 +147,7 @@ struct CallerHandshake {
                     text: "\(listener.role.words) \(listener.node) listens there"))
         }
         proven = ProvenPeer(identity: listener, instance: 0, version: hello.version)
-        let proof = credentials.key.callerProof(
+        let proof = key.callerProof(
             hello: hello, listener: listener, nonce: challenge.nonce)
         return .send(Proof(proof: proof).frame())
     }
@@ -147,11 +156,16 @@ struct CallerHandshake {
 /// The side that was dialed.
 struct ListenerHandshake {
     private let credentials: Credentials
+    /// Nobody between the hosts hears it.
+    private let isPrivate: Bool
     private let nonce: [UInt8]
-    private var hello: Hello?
+    private var caller: (hello: Hello, pass: KeyRing.Pass)?
+    /// How the caller came in, once he did.
+    var pass: KeyRing.Pass? { caller?.pass }
 
-    init(_ credentials: Credentials, nonce: [UInt8] = freshNonce()) {
+    init(_ credentials: Credentials, isPrivate: Bool, nonce: [UInt8] = freshNonce()) {
         self.credentials = credentials
+        self.isPrivate = isPrivate
         self.nonce = nonce
     }
 
@@ -162,17 +176,18 @@ struct ListenerHandshake {
         switch frame.kind {
         case .refused:
             return .refused(try Refused(frame))
-        case .hello where hello == nil:
+        case .hello where caller == nil:
             return try challenge(frame)
         case .proof:
-            guard let hello else { return misplaced(frame) }
-            let expected = credentials.key.callerProof(
+            guard let (hello, pass) = caller else { return misplaced(frame) }
+            let expected = pass.key.callerProof(
                 hello: hello, listener: credentials.identity, nonce: nonce)
             guard try Proof(frame).proof == expected else {
                 return .refuse(Refused(reason: .wrongKey, text: "the caller has another cell key"))
             }
             let peer = ProvenPeer(
-                identity: hello.identity, instance: hello.instance, version: hello.version)
+                identity: hello.identity, instance: hello.instance, version: hello.version,
+                grant: hello.grant)
             if let refusal = admit(peer) { return .refuse(refusal) }
             return .done(Welcome().frame(), peer)
         default:
@@ -195,8 +210,21 @@ struct ListenerHandshake {
             let text = "this is cell \(credentials.identity.cell)"
             return .refuse(Refused(reason: .otherCell, text: text))
         }
-        self.hello = hello
-        let proof = credentials.key.listenerProof(
+        guard let pass = credentials.keys.pass(of: hello) else {
+            return .refuse(Refused(reason: .wrongKey, text: "the caller has another cell key"))
+        }
+        guard isPrivate || !pass.key.isSecure else {
+            let text =
+                "this cell takes only TLS from other hosts: that needs this release, and the key "
+                + "file as the servers have it"
+            return .refuse(Refused(reason: .wrongKey, text: text))
+        }
+        guard hello.grant == 0 || hello.identity.role == .client else {
+            let text = "a client's key makes no \(hello.identity.role.words)"
+            return .refuse(Refused(reason: .wrongKey, text: text))
+        }
+        caller = (hello, pass)
+        let proof = pass.key.listenerProof(
             hello: hello, listener: credentials.identity, nonce: nonce)
         let answer = Challenge(identity: credentials.identity, nonce: nonce, proof: proof)
         return .send(answer.frame())

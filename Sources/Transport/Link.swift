@@ -17,6 +17,7 @@ import Base
 import Glibc
 package import NIOCore
 import NIOPosix
+import NIOSSL
 import Synchronization
 package import Wire
 
@@ -67,6 +68,8 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     package var tag: UInt64 = 0
 
     private let counters: TransportCounters
+    /// Its bytes come through TLS.
+    private let isSecure: Bool
     private var owner: (any LinkOwner)?
     private var phase = Phase.waiting
     private var opening: Phase
@@ -74,12 +77,15 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     private let parser = FrameParser()
     private var gatherer: FrameGatherer
     private var error: TransportError?
+    /// By which key it was opened.
+    private var pass: KeyRing.Pass?
 
     private init(
-        _ opening: Phase, name: String, owner: any LinkOwner, counters: TransportCounters,
-        on eventLoop: any EventLoop
+        _ opening: Phase, isSecure: Bool, name: String, owner: any LinkOwner,
+        counters: TransportCounters, on eventLoop: any EventLoop
     ) {
         self.opening = opening
+        self.isSecure = isSecure
         self.name = name
         self.owner = owner
         self.counters = counters
@@ -88,17 +94,21 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     }
     /// The side that dialed.
     static func calling(
-        _ handshake: CallerHandshake, name: String, owner: any LinkOwner,
+        _ handshake: CallerHandshake, isSecure: Bool, name: String, owner: any LinkOwner,
         counters: TransportCounters, on eventLoop: any EventLoop
     ) -> Link {
-        Link(.calling(handshake), name: name, owner: owner, counters: counters, on: eventLoop)
+        Link(
+            .calling(handshake), isSecure: isSecure, name: name, owner: owner, counters: counters,
+            on: eventLoop)
     }
     /// The side that was dialed.
     static func listening(
-        _ handshake: ListenerHandshake, name: String, owner: any LinkOwner,
+        _ handshake: ListenerHandshake, isSecure: Bool, name: String, owner: any LinkOwner,
         counters: TransportCounters, on eventLoop: any EventLoop
     ) -> Link {
-        Link(.listening(handshake), name: name, owner: owner, counters: counters, on: eventLoop)
+        Link(
+            .listening(handshake), isSecure: isSecure, name: name, owner: owner, counters: counters,
+            on: eventLoop)
     }
 
     /// Whether frames can be sent.
@@ -207,7 +217,12 @@ extension Link {
         } else {
             try? options.setOption(.tcpOption(Self.userTimeout), value: Self.unheardTime)
         }
-        try? options.setOption(.recvAllocator, value: parser)
+        // What comes encrypted is decrypted elsewhere first.
+        if isSecure {
+            try? options.setOption(.recvAllocator, value: Self.encryptedReads)
+        } else {
+            try? options.setOption(.recvAllocator, value: parser)
+        }
         try? options.setOption(.maxMessagesPerRead, value: Self.readsPerTurn)
     }
     private static var socketBytes: SocketOptionValue { 1 << 20 }
@@ -215,6 +230,9 @@ extension Link {
     private static let unheardTime = SocketOptionValue(
         Limits.unheardTime.nanoseconds / 1_000_000)
     private static var readsPerTurn: UInt { 16 }
+    private static var encryptedReads: AdaptiveRecvByteBufferAllocator {
+        AdaptiveRecvByteBufferAllocator(minimum: 2 << 10, initial: 16 << 10, maximum: 256 << 10)
+    }
 
     /// Called by SwiftNIO.
     package func channelInactive(context: ChannelHandlerContext) {
@@ -224,7 +242,7 @@ extension Link {
     }
     /// Called by SwiftNIO.
     package func errorCaught(context: ChannelHandlerContext, error: any Error) {
-        close(because: .closed(describe(error)))
+        close(because: (error as? NIOSSLError)?.failure ?? .closed(describe(error)))
     }
 
     /// Called by SwiftNIO.
@@ -232,6 +250,9 @@ extension Link {
         var buffer = unwrapInboundIn(data)
         lastRead = .now()
         counters.received.add(UInt64(buffer.readableBytes), ordering: .relaxed)
+        if isOpen, pass?.isGood() == false {
+            return refuse(Refused(reason: .wrongKey, text: "the cell has another key now"))
+        }
         do throws(DecodeError) {
             while isListening, let frame = try parser.next(&buffer) { try receive(frame) }
         } catch {
@@ -278,6 +299,8 @@ extension Link {
             reply(frame)
         case .done(let frame, let peer):
             if let frame { reply(frame) }
+            if case .listening(let handshake) = phase { pass = handshake.pass }
+            if case .calling(let handshake) = phase { pass = handshake.pass }
             self.peer = peer
             parser.headBound = Limits.frameHead
             phase = .open

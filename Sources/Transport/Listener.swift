@@ -25,12 +25,25 @@ package final class Listener: Sendable {
 
     /// Opens `network` (`host:port`) and `socket` (a path), each unless empty. Links live on
     /// `eventLoop` and belong to `owner`; browsers get `pages`. Blocks; not for event loops.
-    /// Error: cannotListen, which names the address.
+    /// `names`: other `host:port`s of it, for its certificate. Error: cannotListen, which
+    /// names the address.
     package static func open(
         network: String, socket: String, credentials: Credentials, owner: any LinkOwner,
-        counters: TransportCounters, on eventLoop: any EventLoop, pages: WebPages? = nil
+        counters: TransportCounters, on eventLoop: any EventLoop, names: [String] = [],
+        pages: WebPages? = nil
     ) throws(TransportError) -> Listener {
-        let bootstrap = bootstrap(credentials, owner, counters, eventLoop, pages)
+        let door = ProtocolChoice.Door(
+            pages: pages, counters: counters, keys: credentials.keys,
+            secure: SecureSide(
+                listening: credentials.keys,
+                names: ["martlet"] + Set(names + [network]).compactMap { NetworkName($0)?.host })
+        ) { channel, isSecure, isPrivate in
+            Link.listening(
+                ListenerHandshake(credentials, isPrivate: isPrivate), isSecure: isSecure,
+                name: channel.remoteAddress.map(NetworkName.text) ?? "unix", owner: owner,
+                counters: counters, on: channel.eventLoop)
+        }
+        let bootstrap = bootstrap(door, eventLoop)
         var channels: [any Channel] = []
         var address = PeerAddress(network: "", socket: socket, machine: Machine.bootID)
         do throws(TransportError) {
@@ -64,8 +77,7 @@ package final class Listener: Sendable {
     }
 
     private static func bootstrap(
-        _ credentials: Credentials, _ owner: any LinkOwner, _ counters: TransportCounters,
-        _ eventLoop: any EventLoop, _ pages: WebPages?
+        _ door: ProtocolChoice.Door, _ eventLoop: any EventLoop
     ) -> ServerBootstrap {
         ServerBootstrap(group: eventLoop)
             .serverChannelOption(.backlog, value: 1_024)
@@ -78,6 +90,7 @@ package final class Listener: Sendable {
             }
             .childChannelInitializer { channel in
                 channel.eventLoop.makeCompletedFuture {
+                    let counters = door.counters
                     guard counters.open.load(ordering: .relaxed) < Limits.connections else {
                         counters.refusedHandshakes.add(1, ordering: .relaxed)
                         throw TooManyConnections()
@@ -87,19 +100,7 @@ package final class Listener: Sendable {
                     channel.closeFuture.whenComplete { _ in
                         counters.open.subtract(1, ordering: .relaxed)
                     }
-                    let makeLink = {
-                        Link.listening(
-                            ListenerHandshake(credentials),
-                            name: channel.remoteAddress.map(NetworkName.text) ?? "unix",
-                            owner: owner, counters: counters, on: channel.eventLoop)
-                    }
-                    let handlers = channel.pipeline.syncOperations
-                    if let pages {
-                        try handlers.addHandler(
-                            ProtocolChoice(pages: pages, counters: counters, makeLink: makeLink))
-                    } else {
-                        try handlers.addHandler(makeLink())
-                    }
+                    try channel.pipeline.syncOperations.addHandler(ProtocolChoice(door))
                 }
             }
     }

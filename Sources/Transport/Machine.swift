@@ -40,7 +40,25 @@ struct NetworkName: Hashable {
     }
 }
 
+extension SocketAddress {
+    /// Whether only this machine has it: a Unix socket, or the loopback interface.
+    var isLocal: Bool {
+        guard let host = ipAddress else { return true }
+        return host.hasPrefix("127.") || host == "::1" || host.hasPrefix("::ffff:127.")
+    }
+}
+
 extension PeerAddress {
+    /// Whether others may hear what is said there.
+    var isElsewhere: Bool { usableSocket == nil && isOnNetwork }
+    /// Whether its host and port are more than this machine's own.
+    package var isOnNetwork: Bool {
+        guard let name = NetworkName(network) else { return false }
+        guard let plain = try? SocketAddress(ipAddress: name.host, port: name.port) else {
+            return name.host != "localhost"
+        }
+        return !plain.isLocal
+    }
     /// The Unix socket, where this process can use it: same machine, and a path that fits.
     package var usableSocket: String? {
         guard !socket.isEmpty, !machine.isEmpty, machine == Machine.bootID,

@@ -3,6 +3,7 @@
 //
 //   first bytes        the connection
 //   none for 2 s       closed
+//   of TLS             encrypted from here on, and looked at anew within
 //   of a frame         a link, as if it had been one from the start
 //   a letter of HTTP   HTTP/1.1, where the listener has pages; questions only
 //
@@ -14,6 +15,7 @@ import NIOCore
 import NIOHTTP1
 import NIOPosix
 import Synchronization
+import Wire
 
 /// What a browser asks for.
 package struct WebRequest: Sendable {
@@ -57,39 +59,69 @@ package typealias WebPages =
 /// Looks at the first bytes of a connection.
 final class ProtocolChoice: ChannelInboundHandler, RemovableChannelHandler, @unchecked Sendable {
     typealias InboundIn = ByteBuffer
+    /// What a listener has behind it.
+    struct Door: Sendable {
+        var pages: WebPages?
+        var counters: TransportCounters
+        var keys: KeyRing
+        var secure: SecureSide
+        var makeLink: @Sendable (any Channel, _ isSecure: Bool, _ isPrivate: Bool) -> Link
+    }
     private static let patience = TimeAmount.nanoseconds(Limits.connectTimeout.nanoseconds)
+    /// How TLS begins: with a handshake.
+    private static let secureStart: UInt8 = 0x16
 
-    private let makeLink: () -> Link
-    private let pages: WebPages
-    private let counters: TransportCounters
+    private let door: Door
+    /// It looks at what TLS decrypted.
+    private let isSecure: Bool
     private var hasChosen = false
 
-    init(pages: @escaping WebPages, counters: TransportCounters, makeLink: @escaping () -> Link) {
-        self.pages = pages
-        self.counters = counters
-        self.makeLink = makeLink
+    init(_ door: Door, isSecure: Bool = false) {
+        self.door = door
+        self.isSecure = isSecure
     }
 
     func channelActive(context: ChannelHandlerContext) {
         let channel = context.channel
         context.eventLoop.scheduleTask(in: Self.patience) {
             guard !self.hasChosen else { return }
-            self.counters.refusedHandshakes.add(1, ordering: .relaxed)
-            channel.close(promise: nil)
+            self.refuse(channel)
         }
+    }
+    /// TLS came to nothing.
+    func errorCaught(context: ChannelHandlerContext, error: any Error) {
+        guard !hasChosen else { return }
+        refuse(context.channel)
+    }
+    private func refuse(_ channel: any Channel) {
+        hasChosen = true
+        door.counters.refusedHandshakes.add(1, ordering: .relaxed)
+        channel.close(promise: nil)
     }
 
     func channelRead(context: ChannelHandlerContext, data: NIOAny) {
         let buffer = unwrapInboundIn(data)
-        guard let first = buffer.getInteger(at: buffer.readerIndex, as: UInt8.self) else { return }
+        guard !hasChosen,
+            let first = buffer.getInteger(at: buffer.readerIndex, as: UInt8.self)
+        else { return }
         hasChosen = true
         let handlers = context.pipeline.syncOperations
+        let channel = context.channel
+        let isPrivate = isSecure || (channel.remoteAddress?.isLocal ?? true)
         do {
             // Frames begin with an M, as no method of HTTP does that anybody has.
-            if first != UInt8(ascii: "M"), (0x41...0x5A).contains(first) {
-                try PageHandler.add(to: context.channel, pages, counters)
+            if first == Self.secureStart, !isSecure {
+                try handlers.addHandler(
+                    ProtocolChoice(door, isSecure: true), position: .after(self))
+                try handlers.addHandler(door.secure.handler(), position: .after(self))
+            } else if let pages = door.pages, first != UInt8(ascii: "M"),
+                (0x41...0x5A).contains(first)
+            {
+                let isOpen = isPrivate || door.keys.all.contains { !$0.isSecure }
+                try PageHandler.add(to: channel, isOpen ? pages : Self.pointToTLS, door.counters)
             } else {
-                try handlers.addHandler(makeLink(), position: .after(self))
+                try handlers.addHandler(
+                    door.makeLink(channel, isSecure, isPrivate), position: .after(self))
             }
         } catch {
             return context.close(promise: nil)
@@ -97,6 +129,10 @@ final class ProtocolChoice: ChannelInboundHandler, RemovableChannelHandler, @unc
         context.fireChannelActive()
         context.fireChannelRead(data)
         handlers.removeHandler(context: context, promise: nil)
+    }
+
+    private static let pointToTLS: WebPages = { _, reply in
+        reply(WebReply(status: 426, "this cell takes only TLS from other hosts: ask https://"))
     }
 }
 

@@ -10,22 +10,23 @@ package struct ChunkContext: Hashable, Sendable {
     package var session: SessionID
     /// For fencing (part of every request from the start).
     package var sessionEpoch: UInt32
-    /// A capability token of up to 64 bytes; empty until tokens are issued.
-    package var token: [UInt8]
+    /// Of a guest: one for each chunk of the request.
+    package var permits: [Permit]
     /// The file's truncation number as the client knows it.
     package var truncation: UInt32
     /// The cuts that go through this chunk: sizes are offsets in the chunk, below 64 MiB.
     package var cuts: [Cut]
 
-    /// A context without a token.
+    /// All fields at once.
     package init(
-        set: SetID, epoch: Epoch, session: SessionID, truncation: UInt32, cuts: [Cut]
+        set: SetID, epoch: Epoch, session: SessionID, truncation: UInt32, cuts: [Cut],
+        permits: [Permit] = []
     ) {
         self.set = set
         self.epoch = epoch
         self.session = session
         sessionEpoch = 0
-        token = []
+        self.permits = permits
         self.truncation = truncation
         self.cuts = cuts
     }
@@ -34,7 +35,7 @@ package struct ChunkContext: Hashable, Sendable {
         writer.write(epoch)
         writer.write(session)
         writer.write(sessionEpoch)
-        writer.writeBytes(token)
+        writer.writeList(permits) { $1.encode(into: &$0) }
         writer.write(truncation)
         writer.writeList(cuts) { $1.encode(into: &$0) }
     }
@@ -43,7 +44,9 @@ package struct ChunkContext: Hashable, Sendable {
         epoch = try reader.read()
         session = try reader.read()
         sessionEpoch = try reader.read()
-        token = Array(try reader.readBytes(bound: 64))
+        permits = try reader.readList(bound: WriteRequest.extents) {
+            (reader) throws(DecodeError) in try Permit(from: &reader)
+        }
         truncation = try reader.read()
         cuts = try reader.readList(bound: Limits.cuts) { (reader) throws(DecodeError) in
             try Cut(from: &reader)
@@ -74,6 +77,8 @@ package enum ChunkStatus: UInt8, Hashable, Sendable, CaseIterable {
     case fenced = 9
     /// The request breaks a rule of its format.
     case invalid = 10
+    /// The client is a guest and shows no permit for this that holds.
+    case unpermitted = 11
 }
 
 extension ChunkStatus {

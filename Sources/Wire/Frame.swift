@@ -35,6 +35,7 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case snapshot = 65
     case report = 80
     case orders = 81
+    case permits = 82
     case measures = 96
 }
 

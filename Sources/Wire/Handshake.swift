@@ -1,7 +1,7 @@
 // The handshake: both sides prove that they have the cell key before anything else is said.
 //
 //   caller                                   listener
-//     hello {version, cell, role, node, instance, nonce a}  ──►
+//     hello {version, cell, role, node, instance, nonce a, keys}  ──►
 //     ◄──  challenge {cell, role, node, nonce b, HMAC(key, "listener" a b …)}
 //     proof {HMAC(key, "caller" a b …)}           ──►
 //     ◄──  welcome            or, at any time, refused {reason}
@@ -9,6 +9,7 @@
 // Invariants:
 //  1. Nonces are 32 random bytes, never used twice.
 //  2. Each proof covers both nonces, the cell, and who both sides say they are.
+//  3. Between hosts it is said within TLS, if the key asks for it (Transport/Secure.swift).
 
 package import Base
 
@@ -32,7 +33,7 @@ package struct PeerIdentity: Hashable, Sendable {
         self.role = role
         self.node = node
     }
-    fileprivate func encode(into writer: inout ByteWriter) {
+    func encode(into writer: inout ByteWriter) {
         writer.write(cell)
         writer.write(role.rawValue)
         writer.write(node)
@@ -55,37 +56,61 @@ package struct Hello: Message {
     /// a tag of its own, and is sent only to who speaks the version that it came with.
     ///
     ///   4   what operators set, events, measures
-    package static let versions: ClosedRange<UInt16> = 3...4
+    ///   5   TLS, keys of clients; a hello says which keys the caller has
+    package static let versions: ClosedRange<UInt16> = 3...5
     /// The one with what operators set, events and measures.
     package static let withFacts: UInt16 = 4
+    /// The one with TLS and keys of clients.
+    package static let withKeys: UInt16 = 5
+    /// The one with which a format of the masters' log came.
+    package static func version(ofFormat format: UInt16) -> UInt16 {
+        [versions.lowerBound, withFacts, withKeys][Int(format)]
+    }
+    /// Keys of one process: the new and the old one, while the cell's key changes.
+    package static let mostKeys = 2
     package var version: UInt16
     package var identity: PeerIdentity
     /// Random for each start of a process: tells two processes with one identity apart.
     package var instance: UInt64
     /// 32 random bytes.
     package var nonce: [UInt8]
+    /// The names of the keys that the caller has; none before version 5.
+    package var keys: [UInt64] = []
+    /// The number of a client's own key (`CellKey.Grant`); 0: it is the cell's.
+    package var grant: UInt64 = 0
 
     /// All fields at once; in the newest version, unless an older one is asked for.
     package init(
         identity: PeerIdentity, instance: UInt64 = 0, nonce: [UInt8],
-        version: UInt16 = Self.versions.upperBound
+        version: UInt16 = Self.versions.upperBound, keys: [CellKey] = []
     ) {
         self.version = version
         self.identity = identity
         self.instance = instance
         self.nonce = nonce
+        guard version >= Self.withKeys else { return }
+        self.keys = keys.map(\.name)
+        grant = keys.first?.grant?.id ?? 0
     }
     package func encode(into writer: inout ByteWriter) {
         writer.write(version)
         identity.encode(into: &writer)
         writer.write(instance)
         writer.append(nonce)
+        guard version >= Self.withKeys else { return }
+        writer.writeList(keys) { $0.write($1) }
+        writer.write(grant)
     }
     package init(from reader: inout ByteReader, payload: inout ByteReader) throws(DecodeError) {
         version = try reader.read()
         identity = try PeerIdentity(from: &reader)
         instance = try reader.read()
         nonce = Array(try reader.take(32))
+        guard version >= Self.withKeys else { return }
+        keys = try reader.readList(bound: Self.mostKeys) { (reader) throws(DecodeError) in
+            try reader.read()
+        }
+        grant = try reader.read()
     }
 }
 
@@ -172,54 +197,5 @@ package struct Refused: Message {
         }
         self.reason = reason
         text = try reader.readString(bound: 1_000)
-    }
-}
-
-extension Sequence<UInt8> {
-    /// Two digits for each.
-    package var hexadecimal: String {
-        map { ($0 < 16 ? "0" : "") + String($0, radix: 16) }.joined()
-    }
-}
-
-/// The key of a cell and the proofs made with it.
-package struct CellKey: Hashable, Sendable {
-    private let bytes: [UInt8]
-
-    /// The 32 bytes of a key; nil for any other count.
-    package init?(bytes: [UInt8]) {
-        guard bytes.count == 32 else { return nil }
-        self.bytes = bytes
-    }
-    /// 64 hexadecimal digits, as in a key file; nil for anything else.
-    package init?(hexadecimal text: some StringProtocol) {
-        let digits = Array(text)
-        guard digits.count == 64 else { return nil }
-        self.init(
-            bytes: stride(from: 0, to: 64, by: 2).compactMap {
-                UInt8(String(digits[$0...($0 + 1)]), radix: 16)
-            })
-    }
-    /// What opens the pages of the cell's masters, and nothing else: it does not tell the key.
-    package var pageKey: String {
-        Digest(hmacOf: Array("martlet pages".utf8), key: bytes).bytes.hexadecimal
-    }
-    /// The proof that the listener has the key.
-    package func listenerProof(hello: Hello, listener: PeerIdentity, nonce: [UInt8]) -> Digest {
-        proof("martlet listener", hello, listener, nonce)
-    }
-    /// The proof that the caller has the key.
-    package func callerProof(hello: Hello, listener: PeerIdentity, nonce: [UInt8]) -> Digest {
-        proof("martlet caller", hello, listener, nonce)
-    }
-    private func proof(
-        _ label: String, _ hello: Hello, _ listener: PeerIdentity, _ nonce: [UInt8]
-    ) -> Digest {
-        var writer = ByteWriter(capacity: 192)
-        writer.write(label)
-        hello.encode(into: &writer)
-        listener.encode(into: &writer)
-        writer.append(nonce)
-        return Digest(hmacOf: writer.bytes, key: bytes)
     }
 }

@@ -17,6 +17,7 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
     case connections = "martlet_connections"
     case badFrames = "martlet_bad_frames_total"
     case refused = "martlet_refused_connections_total"
+    case unpermitted = "martlet_unpermitted_requests_total"
     // Masters
     case leads = "martlet_master_leads"
     case chosenSlot = "martlet_log_chosen_slot"
@@ -86,6 +87,7 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
         case .connections: "Open connections that others made."
         case .badFrames: "Frames that did not decode; each ended its connection."
         case .refused: "Callers that were turned away, or never said who they are."
+        case .unpermitted: "Requests that a client's own key did not open."
         case .leads: "1 if this master leads."
         case .chosenSlot: "The last slot of the log that is known to be chosen."
         case .appliedSlot: "The last slot of the log that was applied."

@@ -69,6 +69,25 @@ package enum MetadataQuery: Hashable, Sendable {
     case facts
     /// -> events: those after this one, some of them at a time
     case events(after: UInt64)
+    /// -> keys: all; a guest gets its own
+    case keys
+    /// -> permits: for those of the chunks that a file has which this guest reaches
+    case permits([ChunkID])
+
+    /// The inodes that it is about, or the directory of a name.
+    package var subjects: [InodeID] {
+        switch self {
+        case .lookup(let inode, _), .attributes(let inode), .readLink(let inode),
+            .readDirectory(let inode, _, _, _), .extendedAttribute(let inode, _),
+            .extendedAttributes(let inode), .layout(let inode, _, _), .open(let inode),
+            .share(let inode, _, _), .content(let inode, _):
+            [inode]
+        case .look(let files): files.map(\.inode)
+        case .obstacle(let lock), .awaitLock(let lock, _): [lock.inode]
+        case .permits(let chunks): chunks.map(\.inode)
+        default: []
+        }
+    }
 }
 
 /// A client's request to the masters.
@@ -99,7 +118,8 @@ package struct MetadataRequest: Message {
     package var version: UInt16 {
         switch body {
         case .query(.facts), .query(.events): Hello.withFacts
-        case .change(.operate(let operation)) where operation.format > 0: Hello.withFacts
+        case .query(.keys), .query(.permits): Hello.withKeys
+        case .change(.operate(let operation)): Hello.version(ofFormat: operation.format)
         default: Hello.versions.lowerBound
         }
     }
@@ -156,6 +176,10 @@ package enum MetadataReply: Message {
     case content(DirectoryContent)
     case facts(CellFacts)
     case events([CellEvent])
+    case keys([ClientKey])
+    case permits([Permit])
+    /// Another answer, to a guest, with permits for chunks that it tells of.
+    indirect case permitted([Permit], MetadataReply)
 }
 
 /// What one master knows of all of them.

@@ -60,17 +60,47 @@ extension MetadataReply {
         case .content(let content):
             writer.write(30 as UInt8)
             content.encode(into: &writer)
+        case .facts, .events, .keys, .permits, .permitted: encodeNewer(into: &writer)
+        }
+    }
+    /// What came with later versions of the protocol.
+    private func encodeNewer(into writer: inout ByteWriter) {
+        switch self {
         case .facts(let facts):
             writer.write(31 as UInt8)
             facts.encode(into: &writer)
         case .events(let events):
             writer.write(32 as UInt8)
             writer.writeList(events) { $1.encode(into: &$0) }
+        case .keys(let keys):
+            writer.write(33 as UInt8)
+            writer.writeList(keys) { $1.encode(into: &$0) }
+        case .permits(let permits):
+            writer.write(34 as UInt8)
+            writer.writeList(permits) { $1.encode(into: &$0) }
+        case .permitted(let permits, let reply):
+            writer.write(35 as UInt8)
+            writer.writeList(permits) { $1.encode(into: &$0) }
+            reply.encode(into: &writer)
+        default: preconditionFailure("coded above")
         }
     }
 
     package init(from reader: inout ByteReader, payload: inout ByteReader) throws(DecodeError) {
         let tag = try reader.read(UInt8.self)
+        if tag == 35 {
+            let permits = try Self.readPermits(&reader)
+            self = .permitted(permits, try Self(tag: try reader.read(), from: &reader))
+        } else {
+            try self.init(tag: tag, from: &reader)
+        }
+    }
+    private static func readPermits(_ reader: inout ByteReader) throws(DecodeError) -> [Permit] {
+        try reader.readList(bound: Permit.most) { (reader) throws(DecodeError) in
+            try Permit(from: &reader)
+        }
+    }
+    private init(tag: UInt8, from reader: inout ByteReader) throws(DecodeError) {
         switch tag {
         case 1: self = .outcome(try Outcome(from: &reader))
         case 2:
@@ -128,6 +158,12 @@ extension MetadataReply {
                 try reader.readList(bound: CellEvent.page) { (reader) throws(DecodeError) in
                     try CellEvent(from: &reader)
                 })
+        case 33:
+            self = .keys(
+                try reader.readList(bound: ClientKey.bound) { (reader) throws(DecodeError) in
+                    try ClientKey(from: &reader)
+                })
+        case 34: self = .permits(try Self.readPermits(&reader))
         default: throw .invalid(field: "metadata reply", value: UInt64(tag))
         }
     }

@@ -143,6 +143,10 @@ extension MetadataQuery {
         case .events(let last):
             writer.write(29 as UInt8)
             writer.write(last)
+        case .keys: writer.write(30 as UInt8)
+        case .permits(let chunks):
+            writer.write(31 as UInt8)
+            writer.writeList(chunks) { $0.write($1) }
         default: preconditionFailure("coded above")
         }
     }
@@ -206,6 +210,12 @@ extension MetadataQuery {
         case 23: self = .clients(after: try reader.read())
         case 28: self = .facts
         case 29: self = .events(after: try reader.read())
+        case 30: self = .keys
+        case 31:
+            self = .permits(
+                try reader.readList(bound: Permit.most) { (reader) throws(DecodeError) in
+                    try reader.readChunk()
+                })
         default: throw .invalid(field: "metadata query", value: UInt64(tag))
         }
     }

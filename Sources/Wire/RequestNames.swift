@@ -9,7 +9,8 @@ package enum RequestNames {
         "", "lookup", "attributes", "readLink", "readDirectory", "extendedAttribute",
         "extendedAttributes", "layout", "open", "close", "sets", "statistics", "status", "map",
         "operations", "masters", "order", "snapshot", "part", "obstacle", "awaitLock", "wanted",
-        "look", "clients", "content", "opened", "share", "unshare", "facts", "events",
+        "look", "clients", "content", "opened", "share", "unshare", "facts", "events", "keys",
+        "permits",
     ]
     package static let changes = [
         "", "create", "link", "unlink", "removeDirectory", "rename", "setAttributes", "truncate",

@@ -17,7 +17,7 @@ struct Cat: ParsableCommand {
         let paths = try paths.map { (text) throws(CommandFailure) in
             text == "-" ? nil : try RemotePath(text)
         }
-        let fileSystem = try cell.connect("cat")
+        let fileSystem = try cell.connect("cat", forFiles: true)
         defer { fileSystem.close() }
         let buffer = UnsafeMutableRawBufferPointer.allocate(byteCount: 1 << 20, alignment: 4_096)
         defer { buffer.deallocate() }

@@ -8,6 +8,7 @@
 import Base
 import Client
 import Glibc
+import Transport
 import Wire
 
 /// One process of the cell.
@@ -173,12 +174,12 @@ struct CellFolder: Sendable {
         _ = Daemon(folder: self, name: member.name).stop(patience: .seconds(5))
     }
 
-    /// How a client on this machine reaches the cell.
-    func target() throws(CommandFailure) -> CellTarget {
+    /// How a client on this machine reaches the cell, by the cell's key if no other is named.
+    func target(key: String? = nil) throws(CommandFailure) -> CellTarget {
         let description = try description()
-        let key = try KeyFile(reading: keyPath)
+        let keys = KeyRing(try KeyFile(reading: key ?? keyPath).keys)
         return CellTarget(
-            cell: description.cell, key: key.key,
+            cell: description.cell, keys: keys,
             masters: description.masters.map { master in
                 MasterTarget(
                     id: MasterID(rawValue: UInt16(master.id)), address: address(of: master))
@@ -203,30 +204,6 @@ struct CellFolder: Sendable {
             throw CommandFailure(
                 .failed, "\(path): another `martlet up` or `down` is at work there")
         }
-    }
-}
-
-/// A file with the cell's key and id: 64 hexadecimal digits, a blank, 32 hexadecimal digits. The
-/// id may be missing where it is known from cell.json.
-struct KeyFile: Sendable {
-    let key: CellKey
-    let cell: CellID?
-
-    init(reading path: String) throws(CommandFailure) {
-        warnOfReadableKey(path)
-        let words = try LocalFile.read(path, bound: 1_000, as: "cell key (martlet init makes one)")
-            .text
-            .split(whereSeparator: { $0 == " " || $0 == "\n" })
-        guard let key = words.first.flatMap({ CellKey(hexadecimal: $0) })
-        else { throw CommandFailure(.denied, "\(path) holds no cell key (64 hexadecimal digits)") }
-        self.key = key
-        cell = words.count > 1 ? CellID(hexadecimal: words[1]) : nil
-    }
-
-    /// Makes a new cell's key file, readable by its owner only.
-    static func make(at path: String, cell: CellID) throws(CommandFailure) {
-        let line = "\(randomBytes(32).hexadecimal) \(cell)\n"
-        try LocalFile.write(Array(line.utf8), to: path, mode: 0o600)
     }
 }
 

@@ -4,6 +4,7 @@ import ArgumentParser
 import Base
 import Client
 import Glibc
+import Transport
 import Wire
 
 /// The options of every command that talks to a cell.
@@ -14,12 +15,13 @@ struct CellOptions: ParsableArguments {
             Also from MARTLET_CELL.
             """)
     var cell: String?
-    @Option(help: "The key file, where the cell is a list of hosts. Also from MARTLET_KEY.")
+    @Option(help: "The key file; a folder has the cell's own. Also from MARTLET_KEY.")
     var key: String?
     @Option(help: "Give up after so many seconds without an answer.")
     var deadline: Double = Limits.commandDeadline.seconds
 
-    func validate() throws {
+    func validate() throws { try Self.check(deadline: deadline) }
+    static func check(deadline: Double) throws {
         if !(deadline > 0 && deadline < 1e9) {
             throw ValidationError("--deadline must be a number of seconds above 0")
         }
@@ -27,12 +29,14 @@ struct CellOptions: ParsableArguments {
 
     var interval: Interval { Interval(nanoseconds: Int64(deadline * 1e9)) }
 
-    /// Connects, within the deadline.
-    func connect(_ label: String) throws(CommandFailure) -> FileSystem {
+    /// Connects, within the deadline. `forFiles`: a client's own key is enough for the command.
+    func connect(_ label: String, forFiles: Bool = false) throws(CommandFailure) -> FileSystem {
         let address = try address()
         try address.checkHosts()
+        let target = forFiles ? try address.target() : try target()
+        KeyFile.follow(address.keyPath, target.keys, of: target.cell)
         return try Self.connect(
-            to: try address.target(),
+            to: target,
             ClientOptions(label: "martlet \(label)", deadline: interval))
     }
 
@@ -49,15 +53,24 @@ struct CellOptions: ParsableArguments {
         return fileSystem
     }
 
-    /// The cell that is meant.
-    func target() throws(CommandFailure) -> CellTarget { try address().target() }
+    /// The cell that is meant, for its operator.
+    func target() throws(CommandFailure) -> CellTarget {
+        let address = try address()
+        let target = try address.target()
+        guard target.keys.current.grant == nil else {
+            throw CommandFailure(
+                .denied,
+                "\(address.keyPath) is a client's key, for files only: this needs the cell's")
+        }
+        return target
+    }
 
     /// Its folder, if it has one.
     func folder() throws(CommandFailure) -> CellFolder? {
-        if case .folder(let folder) = try address() { folder } else { nil }
+        if case .folder(let folder, _) = try address() { folder } else { nil }
     }
 
-    private func address() throws(CommandFailure) -> CellAddress {
+    func address() throws(CommandFailure) -> CellAddress {
         guard let choice = try choice() else {
             throw CommandFailure(
                 .usage,
@@ -98,7 +111,7 @@ struct CellChoice {
         var from: String
     }
     let cell: Told
-    /// Nil for a folder, which has its own.
+    /// Nil: that of the folder.
     let key: Told?
     let address: CellAddress
 
@@ -106,13 +119,13 @@ struct CellChoice {
     /// cell; with a key hosts, else the name of a cell that a file has.
     init(_ text: String, from: String = "", key: String?) throws(CommandFailure) {
         if text.hasPrefix("/") || text.hasPrefix(".") || CellFolder(text).isCell {
-            self.init(cell: Told(value: text, from: from), key: nil)
+            self.init(folder: Told(value: text, from: from), key: Self.key(key))
         } else if let key = Self.key(key) {
-            self.init(cell: Told(value: text, from: from), key: key)
+            self.init(hosts: Told(value: text, from: from), key: key)
         } else if let file = try CellFile.named(text) {
             try self.init(file, key: nil)
         } else if LocalFile.exists(text) {
-            self.init(cell: Told(value: text, from: from), key: nil)
+            self.init(folder: Told(value: text, from: from), key: nil)
         } else {
             let names = CellFile.names
             throw CommandFailure(
@@ -125,22 +138,29 @@ struct CellChoice {
     }
     init(_ file: CellFile, key: String?) throws(CommandFailure) {
         let told = Told(value: file.cell, from: file.path)
-        let isFolder = file.cell.hasPrefix("/")
         let key = Self.key(key) ?? file.key.map { Told(value: $0, from: file.path) }
-        guard isFolder || key != nil else {
+        if file.cell.hasPrefix("/") {
+            self.init(folder: told, key: key)
+        } else if let key {
+            self.init(hosts: told, key: key)
+        } else {
             throw CommandFailure(.usage, "\(file.path) does not say which key the cell has")
         }
-        self.init(cell: told, key: isFolder ? nil : key)
     }
-    private init(cell: Told, key: Told?) {
-        self.cell = cell
+    private init(hosts: Told, key: Told) {
+        cell = hosts
         self.key = key
-        address =
-            key.map { key in
-                .hosts(
-                    cell.value.split(separator: ",").map { String($0.drop { $0 == " " }) },
-                    key: key.value)
-            } ?? .folder(CellFolder(cell.value))
+        address = .hosts(
+            hosts.value.split(separator: ",").map { String($0.drop { $0 == " " }) }, key: key.value)
+    }
+    /// Who names a client's key beside a folder must not get the folder's own, nor by a slip in
+    /// that name. A cell's key, and what the variable says of other cells, count for nothing there.
+    private init(folder: Told, key: Told?) {
+        let text = key.flatMap { try? LocalFile.read($0.value).text }
+        let file = text.flatMap { try? KeyFile($0, from: "") }
+        cell = folder
+        self.key = file.map { $0.grant != nil } ?? (key?.from != "MARTLET_KEY") ? key : nil
+        address = .folder(CellFolder(folder.value), key: self.key?.value)
     }
     private static func key(_ given: String?) -> Told? {
         given.map { Told(value: $0, from: "--key") }
@@ -150,25 +170,26 @@ struct CellChoice {
 
 /// Where a cell is.
 enum CellAddress {
-    case folder(CellFolder)
+    /// `key`: a client's own, in place of the folder's.
+    case folder(CellFolder, key: String?)
     case hosts([String], key: String)
+
+    var keyPath: String {
+        switch self {
+        case .folder(let folder, let key): key ?? folder.keyPath
+        case .hosts(_, let path): path
+        }
+    }
 
     func target() throws(CommandFailure) -> CellTarget {
         switch self {
-        case .folder(let folder): return try folder.target()
+        case .folder(let folder, let key): return try folder.target(key: key)
         case .hosts(let hosts, let path):
             let file = try KeyFile(reading: path)
             guard let cell = file.cell else {
                 throw CommandFailure(.denied, "\(path) names no cell id after the key")
             }
-            return CellTarget(
-                cell: cell, key: file.key,
-                masters: try hosts.map { (host) throws(CommandFailure) in
-                    MasterTarget(
-                        id: nil,
-                        address: PeerAddress(
-                            network: try networkAddress(host), socket: "", machine: ""))
-                })
+            return try CellTarget(cell, file, hosts: hosts)
         }
     }
 
@@ -194,6 +215,18 @@ enum CellAddress {
     /// `HOST:PORT`, with the default port if there is none.
     static func address(_ host: String, port: Int) -> String {
         host.contains(":") && !host.hasSuffix("]") ? host : "\(host):\(port)"
+    }
+}
+
+extension CellTarget {
+    /// By masters that are known as HOST[:PORT] only.
+    init(_ cell: CellID, _ file: KeyFile, hosts: [String]) throws(CommandFailure) {
+        guard !hosts.isEmpty else { throw CommandFailure(.usage, "no master is named") }
+        let masters = try hosts.map { (host) throws(CommandFailure) in
+            let address = PeerAddress(network: try networkAddress(host), socket: "", machine: "")
+            return MasterTarget(id: nil, address: address)
+        }
+        self.init(cell: cell, keys: KeyRing(file.keys), masters: masters)
     }
 }
 

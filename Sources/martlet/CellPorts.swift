@@ -39,7 +39,7 @@ enum CellPorts {
         let there = MasterTarget(
             id: MasterID(rawValue: UInt16(member.id)),
             address: PeerAddress(network: member.address, socket: "", machine: ""))
-        guard (try? there.ask(cell.cell, cell.key)) != nil else { return }
+        guard (try? there.ask(cell.cell, cell.keys)) != nil else { return }
         throw CommandFailure(
             .refusedAsUnsafe,
             "\(folder.path) is a copy of a cell that runs on this machine (\(member.name) answers "

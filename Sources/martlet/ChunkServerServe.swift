@@ -81,7 +81,7 @@ struct ChunkServerServe: ParsableCommand {
                 "others are told to reach this server at \(server.listen): give --address "
                     + "HOST:PORT with the name or address of this host")
         }
-        let (key, cell) = try server.prepare(mark: ServerDisks.identityFile)
+        let (keys, cell) = try server.prepare(mark: ServerDisks.identityFile)
         let name = name ?? address ?? server.listen
         let logger = Logger(label: name)
         let paths = disk.isEmpty ? [server.dir + "/disk"] : disk
@@ -112,7 +112,7 @@ struct ChunkServerServe: ParsableCommand {
                 index: IndexConfiguration(memory: Amounts.bytes(indexMemory) ?? 1))
             try running.start(
                 server.configuration(
-                    identity, key, masters, disk: disk.path, position: position, told: address),
+                    identity, keys, masters, disk: disk.path, position: position, told: address),
                 options, Logger(label: disk.name))
         }
         waitForEndingSignal(logger)

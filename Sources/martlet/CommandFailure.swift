@@ -37,7 +37,7 @@ struct CommandFailure: Error, Sendable {
         let status: ExitStatus =
             switch error {
             case .notFound, .stale: .notFound
-            case .accessDenied, .notPermitted: .denied
+            case .accessDenied, .notPermitted, .readOnly: .denied
             case .timedOut: .timedOut
             case .interrupted: .interrupted
             default: .failed
@@ -72,6 +72,10 @@ struct CommandFailure: Error, Sendable {
             self.init(.usage, "no master answers there: \(text)")
         case .refused(let reason, let text):
             self.init(.failed, "the cell refuses the connection (\(reason)): \(text)")
+        case .revoked:
+            self.init(
+                .denied,
+                "this key was revoked, or its time is over: `martlet key new` makes another")
         case .session(let text):
             self.init(.unreachable, "the masters open no session: \(text)")
         }

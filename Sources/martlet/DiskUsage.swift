@@ -28,7 +28,7 @@ struct DiskUsage: ParsableCommand {
 
     mutating func run() throws {
         let paths = try paths.map { (text) throws(CommandFailure) in try RemotePath(text) }
-        let fileSystem = try cell.connect("du")
+        let fileSystem = try cell.connect("du", forFiles: true)
         defer { fileSystem.close() }
         var entries: [JSON] = []
         for path in paths {
@@ -92,7 +92,7 @@ struct DiskFree: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let fileSystem = try cell.connect("df")
+        let fileSystem = try cell.connect("df", forFiles: true)
         defer { fileSystem.close() }
         let found = try attempt("df") { () throws(FileError) in try fileSystem.statistics() }
         let used = found.capacity - min(found.capacity, found.free)

@@ -76,6 +76,9 @@ extension CellEvent {
         case .trashEmptied: "the trash was emptied"
         case .format: "all masters understand format \(subject) of the log"
         case .adoption: "the sets of a dump were to go on"
+        case .keyMade: "key \(name) was made"
+        case .keyRevoked: "key \(name) opens nothing any more"
+        case .joined: "a host joined by \(name)"
         default: preconditionFailure("described above")
         }
     }

@@ -35,7 +35,7 @@ struct Get: ParsableCommand {
         let stream = try Self.stream(target)
         let tally = Tally()
         tally.stopOnSignals()
-        let fileSystem = try cell.connect("get")
+        let fileSystem = try cell.connect("get", forFiles: true)
         let download = Download(fileSystem: fileSystem, options: transfer, tally: tally)
         tally.showProgress(!transfer.quiet && !transfer.json)
         download.run(sources, to: target, stream, isInto: isInto)

@@ -53,7 +53,7 @@ struct Health: ParsableCommand {
         let up = status.masters.filter(\.isUp)
         let free = inParallel(up, threads: up.count) { master in
             let known = MasterTarget(id: master.id, address: master.address)
-            return (try? known.ask(target.cell, target.key))?.free ?? .max
+            return (try? known.ask(target.cell, target.keys))?.free ?? .max
         }
         return zip(up, free).filter { $0.1 < 2 * UInt64(Limits.segment) }.map(\.0.id)
     }

@@ -8,8 +8,8 @@ struct Initialize: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "init", abstract: "Make the id and key of a cell on several hosts.",
         discussion: """
-            Prints the commands that start its servers. The key file must be on every host, and \
-            secret.
+            Prints the commands that start its servers. The key file must be on every server, and \
+            secret. Between hosts the cell speaks TLS.
             """)
 
     @Option(help: "The masters' hosts: HOST[:PORT],… (1, 3, 5 or 7 of them).")

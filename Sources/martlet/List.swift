@@ -20,7 +20,7 @@ struct List: ParsableCommand {
 
     mutating func run() throws {
         let paths = try paths.map { (text) throws(CommandFailure) in try RemotePath(text) }
-        let fileSystem = try cell.connect("ls")
+        let fileSystem = try cell.connect("ls", forFiles: true)
         defer { fileSystem.close() }
         var listed: [JSON] = []
         for path in paths {

@@ -6,6 +6,8 @@ import Glibc
 
 /// Work on local files; what fails says which path.
 enum LocalFile {
+    typealias Owner = (user: uid_t, group: gid_t)
+
     /// The whole content of a small file. `kind`: what it is meant to be, for the message if it is
     /// too long for that.
     static func read(
@@ -29,9 +31,9 @@ enum LocalFile {
     }
 
     /// Writes a small file so that after a crash it is there as a whole or not at all. Devices and
-    /// pipes are not replaced: it is written into them.
+    /// pipes are not replaced: it is written into them. With an `owner` no umask counts.
     static func write(
-        _ bytes: [UInt8], to path: String, mode: mode_t = 0o644
+        _ bytes: [UInt8], to path: String, mode: mode_t = 0o644, owner: Owner? = nil
     ) throws(CommandFailure) {
         if let file = try openStream(path) {
             defer { close(file) }
@@ -53,10 +55,15 @@ enum LocalFile {
         let file = temporary.withPath { open($0, flags, mode) }
         guard file >= 0 else { throw CommandFailure(errno: errno, temporary) }
         let count = bytes.withUnsafeBytes { Glibc.write(file, $0.baseAddress, $0.count) }
-        let isSynced = count == bytes.count && fsync(file) == 0
+        let isOwned =
+            owner.map { fchown(file, $0.user, $0.group) == 0 && fchmod(file, mode) == 0 } ?? true
+        let isSynced = count == bytes.count && isOwned && fsync(file) == 0
         let code = errno
         close(file)
-        guard isSynced else { throw CommandFailure(errno: code, temporary) }
+        guard isSynced else {
+            temporary.withPath { _ = unlink($0) }
+            throw CommandFailure(errno: code, temporary)
+        }
         guard temporary.withPath({ old in path.withPath { rename(old, $0) } }) == 0 else {
             throw CommandFailure(errno: errno, path)
         }

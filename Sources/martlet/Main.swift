@@ -95,6 +95,6 @@ struct Martlet: ParsableCommand {
             MetaCommand.self, Verify.self, Fsck.self, SetCommand.self, Info.self, Explain.self,
             Health.self, TrashCommand.self, ClientCommand.self,
             SettingsCommand.self, MaintenanceCommand.self, EventsCommand.self, SyncCommand.self,
-            TopCommand.self, WebCommand.self, ConfigCommand.self,
+            TopCommand.self, WebCommand.self, ConfigCommand.self, KeyCommand.self, JoinCommand.self,
         ])
 }

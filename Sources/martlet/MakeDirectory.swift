@@ -17,7 +17,7 @@ struct MakeDirectory: ParsableCommand {
 
     mutating func run() throws {
         let paths = try paths.map { (text) throws(CommandFailure) in try RemotePath(text) }
-        let fileSystem = try cell.connect("mkdir")
+        let fileSystem = try cell.connect("mkdir", forFiles: true)
         defer { fileSystem.close() }
         for path in paths {
             if parents {
@@ -42,7 +42,7 @@ struct MakeDirectory: ParsableCommand {
     private static func makeAll(
         _ path: RemotePath, _ fileSystem: FileSystem
     ) throws(CommandFailure) {
-        var directory = InodeID.root
+        var directory = try RemotePath(names: []).resolve(in: fileSystem).inode
         for (index, name) in path.names.enumerated() {
             let here = RemotePath(names: Array(path.names[...index]))
             let found: Attributes

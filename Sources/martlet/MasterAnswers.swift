@@ -23,6 +23,7 @@ struct MasterAnswers {
             case .failure(.unreachable(let reason)), .failure(.session(let reason)):
                 "no answer: \(reason)"
             case .failure(.refused(_, let reason)): "refuses: \(reason)"
+            case .failure(.revoked): "refuses this key"
             }
         }
     }
@@ -33,7 +34,7 @@ struct MasterAnswers {
         inParallel(masters, threads: masters.count) { master in
             do throws(ClientError) {
                 return Answer(
-                    master: master, result: .success(try master.ask(target.cell, target.key)))
+                    master: master, result: .success(try master.ask(target.cell, target.keys)))
             } catch { return Answer(master: master, result: .failure(error)) }
         }
     }

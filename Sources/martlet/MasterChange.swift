@@ -97,7 +97,7 @@ struct MasterChange {
     private func checkNew(_ target: MasterTarget, _ id: MasterID) throws(CommandFailure) {
         let view: MastersView
         do throws(ClientError) {
-            view = try target.ask(self.target.cell, self.target.key)
+            view = try target.ask(self.target.cell, self.target.keys)
         } catch {
             let failure = CommandFailure(error)
             throw CommandFailure(
@@ -208,7 +208,7 @@ struct MasterChange {
         try starter.startMaster(member)
         let started = Started(folder: folder, description: description, member: member)
         while true {
-            if (try? started.target.ask(target.cell, target.key)) != nil { return started }
+            if (try? started.target.ask(target.cell, target.keys)) != nil { return started }
             do throws(CommandFailure) {
                 try pause("\(member.name) does not answer")
             } catch {

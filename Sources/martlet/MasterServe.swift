@@ -65,7 +65,7 @@ struct MasterServe: ParsableCommand {
             throw CommandFailure(.usage, "--peers does not name master \(id) itself")
         }
         let disk = server.dir + "/disk"
-        let (key, cell) = try server.prepare(mark: "disk/superblock")
+        let (keys, cell) = try server.prepare(mark: "disk/superblock")
         try DiskFolder.check(disk, isOf: .master(id), in: cell)
         let logger = Logger(label: "master-\(id)")
         noteDoubts(masters.first { $0.id == id }?.address.network, logger)
@@ -74,15 +74,16 @@ struct MasterServe: ParsableCommand {
         var random = SystemRandomNumberGenerator()
         try LocalFile.makeDirectories(disk)
         var configuration = server.configuration(
-            PeerIdentity(cell: cell, role: .master, node: UInt64(self.id)), key, masters,
+            PeerIdentity(cell: cell, role: .master, node: UInt64(self.id)), keys, masters,
             disk: disk)
         let pages = WebPages(
             masters: masters.map(\.address.network),
-            keyPath: LocalFile.absolute(CellOptions.keyPath(server.key) ?? ""), key: key)
+            keyPath: LocalFile.absolute(CellOptions.keyPath(server.key) ?? ""), keys: keys)
         configuration.pages = { pages.answer($0, $1) }
         let master = MasterConfiguration(
             cell: cell, id: id, masters: masters, isJoining: join, goal: goal,
             disk: DiskID(rawValue: random.next()), seed: random.next(),
+            secret: randomBytes(32),
             segmentSize: server.segmentBytes, rootUser: owner[0], rootGroup: owner[1],
             repairDelay: .seconds(repairDelay), trashTime: .seconds(Int64(trashHours) * 3_600),
             snapshotEntries: snapshotEntries)

@@ -13,6 +13,7 @@ import Glibc
 import Logging
 import Master
 import Node
+import Transport
 import Wire
 
 struct MetaCommand: ParsableCommand {
@@ -285,12 +286,12 @@ struct MetaLoad: ParsableCommand {
             let targets = masters.map { MasterTarget(id: $0.id, address: $0.address) }
             return (
                 [Place(id: MasterID(rawValue: id), folder: dir)], masters,
-                CellTarget(cell: cell, key: file.key, masters: targets), size
+                CellTarget(cell: cell, keys: KeyRing(file.keys), masters: targets), size
             )
         }
         guard dir == nil, id == nil, peers == nil, key == nil,
             let name = cell ?? getenv("MARTLET_CELL").map({ String(cString: $0) }),
-            case .folder(let folder)? = try? CellChoice(name, key: nil).address
+            case .folder(let folder, _)? = try? CellChoice(name, key: nil).address
         else {
             throw CommandFailure(
                 .usage,

@@ -21,7 +21,7 @@ struct MountCommand: ParsableCommand {
         name: .customShort("o"),
         help: "Options: cache=SIZE, buffer=SIZE, key=FILE, log=FILE, ro, remount, …")
     var options: [String] = []
-    @Option(help: "The key file, where CELL is a list of hosts.")
+    @Option(help: "The key file; a folder has the cell's own.")
     var key: String?
     @Option(help: "Write the log there.")
     var log: String?
@@ -49,7 +49,7 @@ struct MountCommand: ParsableCommand {
         // Whoever started this hears why it failed, wherever the log is.
         let terminal = fcntl(2, F_DUPFD_CLOEXEC, 3)
         do {
-            try serve(target, source.path, point, settings)
+            try serve(target, address.keyPath, source.path, point, settings)
         } catch let failure as CommandFailure {
             if !isSameFile(terminal, 2) {
                 let line = Array("martlet: \(failure.message)\n".utf8)
@@ -73,11 +73,13 @@ struct MountCommand: ParsableCommand {
 
     /// Serves until it is unmounted or ended.
     private func serve(
-        _ target: CellTarget, _ path: String, _ point: MountPoint, _ settings: MountOptions
+        _ target: CellTarget, _ keyPath: String, _ path: String, _ point: MountPoint,
+        _ settings: MountOptions
     ) throws {
         FuseSession.prepareProcess()
         startLogging(to: settings.log ?? log)
         let logger = Logger(label: "mount")
+        KeyFile.follow(keyPath, target.keys, of: target.cell)
         // A mount waits for its cell as long as it takes: the first answer tells a wrong key or
         // address, later silence is waited out.
         let first = try CellOptions.connect(
@@ -87,6 +89,8 @@ struct MountCommand: ParsableCommand {
         let root = try attempt(path) { () throws(FileError) in
             try first.resolve(path, followLast: true)
         }
+        var settings = settings
+        if first.ownKey?.isReadOnly ?? false { _ = settings.system.add("ro") }
         first.close()
         guard root.kind == .directory else {
             throw CommandFailure(.failed, "\(path): not a directory of the cell")
@@ -137,7 +141,7 @@ struct MountCommand: ParsableCommand {
         words += ["--deadline", "\(deadline)"]
         let said: SaidLater
         let process: ProcessIdentity
-        if case .folder(let folder) = address, access(folder.path, W_OK) == 0 {
+        if case .folder(let folder, _) = address, access(folder.path, W_OK) == 0 {
             let daemon = Self.freeDaemon(in: folder, for: point)
             said = SaidLater(in: daemon.logPath)
             process = try daemon.start(words)
@@ -163,7 +167,7 @@ struct MountCommand: ParsableCommand {
 
     /// The source as others find it in the list of mounts: fstab has whole paths, too.
     private func nameOf(_ source: MountSource, _ address: CellAddress) -> String {
-        guard case .folder(let folder) = address, !source.cell.hasPrefix("/"),
+        guard case .folder(let folder, _) = address, !source.cell.hasPrefix("/"),
             folder.path == LocalFile.absolute(source.cell)
         else {
             return self.source

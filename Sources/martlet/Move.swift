@@ -22,7 +22,7 @@ struct Move: ParsableCommand {
         let paths = try paths.map { (text) throws(CommandFailure) in try RemotePath(text) }
         let sources = paths.dropLast()
         let target = paths[paths.count - 1]
-        let fileSystem = try cell.connect("mv")
+        let fileSystem = try cell.connect("mv", forFiles: true)
         defer { fileSystem.close() }
         let there = try target.resolveIfThere(in: fileSystem)
         let intoDirectory = there?.kind == .directory

@@ -33,7 +33,7 @@ struct Put: ParsableCommand {
         }
         let tally = Tally()
         tally.stopOnSignals()
-        let fileSystem = try cell.connect("put")
+        let fileSystem = try cell.connect("put", forFiles: true)
         let upload = Upload(fileSystem: fileSystem, options: transfer, tally: tally)
         tally.showProgress(!transfer.quiet && !transfer.json)
         let outcome = Result { () throws(CommandFailure) in try upload.run(sources, to: target) }

@@ -18,7 +18,7 @@ struct Remove: ParsableCommand {
 
     mutating func run() throws {
         let paths = try paths.map { (text) throws(CommandFailure) in try RemotePath(text) }
-        let fileSystem = try cell.connect("rm")
+        let fileSystem = try cell.connect("rm", forFiles: true)
         defer { fileSystem.close() }
         for path in paths {
             let entry: (parent: InodeID, found: Attributes)

@@ -6,6 +6,7 @@ import Glibc
 import Logging
 import Master
 import Node
+import Transport
 import Wire
 
 /// The options of both servers.
@@ -54,7 +55,7 @@ struct ServeOptions: ParsableArguments {
 
     /// Takes the signals, starts the log and makes the folder. Comes first. `mark`: a file that is
     /// in the folder of every server that ran once.
-    func prepare(mark: String) throws(CommandFailure) -> (key: CellKey, cell: CellID) {
+    func prepare(mark: String) throws(CommandFailure) -> (keys: KeyRing, cell: CellID) {
         guard let path = CellOptions.keyPath(key) else {
             throw CommandFailure(
                 .usage, "which cell? Give --key FILE, or set MARTLET_KEY (`martlet init` makes one)"
@@ -75,12 +76,18 @@ struct ServeOptions: ParsableArguments {
         guard let cell = file.cell else {
             throw CommandFailure(.denied, "\(path) names no cell id after the key")
         }
-        return (file.key, cell)
+        guard file.grant == nil else {
+            throw CommandFailure(
+                .denied, "\(path) is a client's key, and servers need that of the cell")
+        }
+        let keys = KeyRing(file.keys)
+        KeyFile.follow(path, keys, of: cell)
+        return (keys, cell)
     }
 
     /// What a loop is told; the loops of further disks listen beside the first one.
     func configuration(
-        _ identity: PeerIdentity, _ key: CellKey, _ masters: [MasterAddress], disk: String,
+        _ identity: PeerIdentity, _ keys: KeyRing, _ masters: [MasterAddress], disk: String,
         position: Int = 0, told: String? = nil
     ) -> ServerConfiguration {
         /// The port of a further disk.
@@ -92,7 +99,7 @@ struct ServeOptions: ParsableArguments {
         let socket = socket.map { position == 0 ? $0 : "\($0)-\(position + 1)" }
         return ServerConfiguration(
             folder: disk, capacity: capacity.flatMap { Amounts.bytes($0) }.map { UInt64($0) },
-            identity: identity, key: key, network: further(listen),
+            identity: identity, keys: keys, network: further(listen),
             told: told.map { further($0) } ?? "", socket: socket ?? "", masters: masters)
     }
 }

@@ -16,7 +16,7 @@ struct StatCommand: ParsableCommand {
 
     mutating func run() throws {
         let paths = try paths.map { (text) throws(CommandFailure) in try RemotePath(text) }
-        let fileSystem = try cell.connect("stat")
+        let fileSystem = try cell.connect("stat", forFiles: true)
         defer { fileSystem.close() }
         var entries: [JSON] = []
         for path in paths {

@@ -3,6 +3,7 @@
 import ArgumentParser
 import Base
 import Client
+import Transport
 import Wire
 
 struct WebCommand: ParsableCommand {
@@ -19,8 +20,11 @@ struct WebCommand: ParsableCommand {
         let fileSystem = try cell.connect("web")
         defer { fileSystem.close() }
         let status = try attempt("web") { () throws(FileError) in try fileSystem.status() }
-        let key = try cell.target().key.pageKey
-        let up = status.masters.filter(\.isUp)
-        print(up.map { "http://\($0.address.network)/#\(key)" }.joined(separator: "\n"))
+        let key = try cell.target().keys.current
+        let addresses = status.masters.filter(\.isUp).map { master in
+            let scheme = key.isSecure && master.address.isOnNetwork ? "https" : "http"
+            return "\(scheme)://\(master.address.network)/#\(key.pageKey)"
+        }
+        print(addresses.joined(separator: "\n"))
     }
 }

@@ -36,17 +36,17 @@ final class WebPages: Sendable {
         var reply: @Sendable (WebReply) -> Void
     }
     private let cell: [String]
-    private let pageKey: String
+    private let keys: KeyRing
     private let open = Atomic<Int>(0)
     private let queue = JobQueue<Question>()
 
     /// Of a cell with these masters; its key is in a file, where its questions find it.
-    init(masters: [String], keyPath: String, key: CellKey) {
+    init(masters: [String], keyPath: String, keys: KeyRing) {
         cell = [
             "--cell", masters.joined(separator: ","), "--key", keyPath, "--deadline",
             "\(Self.deadline)",
         ]
-        pageKey = key.pageKey
+        self.keys = keys
         // For as long as the process lives.
         _ = ThreadGroup(count: Self.threads) { [queue] in
             while let question = queue.take() { question.reply(Self.answer(question.words)) }
@@ -105,9 +105,12 @@ final class WebPages: Sendable {
 
     /// As long for a wrong key as for the right one.
     private func isAllowed(_ authorization: String) -> Bool {
-        let (given, wanted) = (Array(authorization.utf8), Array("Bearer \(pageKey)".utf8))
-        guard given.count == wanted.count else { return false }
-        return zip(given, wanted).reduce(0) { $0 | $1.0 ^ $1.1 } == 0
+        let given = Array(authorization.utf8)
+        return keys.all.contains { key in
+            let wanted = Array("Bearer \(key.pageKey)".utf8)
+            return given.count == wanted.count
+                && zip(given, wanted).reduce(0) { $0 | $1.0 ^ $1.1 } == 0
+        }
     }
 
     /// Runs a command to its end.

@@ -132,7 +132,7 @@ final class FakeCell: Sendable {
             }
             return try Listener.open(
                 network: "", socket: "\(folder)/\(name)",
-                credentials: Credentials(identity: identity, key: key), owner: server,
+                credentials: Credentials(identity: identity, keys: KeyRing(key)), owner: server,
                 counters: TransportCounters(), on: loop)
         }
         var listeners = [try listen("master", .master, 1) { $0.master($1) }]
@@ -145,7 +145,7 @@ final class FakeCell: Sendable {
         self.listeners = listeners
         let addresses = listeners.map(\.address)
         target = CellTarget(
-            cell: cell, key: key,
+            cell: cell, keys: KeyRing(key),
             masters: [MasterTarget(id: MasterID(rawValue: 1), address: addresses[0])])
         views = { epoch, set in
             let disks = (1...Self.servers).map { DiskID(rawValue: UInt64($0)) }

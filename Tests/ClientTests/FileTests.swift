@@ -4,6 +4,7 @@ import Base
 import Client
 import Synchronization
 import Testing
+import Transport
 import Wire
 
 extension FileSystem {
@@ -412,7 +413,7 @@ private func content(_ count: Int, _ random: inout SeededRandom) -> [UInt8] {
     func refused() throws {
         let cell = try FakeCell()
         var target = cell.target
-        target.key = CellKey(bytes: [UInt8](repeating: 8, count: 32))!
+        target.keys = KeyRing(CellKey(bytes: [UInt8](repeating: 8, count: 32))!)
         let options = ClientOptions(label: "x", deadline: .milliseconds(500))
         let stranger = FileSystem(target: target, options: options)
         #expect {

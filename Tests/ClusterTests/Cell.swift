@@ -54,12 +54,14 @@ final class Cell {
     }
     /// The same on hosts of a network, and mounted on one of them.
     static func withHosts(
-        masters: Int = 3, servers: Int, _ body: (Cell, Network) throws -> Void
+        masters: Int = 3, servers: Int, isSecure: Bool = true,
+        _ body: (Cell, Network) throws -> Void
     ) throws {
         func start(_ cell: Cell) throws {
             let network = Network(Network.prefix + (cell.folder.split(separator: "/").last ?? ""))
             cell.network = network
             try cell.makeHosts(network, masters: masters, servers: servers)
+            if !isSecure { try run(["sed", "-i", "s/ tls//", cell.path + "/cell.key"]) }
             try cell.up()
             try cell.mount(cell.mount, on: "client-1")
         }

@@ -40,7 +40,8 @@ import Testing
         try Scenario.run("UPGRADE", program: Scenario.older ?? "") { scenario in
             let cell = scenario.cell
             cell.program = Cell.program
-            #expect(try cell.attempt(["settings", "balance", "off"]).status != 0)
+            let newKey = ["key", "new", "guest", "-o", cell.folder + "/guest.key"]
+            #expect(try cell.attempt(newKey).status == 9)
             for server in cell.members where server != "mount" {
                 try cell.settled()
                 try cell.kill(server)
@@ -49,9 +50,15 @@ import Testing
             }
             try scenario.expectStalls(write: 5, read: 5)
             try eventually("new formats are in use") {
-                try cell.attempt(["settings", "balance", "off"]).status == 0
+                try cell.attempt(newKey).status == 0
             }
             try cell.martlet("maintenance", "start", "chunkserver-1", "--for", "1s")
+            // Mounts of the older release go on with the old key.
+            try cell.martlet("key", "rotate")
+            try run([Scenario.older ?? "", "ls", "/", "--cell", cell.path])
+            try cell.kill(try cell.leader())
+            try cell.up()
+            try scenario.workload.progress(limit: 30)
         }
     }
 

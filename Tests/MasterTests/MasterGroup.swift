@@ -8,76 +8,6 @@ import Node
 import Store
 import Wire
 
-/// What happens at one change of a disk.
-enum DiskFault: CaseIterable {
-    /// It fails, and so does all after it (S4).
-    case broken
-    /// The file system has no room for a new file.
-    case full
-    /// The power fails before it, or in the middle of it.
-    case powerBefore, powerWithin
-}
-
-/// A disk that keeps everything, and fails only where it is told to.
-struct MemoryDisk {
-    private(set) var files: [DiskFile: [UInt8]] = [:]
-    /// At the change of this number, from 1.
-    var fault: (change: Int, kind: DiskFault)?
-    private(set) var changes = 0
-
-    mutating func flip(_ file: DiskFile, at offset: Int) { files[file]?[offset] ^= 1 }
-
-    var inventory: DiskInventory {
-        DiskInventory(
-            files: files.keys.sorted().map { DiskFileSize(file: $0, size: files[$0]!.count) },
-            capacity: 64 << 20)
-    }
-    /// Nil: the power has failed.
-    mutating func perform(_ effect: DiskEffect) -> DiskResult? {
-        if case .read = effect { return carryOut(effect) }
-        changes += 1
-        guard let fault, changes >= fault.change else { return carryOut(effect) }
-        switch fault.kind {
-        case .broken: return .failed(.system(errno: 5))
-        case .full:
-            guard case .create = effect else { return carryOut(effect) }
-            return .failed(.noSpace)
-        case .powerBefore: return nil
-        case .powerWithin:
-            if case .write(let operation, let file, let offset, let pieces, let durable) = effect {
-                let bytes = Array(pieces.joined())
-                let part = bytes.prefix(bytes.count / 1_024 * 512)
-                _ = carryOut(
-                    .write(operation, file, offset: offset, pieces: [part], durable: durable))
-            }
-            return nil
-        }
-    }
-    private mutating func carryOut(_ effect: DiskEffect) -> DiskResult {
-        switch effect {
-        case .create(_, let file, let size):
-            files[file] = [UInt8](repeating: 0, count: size)
-        case .write(_, let file, var offset, let pieces, _):
-            for piece in pieces {
-                let end = offset + piece.count
-                if files[file, default: []].count < end {
-                    files[file, default: []] += [UInt8](
-                        repeating: 0, count: end - files[file, default: []].count)
-                }
-                files[file]?.replaceSubrange(offset..<end, with: piece)
-                offset = end
-            }
-        case .sync: break
-        case .read(_, let file, let offset, let length):
-            let bytes = files[file] ?? []
-            let end = min(bytes.count, offset + length)
-            return .bytes(offset < end ? bytes[offset..<end] : [])
-        case .remove(_, let file): files[file] = nil
-        }
-        return .done
-    }
-}
-
 /// A chunk server that does as it is told at once.
 struct FakeServer {
     let id: ServerID
@@ -190,6 +120,8 @@ final class MasterGroup {
     private(set) var alarms: [String] = []
     private(set) var halts: [String] = []
     var servers: [FakeServer] = []
+    /// The number of the key with which clients come.
+    var grant: UInt64 = 0
     private var lastRequest: UInt64 = 0
     let goal: Int
     /// Of the protocol, in which each master answers.
@@ -245,6 +177,8 @@ final class MasterGroup {
                 balancePause: .seconds(1), balanceBytes: balanceBytes,
                 snapshotEntries: snapshotEntries))
         mail[index] = [.start(disks[index].inventory)]
+        // An older program as leader would not know of newer formats.
+        connect(index, index)
         for other in cores.indices where other != index && cores[other] != nil {
             connect(index, other)
             connect(other, index)
@@ -428,9 +362,9 @@ final class MasterGroup {
     func ask(_ request: MetadataRequest, of index: Int) -> MetadataReply? {
         lastRequest += 1
         let number = lastRequest
-        deliver(
-            request.frame(request: number),
-            from: .client(ConnectionID(rawValue: request.session.rawValue + 1)), to: index)
+        let connection = ConnectionID(rawValue: grant << 48 + request.session.rawValue + 1)
+        if grant != 0 { mail[index].append(.guest(connection, grant: grant)) }
+        deliver(request.frame(request: number), from: .client(connection), to: index)
         _ = run { $0.replies[number] != nil || $0.cores[index] == nil }
         return replies[number]
     }

@@ -21,6 +21,8 @@ struct Cell: CustomTestStringConvertible {
     private(set) var slot = Slot.none
     var now = Timestamp(nanoseconds: 1_000)
     var session = SessionID.none
+    /// The number of the key with which its client comes.
+    var grant: UInt64 = 0
     private(set) var number = RequestNumber(rawValue: 0)
     /// Sets 1 to 3, on disks 1 to 3 of one server each.
     let sets = (1...3).map { SetID(rawValue: $0) }
@@ -49,7 +51,11 @@ struct Cell: CustomTestStringConvertible {
 
     mutating func run(_ action: Command.Action, at time: Timestamp? = nil) -> Outcome {
         now = now + Interval(nanoseconds: 1)
-        let command = Command(time: time ?? now, action: action)
+        var command = Command(time: time ?? now, action: action)
+        switch action {
+        case .client, .openSession: command.grant = grant
+        default: break
+        }
         var writer = ByteWriter()
         command.encode(into: &writer)
         slot = slot.next

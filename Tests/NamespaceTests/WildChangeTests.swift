@@ -115,3 +115,45 @@ func wildChanges() throws {
     cell.expectEqualTwins()
     #expect(try decode(encode(cell.namespace)).digest() == cell.namespace.digest())
 }
+
+@Test(
+    "Whatever a guest asks for, what its key does not open stays as it is (S12)",
+    arguments: [false, true])
+func wildGuest(isReadOnly: Bool) throws {
+    var cell = Cell.withKeys()
+    let home = cell.create("home", .directory)
+    let other = cell.create("n1", .directory)
+    let closed = cell.createOfRoot("closed", in: home, .directory, mode: 0o700)
+    var kept = [.root, other, closed, cell.createOfRoot("root's", in: home, mode: 0o644)]
+    for index in 0..<3 { kept += [other, closed].map { cell.create("n\(index)", in: $0) } }
+    if isReadOnly { kept += [home, cell.create("n1", in: home)] }
+    func look() -> [Attributes?] {
+        kept.map { inode in
+            var found = cell.attributes(inode)
+            // It may read these.
+            if !isReadOnly, kept[2...3].contains(inode) { found?.accessed = .zero }
+            return found
+        }
+    }
+    let before = look()
+    cell.enter(ClientKey(id: 5, name: "guest", root: home, isReadOnly: isReadOnly))
+    var changes = WildChanges(inodes: kept + [home, home, home])
+    var made: [InodeID] = []
+    for round in 0..<6_000 {
+        var next = changes.next(of: cell.session)
+        if changes.random.chance(1, of: 5) {
+            next = .journal([JournalEntry(time: cell.now, change: next)])
+        }
+        let outcome = cell.change(next)
+        if case .created(let attributes, _) = outcome {
+            made.append(attributes.inode)
+            changes.inodes += [attributes.inode, kept[round % kept.count]]
+        }
+        if outcome == .sessionDead { cell.session = cell.open(nonce: UInt64(round + 100)) }
+        _ = cell.run(.confirmFences(.max))
+    }
+    #expect(look() == before)
+    #expect(isReadOnly ? made.isEmpty : made.count > 5)
+    #expect(made.allSatisfy { cell.attributes($0)?.user != 0 })
+    #expect(try decode(encode(cell.namespace)).digest() == cell.namespace.digest())
+}

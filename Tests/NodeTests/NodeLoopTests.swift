@@ -11,7 +11,8 @@ import Wire
 
 private func dialer(_ identity: PeerIdentity? = nil, instance: UInt64 = 1) -> Dialer {
     let identity = identity ?? PeerIdentity(cell: cell, role: .client, node: 1)
-    return Dialer(credentials: Credentials(identity: identity, key: key, instance: instance))
+    return Dialer(
+        credentials: Credentials(identity: identity, keys: KeyRing(key), instance: instance))
 }
 
 struct NodeLoopTests {

@@ -52,7 +52,7 @@ struct ToyCore: NodeCore {
             case .disk(let operation, .done):
                 guard let (peer, frame) = answers.removeValue(forKey: operation) else { break }
                 effects.append(.send(peer, frame))
-            case .start, .frame, .connected, .disconnected, .measure, .disk, .surroundings:
+            case .start, .frame, .connected, .guest, .disconnected, .measure, .disk, .surroundings:
                 break
             }
         }
@@ -97,7 +97,8 @@ final class ToyNode: Sendable {
     ) throws(NodeError) {
         self.folder = folder
         let configuration = ServerConfiguration(
-            folder: folder, identity: identity, key: key, network: network, socket: socket,
+            folder: folder, identity: identity, keys: KeyRing(key), network: network,
+            socket: socket,
             masters: masters)
         let journal = journal
         let started = try NodeLoop.start(

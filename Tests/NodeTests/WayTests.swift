@@ -10,7 +10,7 @@ import Wire
 
 struct WayTests {
     private func client() -> Dialer {
-        Dialer(identity: PeerIdentity(cell: cell, role: .client, node: 1), key: key)
+        Dialer(identity: PeerIdentity(cell: cell, role: .client, node: 1), keys: KeyRing(key))
     }
     private func pass(_ value: UInt8, to master: UInt8, by node: ToyNode) throws {
         let client = client()
@@ -53,7 +53,7 @@ struct WayTests {
         let node = try ToyNode(identity, masters: masters)
         defer { node.stop() }
         let client = Dialer(
-            identity: PeerIdentity(cell: identity.cell, role: .client, node: 1), key: key)
+            identity: PeerIdentity(cell: identity.cell, role: .client, node: 1), keys: KeyRing(key))
         defer { client.shutDown() }
         let frame = Frame(kind: .metadataRequest, head: [2, 1, 7])
         _ = try client.connect(to: node.address).call(frame, timeout: .seconds(10))

@@ -418,7 +418,7 @@ final class DataClient: SimClient {
         case .fenced where world.now - openedAt >= Limits.sessionTerm * 4 / 5:
             // The session is not renewed, and has expired: nobody will ever say (C16).
             items.remove(at: index)
-        case .outdated, .damaged, .fenced, .invalid:
+        case .outdated, .damaged, .fenced, .invalid, .unpermitted:
             world.fail("write status", "write \(stamp) got \(reply.status)")
         }
     }

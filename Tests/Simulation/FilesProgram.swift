@@ -74,9 +74,10 @@ final class FilesProgram: SimProgram, @unchecked Sendable {
     private func name(_ text: String) -> [UInt8] { Array("\(text)-\(process.number)".utf8) }
 
     private func prepare(logs: Int) throws(FileError) {
+        directory = files.ownKey?.root ?? .root
         if !isInRoot {
             directory = try files.makeNode(
-                .root, name("d"), kind: .directory, mode: 0o755, user: 0, group: 0, device: 0
+                directory, name("d"), kind: .directory, mode: 0o755, user: 0, group: 0, device: 0
             ).inode
         }
         try make(.pages, "pages")

@@ -21,10 +21,11 @@ final class FilesScenario: Scenario, WorldObserver {
     private var programs: [FilesProgram] = []
     /// Has data moved about.
     private var keeper: OperatorClient?
+    private var keys: KeyKeeper?
     private var random: SeededRandom
     private var reached: Set<String> = []
 
-    init(random: inout SeededRandom) {
+    init(withKeys: Bool = false, random: inout SeededRandom) {
         let masters = random.chance(1, of: 2) ? 1 : 3
         let servers = 3 + random.below(2)
         let isFull = random.chance(1, of: 4)
@@ -41,13 +42,16 @@ final class FilesScenario: Scenario, WorldObserver {
         addresses = ReplicasScenario.addresses(masters)
         let processes = 1 + random.below(3)
         // The last places are for who reads everything in the end, and for an operator.
-        world = World(nodes: nodes, clients: processes + 2, random: &random)
+        let clients = processes + 2
+        world = World(
+            nodes: nodes, clients: clients + (withKeys ? KeyKeeper.places : 0), random: &random)
         var swarm = Swarm(random: &random, allowed: isFull ? FaultKind.allCases : FaultKind.usual)
         swarm.rots(oneOf: masters..<masters + servers, random: &random)
         chaos = Chaos(world: world, swarm: swarm, random: &random)
         self.random = random.fork()
         world.observer = self
         world.describeFrame = ReplicasScenario.describe
+        if withKeys { keys = KeyKeeper(at: clients, world, masters: masters, random: &self.random) }
         for _ in 0..<processes { addProgram() }
         for program in programs { program.mayBeFull = isFull }
         guard self.random.chance(1, of: 3) else { return }
@@ -63,7 +67,7 @@ final class FilesScenario: Scenario, WorldObserver {
             usesJournal: random.chance(3, of: 4))
         let process = SimProcess(
             number: programs.count, world: world, masters: addresses, options: options,
-            random: &random)
+            grant: keys.map { _ in KeyKeeper.home }, random: &random)
         programs.append(FilesProgram(process, history, random: &random))
     }
 
@@ -73,7 +77,9 @@ final class FilesScenario: Scenario, WorldObserver {
 
     func run() {
         defer { for program in programs { program.process.end() } }
+        defer { keys?.end() }
         for node in world.nodes { world.start(node) }
+        keys?.start(withData: true)
         for program in programs { program.start(threads: 1 + random.below(2)) }
         keeper?.start()
         world.run(until: Instant(nanoseconds: 3_000_000_000))
@@ -91,6 +97,7 @@ final class FilesScenario: Scenario, WorldObserver {
         for program in programs { program.isStopping = true }
         keeper?.isStopping = true
         settle("calm")
+        reached.formUnion(keys?.reached ?? [])
         guard world.failure == nil else { return }
         for node in world.nodes { world.crash(node, power: true) }
         for node in world.nodes { world.start(node) }
@@ -127,7 +134,7 @@ final class FilesScenario: Scenario, WorldObserver {
     /// Lets everything come right, within a bound of virtual time: a session's term and more.
     private func settle(_ when: String) {
         world.settle(when, within: .seconds(90)) {
-            programs.allSatisfy(\.isIdle) && keeper?.isIdle ?? true
+            programs.allSatisfy(\.isIdle) && keeper?.isIdle ?? true && keys?.isIdle ?? true
         } open: {
             programs.filter { !$0.isIdle }.map(\.state)
         }

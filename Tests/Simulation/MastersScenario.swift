@@ -53,7 +53,7 @@ final class MastersScenario: Scenario, WorldObserver {
     /// join have it.
     private static func age(_ founders: ArraySlice<SimNode>, _ random: inout SeededRandom) {
         for node in founders where random.chance(2, of: 3) {
-            node.release = Hello.versions.lowerBound
+            node.release = Hello.versions.lowerBound + UInt16(node.place % 2)
         }
     }
 
@@ -382,7 +382,7 @@ final class MastersScenario: Scenario, WorldObserver {
     }
 
     private func checkState(_ node: SimNode, _ core: MasterCore) {
-        if node.release == Hello.versions.lowerBound, core.format > 0 {
+        if node.release < Hello.version(ofFormat: core.format) {
             world.fail("releases", "\(node.name) is older than format \(core.format) of its log")
         }
         let digest = core.stateDigest

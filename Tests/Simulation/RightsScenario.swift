@@ -22,10 +22,11 @@ final class RightsScenario: Scenario, WorldObserver, @unchecked Sendable {
     private let chaos: Chaos
     private let history: NameHistory
     private var programs: [NamesProgram] = []
+    private var keys: KeyKeeper?
     private var random: SeededRandom
     private var reached: Set<String> = []
 
-    init(random: inout SeededRandom) {
+    init(withKeys: Bool = false, random: inout SeededRandom) {
         var sizes = ReplicasScenario.Sizes(isFull: false, random: &random)
         sizes.drift = 100
         // Where directories are hardly given to one alone, others read copies of them.
@@ -35,12 +36,17 @@ final class RightsScenario: Scenario, WorldObserver, @unchecked Sendable {
         history = NameHistory(random: &random)
         let processes = 2 + random.below(4)
         // The last place is for who looks at what is left.
-        world = World(nodes: nodes, clients: processes + 1, random: &random)
+        let clients = processes + 1
+        world = World(
+            nodes: nodes, clients: clients + (withKeys ? KeyKeeper.places : 0), random: &random)
         let swarm = Swarm(random: &random, allowed: FaultKind.usual.filter { $0 != .rot })
         chaos = Chaos(world: world, swarm: swarm, random: &random)
         self.random = random.fork()
         world.observer = self
         world.describeFrame = ReplicasScenario.describe
+        if withKeys {
+            keys = KeyKeeper(at: clients, world, masters: Self.masters, random: &self.random)
+        }
         for _ in 0..<processes { addProgram(usesJournal: true) }
     }
     private func addProgram(usesJournal: Bool) {
@@ -50,7 +56,7 @@ final class RightsScenario: Scenario, WorldObserver, @unchecked Sendable {
             options: ClientOptions(
                 label: "program", cacheBytes: 0, writeBufferBytes: 1 << 20,
                 usesJournal: usesJournal),
-            random: &random)
+            grant: keys.map { _ in KeyKeeper.everything }, random: &random)
         programs.append(NamesProgram(process, history, random: &random))
     }
 
@@ -58,7 +64,9 @@ final class RightsScenario: Scenario, WorldObserver, @unchecked Sendable {
 
     func run() {
         defer { for program in programs { program.process.end() } }
+        defer { keys?.end() }
         for node in world.nodes { world.start(node) }
+        keys?.start(withData: false)
         world.run(until: Instant(nanoseconds: 1_500_000_000))
         for program in programs { program.start(threads: 1 + random.below(2)) }
         world.run(until: world.now + .milliseconds(500))

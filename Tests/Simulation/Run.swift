@@ -18,6 +18,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case rights
     /// Processes that use a cell through the real client.
     case files
+    /// As `files` or `rights`, by clients with keys of their own.
+    case keys
 }
 
 /// How a run ended.
@@ -74,6 +76,8 @@ package func simulate(
         case .gray: GrayScenario(random: &random)
         case .rights: RightsScenario(random: &random)
         case .files: FilesScenario(random: &random)
+        case .keys where seed % 4 == 0: RightsScenario(withKeys: true, random: &random)
+        case .keys: FilesScenario(withKeys: true, random: &random)
         }
     run.world.traces = traces
     run.world.tracesFrom = tracesFrom

@@ -30,18 +30,22 @@ final class SimProcess: SimClient, @unchecked Sendable {
 
     init(
         number: Int, world: World, masters: [MasterAddress], options: ClientOptions,
+        grant: UInt64? = nil,
         random: inout SeededRandom
     ) {
         self.number = number
         self.world = world
         self.masters = masters.count
         place = world.attach(self, at: number)
+        world.grants[place] = grant
         threads = SimThreads(world: world, random: &random) { [unowned self] delay, body in
             plan(after: delay, body)
         }
         let targets = masters.map { MasterTarget(id: $0.id, address: $0.address) }
         asHost {
-            files = FileSystem(masters: targets, options: options, door: SimDoor(process: self))
+            files = FileSystem(
+                masters: targets, options: options,
+                door: SimDoor(process: self, isOfGuest: grant != nil))
         }
     }
 
@@ -172,6 +176,7 @@ private final class SimConnection: ServerConnection, @unchecked Sendable {
 /// How a process gets its connections.
 private struct SimDoor: ServerDoor, @unchecked Sendable {
     unowned let process: SimProcess
+    let isOfGuest: Bool
 
     func open(
         _ address: PeerAddress, expects: @escaping @Sendable (PeerIdentity) -> Bool,

@@ -65,6 +65,8 @@ package final class World {
     package let clients: Int
     private var clientBodies: [(any SimClient)?]
     package weak var observer: (any WorldObserver)?
+    /// The numbers of clients' own keys, by the places of these clients.
+    var grants: [Int: UInt64] = [:]
     /// Prints each event.
     package var traces = false
     /// Only from then on.

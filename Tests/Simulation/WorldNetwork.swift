@@ -129,6 +129,13 @@ extension World {
         let node = nodes[delivery.to]
         guard node.isUp, node.run == delivery.run else { return }
         let peer = isClient ? .client(delivery.connection) : nodes[delivery.from].peer
+        // What a handshake would have told.
+        if let grant = grants[delivery.from] {
+            hand(.guest(delivery.connection, grant: grant), to: node)
+        }
+        if !grants.isEmpty, frame.kind == .report {
+            hand(.connected(peer, version: nodes[delivery.from].release), to: node)
+        }
         hand(.frame(from: peer, frame), to: node)
     }
 

@@ -123,6 +123,13 @@ private func expectNoFailure(
             ])
     }
 
+    @Test("The same holds for clients with keys of their own, which open no more than they say")
+    func keys() async throws {
+        try await expectNoFailure(
+            "keys", from: 600_000, count: 40,
+            probes: ["synced", "many-reads", "changed-here", "stranger-synced", "revoked"])
+    }
+
     /// Each process has hash seeds of its own.
     @Test(
         "A twentieth of the seeds gives the same events in another process",

@@ -10,7 +10,8 @@ func formatRows() throws {
     var waiting = [
         ServerReport.fields.shape, ServerOrders.fields.shape, CellStatus.fields.shape,
         SetMap.fields.shape, CellOperations.fields.shape, CellFacts.fields.shape,
-        CellEvent.fields.shape, Measures.fields.shape,
+        CellEvent.fields.shape, Measures.fields.shape, ClientKey.fields.shape,
+        PermitSecret.fields.shape,
     ]
     while let shape = waiting.popLast() {
         switch shape {

@@ -17,7 +17,7 @@ private func withEcho(
     var address = try server.listen(
         network: socket ? "" : "127.0.0.1:0", socket: socket ? path : "")
     if socket { address.network = "" }
-    let dialer = Dialer(identity: identity(), key: key)
+    let dialer = Dialer(identity: identity(), keys: KeyRing(key))
     defer { dialer.shutDown() }
     let connection = try dialer.connect(to: address)
     #expect(connection.peer == identity(.master, 1))
@@ -78,7 +78,7 @@ struct ConnectionTests {
         let server = EchoServer()
         defer { server.stop() }
         let address = try server.listen()
-        let dialer = Dialer(identity: identity(), key: key)
+        let dialer = Dialer(identity: identity(), keys: KeyRing(key))
         defer { dialer.shutDown() }
         let connection = try dialer.connect(to: address)
         try await withThrowingTaskGroup(of: Bool.self) { group in
@@ -193,7 +193,7 @@ struct ConnectionTests {
         let server = EchoServer()
         let address = try server.listen()
         server.stop()
-        let dialer = Dialer(identity: identity(), key: key)
+        let dialer = Dialer(identity: identity(), keys: KeyRing(key))
         defer { dialer.shutDown() }
         let reason = "Connection refused"
         #expect(

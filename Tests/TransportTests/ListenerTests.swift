@@ -12,7 +12,7 @@ struct ListenerTests {
         expects: (@Sendable (PeerIdentity) -> Bool)? = nil
     ) -> TransportError? {
         let key = CellKey(bytes: [UInt8](repeating: keyByte, count: 32)).unsafelyUnwrapped
-        let dialer = Dialer(identity: identity(cell: cell), key: key)
+        let dialer = Dialer(identity: identity(cell: cell), keys: KeyRing(key))
         defer { dialer.shutDown() }
         do throws(TransportError) {
             let connection = try dialer.connect(to: address, expects: expects)
@@ -57,7 +57,8 @@ struct ListenerTests {
         defer { server.stop() }
         let address = try server.listen()
         let caller = RawCaller(port: address.port)
-        let hello = Hello(identity: identity(), nonce: [UInt8](repeating: 1, count: 32))
+        let hello = Hello(
+            identity: identity(), nonce: [UInt8](repeating: 1, count: 32), keys: [key])
         caller.send(hello.frame().bytes)
         caller.send(Proof(proof: Digest(sha256: [1])).frame().bytes)
         #expect(try caller.refusal()?.reason == .wrongKey)
@@ -121,7 +122,8 @@ struct ListenerTests {
         defer { server.stop() }
         let address = try server.listen()
         let caller = RawCaller(port: address.port)
-        let hello = Hello(identity: identity(), nonce: [UInt8](repeating: 1, count: 32))
+        let hello = Hello(
+            identity: identity(), nonce: [UInt8](repeating: 1, count: 32), keys: [key])
         caller.send(Array(hello.frame().bytes.dropLast()))
         #expect(caller.readToEnd() == [])
         #expect(server.counters.statistics.refusedHandshakes == 1)
@@ -135,7 +137,8 @@ struct ListenerTests {
         let address = try server.listen()
         for length in [1, 31, 40] {
             let caller = RawCaller(port: address.port)
-            let hello = Hello(identity: identity(), nonce: [UInt8](repeating: 1, count: 32))
+            let hello = Hello(
+                identity: identity(), nonce: [UInt8](repeating: 1, count: 32), keys: [key])
             caller.send(Array(hello.frame().bytes.prefix(length)))
             shutdown(caller.socket, Int32(SHUT_WR))
             #expect(caller.readToEnd() == [])
@@ -150,7 +153,8 @@ struct ListenerTests {
         let server = EchoServer()
         defer { server.stop() }
         let caller = RawCaller(port: try server.listen().port)
-        let hello = Hello(identity: identity(), nonce: [UInt8](repeating: 1, count: 32))
+        let hello = Hello(
+            identity: identity(), nonce: [UInt8](repeating: 1, count: 32), keys: [key])
         caller.drip(hello.frame().bytes, by: 9)
         let challenge = try Challenge(try caller.readFrame())
         let proof = key.callerProof(

@@ -37,7 +37,7 @@ private final class Browser {
         #expect(change.contains(" 405 ") && change.contains("read only"))
         let nonsense = try answer(address, "GETTING NOWHERE\r\n\r\n")
         #expect(!nonsense.contains("200"))
-        let dialer = Dialer(identity: identity(), key: key)
+        let dialer = Dialer(identity: identity(), keys: KeyRing(key))
         defer { dialer.shutDown() }
         try dialer.connect(to: address).close()
         // Who says nothing is not waited for.
@@ -69,7 +69,7 @@ private final class Browser {
         let address = try server.listen { _, _ in }
         let crowd = (0..<80).map { _ in Browser(port: address.port) }
         for browser in crowd { browser.caller.send(Array("GET /slow HTTP/1.1\r\n".utf8)) }
-        let dialer = Dialer(identity: identity(), key: key)
+        let dialer = Dialer(identity: identity(), keys: KeyRing(key))
         defer { dialer.shutDown() }
         try dialer.connect(to: address).close()
         // Those above the bound are turned away.

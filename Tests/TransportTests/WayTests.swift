@@ -8,7 +8,7 @@ import Wire
 
 struct WayTests {
     private func connect(_ address: PeerAddress) throws(TransportError) {
-        let dialer = Dialer(identity: identity(), key: key)
+        let dialer = Dialer(identity: identity(), keys: KeyRing(key))
         defer { dialer.shutDown() }
         try dialer.connect(to: address, expects: { $0.node == 1 }).close()
     }
@@ -33,12 +33,12 @@ struct WayTests {
         let old = EchoServer()
         defer { old.stop() }
         let address = try old.listen(versions: 3...3)
-        let dialer = Dialer(identity: identity(), key: key)
+        let dialer = Dialer(identity: identity(), keys: KeyRing(key))
         defer { dialer.shutDown() }
         let connection = try dialer.connect(to: address)
         #expect(connection.version == 3)
         connection.close()
-        #expect(old.counters.statistics.refusedHandshakes == 1)
+        #expect(old.counters.statistics.refusedHandshakes == UInt64(Hello.versions.count - 1))
         let new = EchoServer()
         defer { new.stop() }
         #expect(try dialer.connect(to: new.listen()).version == Hello.versions.upperBound)

@@ -32,8 +32,11 @@ extension Samples {
         let identity = PeerIdentity(
             cell: cell(), role: PeerRole.allCases[random.below(3)], node: number())
         let reasons = Refused.Reason.allCases
+        let keys = [CellKey(bytes: nonce(), grant: .init(id: number(), authority: []))].compactMap(
+            \.self)
         return [
-            Sample(Hello(identity: identity, instance: number(), nonce: nonce())),
+            Sample(Hello(identity: identity, instance: number(), nonce: nonce(), keys: keys)),
+            Sample(Hello(identity: identity, nonce: nonce(), version: 4, keys: keys)),
             Sample(Challenge(identity: identity, nonce: nonce(), proof: digest())),
             Sample(Proof(proof: digest())), Sample(Welcome()),
             Sample(Refused(reason: reasons[random.below(reasons.count)], text: text())),
@@ -74,7 +77,10 @@ extension Samples {
         ]
     }
     private mutating func serverMessages() -> [Sample] {
-        [Sample(listed(ServerReport.self)), Sample(listed(ServerOrders.self))]
+        [
+            Sample(listed(ServerReport.self)), Sample(listed(ServerOrders.self)),
+            Sample(listed(PermitSecret.self)),
+        ]
     }
 }
 

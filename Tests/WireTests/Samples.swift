@@ -177,10 +177,17 @@ struct Samples {
                 number()
             }, fileEnd: number(), modified: time(), payload: payload[...])
     }
+    mutating func permit() -> Permit {
+        let secret = PermitSecret(number: number(), bytes: nonce(), time: .zero, keys: [])
+        return Permit(
+            Rights(mode: number()), on: chunk(), truncation: number(),
+            for: Permit.Holder(grant: number(), session: name(), set: name()), until: time(),
+            by: secret)
+    }
     mutating func context() -> ChunkContext {
         var context = ChunkContext(
             set: name(), epoch: name(), session: name(), truncation: number(), cuts: cuts())
-        context.token = bytes(64)
+        context.permits = list { $0.permit() }
         context.sessionEpoch = number()
         return context
     }
@@ -248,6 +255,7 @@ extension Samples {
             .share(name(), number: number(), leader: number()),
             .unshare(list { $0.name() }, through: number()), .clients(after: name()),
             .content(name(), after: number()), .facts, .events(after: number()),
+            .keys, .permits(list { $0.chunk() }),
             .awaitLock(lock(), atMost: Interval(nanoseconds: Int64(random.below(9)))),
         ]
     }
@@ -335,6 +343,8 @@ extension Samples {
                         locks: $0.number(), directories: $0.number(),
                         backlog: Backlog(unsent: $0.number(), lost: $0.number()))
                 }), .facts(listed(CellFacts.self)), .events(list { $0.listed(CellEvent.self) }),
+            .keys(list { $0.listed(ClientKey.self) }), .permits(list { $0.permit() }),
+            .permitted(list { $0.permit() }, .outcome(.done)),
         ]
     }
     mutating func mark() -> SnapshotMark {

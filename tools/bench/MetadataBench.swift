@@ -5,6 +5,7 @@ import Base
 import Client
 @preconcurrency import Glibc
 import Synchronization
+import Transport
 import Wire
 
 struct MetadataBench: Sendable {
@@ -37,7 +38,7 @@ struct MetadataBench: Sendable {
             let cell = CellID(hexadecimal: words[1])
         else { fatalError("\(keyFile) holds no key and cell id") }
         return CellTarget(
-            cell: cell, key: key,
+            cell: cell, keys: KeyRing(key),
             masters: masters.split(separator: ",").enumerated().map { index, host in
                 MasterTarget(
                     id: MasterID(rawValue: UInt16(index + 1)),

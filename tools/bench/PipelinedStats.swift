@@ -28,7 +28,7 @@ final class PipelinedStats: Sendable {
         _ target: CellTarget, _ files: [InodeID], connections: Int, for length: Duration
     ) throws -> Latencies {
         let leader = try leader(of: target)
-        let dialer = Dialer(clientOf: target.cell, target.key)
+        let dialer = Dialer(clientOf: target.cell, target.keys)
         defer { dialer.shutDown() }
         let open = try (0..<connections).map { _ in try dialer.connect(to: leader.address) }
         let stats = PipelinedStats(files, length)
@@ -41,7 +41,7 @@ final class PipelinedStats: Sendable {
 
     private static func leader(of target: CellTarget) throws -> MasterTarget {
         for master in target.masters {
-            let view = try master.ask(target.cell, target.key)
+            let view = try master.ask(target.cell, target.keys)
             if view.leader == view.id { return master }
         }
         fatalError("no master leads")

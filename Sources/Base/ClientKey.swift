@@ -1,0 +1,107 @@
+// What the masters' log knows of keys that are not the cell's: those of clients, and the tokens by
+// which hosts join. The secret of each is made of its number, the grant (Wire/CellKey.swift). Who
+// comes with such a key is a guest.
+
+/// What a client with a key of its own may do.
+package struct ClientKey: Hashable, Listed {
+    /// Random, never 0.
+    package var id: UInt64
+    /// Unique in the cell.
+    package var name: String
+    /// The directory that the client gets for the root; nothing outside of it is there for him.
+    package var root: InodeID
+    /// How that was called when the key was made.
+    package var path: String
+    package var isReadOnly: Bool
+    /// Root of the client's host is nobody here.
+    package var squashesRoot: Bool
+    /// The key opens nothing from then on; zero: it does for ever.
+    package var until: Timestamp
+    /// Of a token: the cell's key, sealed with the token's. Empty: it is a client's key.
+    package var sealed: [UInt8]
+    /// The only session that a token opens, once it did.
+    package var user: SessionID
+
+    /// All fields at once; a client's key unless something is sealed.
+    package init(
+        id: UInt64, name: String, root: InodeID = .root, path: String = "/",
+        isReadOnly: Bool = false, squashesRoot: Bool = true, until: Timestamp = .zero,
+        sealed: [UInt8] = [], user: SessionID = .none
+    ) {
+        self.id = id
+        self.name = name
+        self.root = root
+        self.path = path
+        self.isReadOnly = isReadOnly
+        self.squashesRoot = squashesRoot
+        self.until = until
+        self.sealed = sealed
+        self.user = user
+    }
+    /// It lets a host join, and does nothing else.
+    package var isToken: Bool { !sealed.isEmpty }
+    /// Whether its time is over.
+    package func hasEnded(at time: Timestamp) -> Bool { until > .zero && until <= time }
+
+    /// What it allows to do with an inode that it reaches.
+    package func rights(on inode: Attributes) -> Rights {
+        let rights = squashesRoot ? inode.rightsWithoutRoot : .all
+        return isReadOnly ? rights.subtracting(.write) : rights
+    }
+
+    /// Keys of a cell, and bytes of a name, a path and what is sealed: all fit one answer.
+    package static let bound = 1_024
+    package static let (nameLength, pathLength, sealedLength) = (64, 512, 256)
+    /// User and group that root of a client's host is.
+    package static let nobody: UInt32 = 65_534
+
+    package static let fields = Fields(
+        "client key",
+        Self.init(id:name:root:path:isReadOnly:squashesRoot:until:sealed:user:),
+        Field("number", \.id, .integer), Field("name", \.name, .text(atMost: nameLength)),
+        Field("directory", \.root, .id), Field("its path", \.path, .text(atMost: pathLength)),
+        Field("read only", \.isReadOnly, .flag),
+        Field("root is nobody", \.squashesRoot, .flag),
+        Field("until", \.until, .other("time")),
+        Field("sealed key of the cell", \.sealed, .list(.integer, atMost: sealedLength)),
+        Field("session of a token", \.user, .id))
+}
+
+/// Three bits of a mode.
+package struct Rights: OptionSet, Hashable, Sendable {
+    package let rawValue: UInt8
+    package init(rawValue: UInt8) { self.rawValue = rawValue }
+    /// The lowest three.
+    package init(mode: UInt16) { rawValue = UInt8(mode & 7) }
+
+    package static let search = Rights(rawValue: 1)
+    package static let write = Rights(rawValue: 2)
+    package static let read = Rights(rawValue: 4)
+    package static let all = Rights(rawValue: 7)
+}
+
+extension Attributes {
+    /// What anybody may who is neither root nor of its group. Which user asks is the word of the
+    /// client's host, so this is all that servers can hold it to.
+    package var rightsWithoutRoot: Rights {
+        // With a list the group's bits are the most that anybody in it has.
+        let hasOthers = group != 0 || flags.contains(.accessList)
+        var rights = user != 0 ? .all : Rights(mode: hasOthers ? mode | mode >> 3 : mode)
+        guard kind == .file else { return rights }
+        // A kernel reads a program to run it.
+        if rights.contains(.search) { rights.insert(.read) }
+        let runsAsRoot = user == 0 && mode & 0o4000 != 0 || group == 0 && mode & 0o2010 == 0o2010
+        if runsAsRoot || flags.contains(.immutable) { rights.remove(.write) }
+        return rights
+    }
+}
+
+extension AttributeChanges {
+    /// Whether it sets times to now and nothing else, as anybody may who may write.
+    package var isTouch: Bool {
+        var rest = self
+        if rest.accessed == .now { rest.accessed = nil }
+        if rest.modified == .now { rest.modified = nil }
+        return rest == AttributeChanges()
+    }
+}

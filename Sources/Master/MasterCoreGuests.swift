@@ -1,0 +1,264 @@
+// Guests: clients with keys of their own (S12). The loop says by which connection one comes. What
+// it changes is looked at when that is applied (Namespace/NamespaceKeys.swift), what it asks here:
+//
+//   the request                                  the answer
+//   with a key that the log does not have        sessionDead, or without a session accessDenied
+//   in a session of somebody else                accessDenied
+//   about the cell                               notPermitted
+//   about what the key does not reach            stale, as if it were not there
+//   about a file                                 as for others, with permits for its chunks (S13)
+//
+// Invariant: that a key opens nothing is said after a read index only; a leader that is none any
+// more does not know the new ones.
+
+import Base
+import Consensus
+import Namespace
+import Node
+import Wire
+
+extension Purpose {
+    /// The number of the client's own key.
+    var grant: UInt64 { if case .client(let address, _) = self { address.grant } else { 0 } }
+}
+
+extension MasterCore {
+    /// More than a set writes between two reports.
+    private static let unreported: UInt64 = 1 << 20
+
+    /// Ends a request of which nothing may be done, or noted, before its answer; false: it goes on.
+    mutating func turnsAway(_ request: inout MetadataRequest, _ address: ReplyAddress) -> Bool {
+        guard let key = namespace.clientKey(address.grant) else {
+            let query = QueuedQuery(
+                address: address, session: request.session, query: .keys,
+                barrier: .init(rawValue: 0), isOfStranger: true)
+            if (lead?.queries.count ?? 0) < Self.queueBound {
+                lead?.queries.append(query)
+            } else {
+                reply(.failed(.busy), to: address)
+            }
+            return true
+        }
+        // A session that is not there may be somebody else's when the answer is due.
+        if case .query = request.body, !namespace.hasSession(request.session) {
+            request.session = .none
+        }
+        if case .change(let change) = request.body {
+            request.body = .change(confined(change, to: key, request.session))
+        }
+        guard let error = refusal(of: request, with: key) else { return false }
+        let answer = denial(error)
+        reply(answer, to: address)
+        return true
+    }
+    private func refusal(of request: MetadataRequest, with key: ClientKey) -> FileError? {
+        let session = request.session
+        if namespace.hasSession(session), namespace.grant(of: session) != key.id {
+            return .accessDenied
+        }
+        guard case .query(let query) = request.body else { return nil }
+        switch query {
+        case .order, .snapshot, .part: return .notPermitted
+        case .share where session == .none: return .stale
+        case .share, .awaitLock: return refusal(of: query, with: key, session)
+        default: return nil
+        }
+    }
+    /// Nobody outside of a key's reach gives a directory back for a change that will be refused. It
+    /// goes to the log as one of no inode: an earlier try of it may have been executed.
+    private mutating func confined(_ change: Change, to key: ClientKey, _ session: SessionID)
+        -> Change
+    {
+        let state = namespace
+        func isOutside(_ inode: InodeID) -> Bool {
+            state.knows(inode) && !state.reaches(inode, with: key, by: session)
+        }
+        var touched = state.touched(by: change)
+        switch change {
+        case .extend(let files, let numbers):
+            return .extend(
+                state.hiding(files, without: [], with: key, by: session), numbers: numbers)
+        case .unlock(let ranges):
+            return .unlock(
+                ranges.filter { !isOutside($0.inode) || state.hasLock(like: $0, session) })
+        case .lock(let wish, _): touched = [wish.inode]
+        default: break
+        }
+        guard touched.contains(where: isOutside) else { return change }
+        unpermitted += 1
+        return .setAttributes(InodeID(rawValue: 0), AttributeChanges())
+    }
+    private mutating func denial(_ error: FileError) -> MetadataReply {
+        unpermitted += 1
+        return .outcome(.failed(error))
+    }
+
+    /// The answer to a question that a key does not open as it is; nil: as for others.
+    mutating func answer(guest query: inout QueuedQuery) -> MetadataReply? {
+        let session = query.session
+        guard let key = namespace.clientKey(query.address.grant) else {
+            return session == .none ? denial(.accessDenied) : .outcome(.sessionDead)
+        }
+        if query.isOfStranger { return .outcome(.retry) }
+        switch query.query {
+        // A token tells what it has to the one session that it opens.
+        case .keys: return .keys(key.isToken && session == .none ? [] : [key])
+        case .permits(let chunks):
+            guard namespace.hasSession(session) else { return .outcome(.sessionDead) }
+            return .permits(permits(for: chunks, key, session))
+        // What the guest takes for the root.
+        case .attributes(.root), .lookup(key.root, [0x2E, 0x2E]):
+            query.query = .attributes(key.root)
+        case .look(let files):
+            query.query = .look(namespace.hiding(files, without: [], with: key, by: session))
+            return nil
+        default: break
+        }
+        guard let error = refusal(of: query.query, with: key, session) else { return nil }
+        return isGone(query.query.subjects, error) ? .outcome(.failed(error)) : denial(error)
+    }
+    /// Whether anybody would have got that error: programs ask for files that were just removed.
+    private func isGone(_ inodes: [InodeID], _ error: FileError) -> Bool {
+        error == .stale && !inodes.allSatisfy(namespace.knows)
+    }
+
+    private func refusal(
+        of query: MetadataQuery, with key: ClientKey, _ session: SessionID
+    ) -> FileError? {
+        let wanted: Rights
+        switch query {
+        case .status, .map, .operations, .clients, .order, .snapshot, .part, .facts, .events:
+            return .notPermitted
+        case .lookup: wanted = .search
+        case .readDirectory: wanted = .read
+        case .share, .content: wanted = [.read, .search]
+        case .attributes, .readLink, .extendedAttribute, .extendedAttributes, .layout, .open,
+            .obstacle, .awaitLock, .look, .permits, .close, .opened, .unshare, .wanted, .sets,
+            .statistics, .masters, .keys:
+            wanted = []
+        }
+        for inode in query.subjects {
+            guard let rights = namespace.rights(on: inode, with: key, by: session) else {
+                return .stale
+            }
+            guard rights.contains(wanted) else { return .accessDenied }
+        }
+        return key.squashesRoot && tellsOfRoot(query) ? .accessDenied : nil
+    }
+    /// Whether the answer has an extended attribute that only root may read. A directory with one
+    /// stays the masters'.
+    private func tellsOfRoot(_ query: MetadataQuery) -> Bool {
+        func isRoots(_ name: [UInt8], of inode: Attributes?) -> Bool {
+            name.starts(with: "trusted.".utf8)
+                || name.starts(with: "user.".utf8)
+                    && inode?.rightsWithoutRoot.contains(.read) == false
+        }
+        switch query {
+        case .extendedAttribute(let inode, let name):
+            return isRoots(name, of: try? namespace.attributes(of: inode))
+        case .content(let directory, let cookie):
+            guard let page = try? namespace.content(of: directory, after: cookie) else {
+                return false
+            }
+            return page.extended.contains { isRoots($0.name, of: nil) }
+                || page.names.contains { known in
+                    known.extended.contains { isRoots($0.name, of: known.entry.attributes) }
+                }
+        default: return false
+        }
+    }
+
+    /// Whether its sets can have written as much as a change says. Were that never so, no copy
+    /// could answer for its primary (C13).
+    func isBelievable(_ change: Change) -> Bool {
+        if case .journal(let entries) = change {
+            return entries.allSatisfy { isBelievable($0.change) }
+        }
+        guard case .extend(_, let numbers) = change else { return true }
+        return numbers.allSatisfy { said in
+            guard let set = namespace.set(said.set), said.number > set.number else { return true }
+            let reported = set.configuration.members.compactMap { replica(said.set, $0)?.prepared }
+            return said.number.rawValue <= (reported.max() ?? set.number).rawValue + Self.unreported
+        }
+    }
+
+    // MARK: Permits
+
+    /// Answers a change that was applied.
+    mutating func reply(_ outcome: Outcome, of action: Command.Action, toGuest to: ReplyAddress) {
+        guard case .client(let session, _, _, let change) = action else {
+            if outcome == .failed(.accessDenied) { unpermitted += 1 }
+            return reply(outcome, to: to)
+        }
+        if case .failed(let error) = outcome,
+            [.accessDenied, .notPermitted, .readOnly, .stale].contains(error),
+            !isGone(namespace.touched(by: change), error)
+        {
+            unpermitted += 1
+        }
+        // What a client made by itself it is about to write.
+        let begun = change.begunFiles.compactMap {
+            try? namespace.layout($0, first: 0, count: 1).chunks.first?.chunk
+        }
+        reply(withPermits(.outcome(outcome), also: begun, session, to), to: to)
+    }
+
+    /// An answer with permits for the chunks that it names, which saves a guest the question.
+    func withPermits(
+        _ reply: MetadataReply, also others: [ChunkID] = [], _ session: SessionID,
+        _ address: ReplyAddress
+    ) -> MetadataReply {
+        guard address.grant != 0, let key = namespace.key(of: session), key.id == address.grant
+        else { return reply }
+        let named: [LayoutChunk] =
+            switch reply {
+            case .outcome(.created(_, let layout)), .outcome(.opened(_, let layout)),
+                .outcome(.layout(let layout)):
+                layout.chunks
+            case .content(let page): page.names.flatMap { $0.layout?.chunks ?? [] }
+            default: []
+            }
+        let permits = permits(for: named.map(\.chunk) + others, key, session)
+        return permits.isEmpty ? reply : .permitted(permits, reply)
+    }
+
+    private func permits(for chunks: [ChunkID], _ key: ClientKey, _ session: SessionID) -> [Permit]
+    {
+        let secret = permitSecret(keys: [])
+        return chunks.prefix(Permit.most).compactMap { chunk in
+            guard let layout = try? namespace.layout(chunk.inode, first: chunk.index, count: 1),
+                let place = layout.chunks.first, place.chunk == chunk,
+                let rights = namespace.rights(on: chunk.inode, with: key, by: session)
+            else { return nil }
+            return Permit(
+                rights, on: chunk, truncation: layout.truncation,
+                for: .init(grant: key.id, session: session, set: place.set),
+                until: logTime + Limits.permitTime, by: secret)
+        }
+    }
+
+    private func permitSecret(keys: [UInt64]) -> PermitSecret {
+        guard let lead else { preconditionFailure("only a leader permits") }
+        return PermitSecret(
+            number: lead.shared.leader, bytes: lead.secret, time: logTime, keys: keys)
+    }
+    /// With their orders chunk servers hear how permits are checked, and which keys there are.
+    mutating func tellSecret(to server: ServerID) {
+        guard versions[.server(server), default: 0] >= Hello.withKeys else { return }
+        send(.server(server), permitSecret(keys: namespace.clientKeys.map(\.id)).frame())
+    }
+}
+
+extension Change {
+    /// Files that a journal gives their first chunk.
+    fileprivate var begunFiles: [InodeID] {
+        guard case .journal(let entries) = self else { return [] }
+        return entries.compactMap { entry in
+            switch entry.change {
+            case .create(let creation): creation.inode
+            case .allocate(let inode, _, _): inode
+            default: nil
+            }
+        }
+    }
+}

@@ -1,0 +1,63 @@
+// Root of this host, where its key makes it nobody. The kernel lets root do everything, and servers
+// refuse only what no other user could do either (S12): what belongs to others is refused here.
+
+import Base
+import CFuse
+import Client
+
+extension FuseOperations {
+    /// The attributes of an inode, if the caller is nobody and it is somebody else's.
+    private func foreign(
+        _ number: fuse_ino_t, _ request: FuseRequest, _ cancellation: Cancellation
+    ) throws(FileError) -> Attributes? {
+        guard squashesRoot, request.caller.user == 0 else { return nil }
+        var found = directories.findNews(of: inode(number))
+        if found == nil { found = try attributes(number, cancellation) }
+        return found?.user == ClientKey.nobody ? nil : found
+    }
+
+    /// Error: accessDenied. An access list gives nobody nothing.
+    func require(
+        _ wanted: Rights, on number: fuse_ino_t, _ request: FuseRequest,
+        _ cancellation: Cancellation
+    ) throws(FileError) {
+        guard let found = try foreign(number, request, cancellation) else { return }
+        let isMember = found.group == ClientKey.nobody && !found.flags.contains(.accessList)
+        guard Rights(mode: isMember ? found.mode >> 3 : found.mode).contains(wanted) else {
+            throw .accessDenied
+        }
+    }
+
+    /// Error: notPermitted.
+    func requireOwner(
+        of number: fuse_ino_t, _ request: FuseRequest, _ cancellation: Cancellation
+    ) throws(FileError) {
+        if try foreign(number, request, cancellation) != nil { throw .notPermitted }
+    }
+
+    /// Before a name is made, replaced or removed.
+    func require(
+        name: UnsafePointer<CChar>, in parent: fuse_ino_t, _ request: FuseRequest,
+        _ cancellation: Cancellation
+    ) throws(FileError) {
+        guard let directory = try foreign(parent, request, cancellation) else { return }
+        try require([.write, .search], on: parent, request, cancellation)
+        guard directory.mode & 0o1000 != 0,
+            let old = try? fileSystem.lookup(directory.inode, self.name(name), cancellation)
+        else { return }
+        if old.user != ClientKey.nobody { throw .notPermitted }
+    }
+
+    /// Before attributes are changed.
+    func require(
+        _ changes: AttributeChanges, of number: fuse_ino_t, _ request: FuseRequest,
+        _ cancellation: Cancellation
+    ) throws(FileError) {
+        guard squashesRoot, request.caller.user == 0 else { return }
+        if changes.isTouch { return try require(.write, on: number, request, cancellation) }
+        try requireOwner(of: number, request, cancellation)
+        for id in [changes.user, changes.group] where ![nil, 0, ClientKey.nobody].contains(id) {
+            throw .notPermitted
+        }
+    }
+}

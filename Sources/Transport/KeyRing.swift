@@ -1,0 +1,71 @@
+// The keys of a process, which can be others from one moment to the next. The cell's key is changed
+// by giving every process the new one beside the old one, then taking the old one away: two
+// processes speak by the newest key that both have.
+
+import Glibc
+import Synchronization
+package import Wire
+
+/// Keys that are taken, the newest first. Safe from any thread.
+package final class KeyRing: Sendable {
+    private let keys: Mutex<[CellKey]>
+    /// How often they changed.
+    private let changes = Atomic<UInt64>(0)
+    /// Seconds since 1970, for certificates.
+    let wall: @Sendable () -> Int
+
+    /// At least one.
+    package init(_ keys: [CellKey], wall: @escaping @Sendable () -> Int = { time(nil) }) {
+        precondition(!keys.isEmpty, "a process without a key")
+        self.keys = Mutex(keys)
+        self.wall = wall
+    }
+    /// Of one key.
+    package convenience init(_ key: CellKey) { self.init([key]) }
+
+    /// All of them.
+    package var all: [CellKey] { keys.withLock { $0 } }
+    /// The newest.
+    package var current: CellKey { keys.withLock { $0[0] } }
+    /// From now on these. Connections end that were opened with another one.
+    package func replace(with keys: [CellKey]) {
+        guard !keys.isEmpty else { return }
+        self.keys.withLock { $0 = keys }
+        changes.add(1, ordering: .releasing)
+    }
+
+    /// The keys for a handshake in a version of the protocol. Older releases have one, and no TLS.
+    func passes(in version: UInt16) -> [Pass] {
+        let changes = changes.load(ordering: .acquiring)
+        let passes = all.map { Pass(ring: self, base: $0, key: $0, changes: changes) }
+        return version >= Hello.withKeys ? passes : Array(passes.suffix(1))
+    }
+    /// By which key a caller comes who says this; nil: by none of these.
+    func pass(of hello: Hello) -> Pass? {
+        for var pass in passes(in: hello.version) {
+            if hello.grant != 0 {
+                pass.key = pass.base.granted(CellKey.Grant(id: hello.grant, authority: []))
+            }
+            if hello.version < Hello.withKeys || hello.keys.contains(pass.key.name) { return pass }
+        }
+        return nil
+    }
+
+    /// By what a connection was opened.
+    struct Pass {
+        fileprivate let ring: KeyRing
+        /// One of the ring.
+        fileprivate let base: CellKey
+        /// That, or the caller's own, which is made of it.
+        fileprivate(set) var key: CellKey
+        fileprivate var changes: UInt64
+
+        /// Whether the key is still taken.
+        mutating func isGood() -> Bool {
+            let now = ring.changes.load(ordering: .acquiring)
+            guard now == changes || ring.all.contains(base) else { return false }
+            changes = now
+            return true
+        }
+    }
+}

@@ -1,0 +1,107 @@
+// Keys, and what is made of them. Whoever has the cell's key is of the cell: each server has it,
+// and makes from it what it needs, so no other secret is ever spread or kept.
+//
+//   made of the cell's key              for
+//   proofs                              both sides of a handshake
+//   the key of the cell's authority     certificates (Transport/Certificate.swift)
+//   a client's own key, by its number   what the masters' log says of that number, and no more
+//   the page key                        the pages of the masters
+
+package import Base
+
+/// The key of a cell, or a client's own.
+package struct CellKey: Hashable, Sendable {
+    /// What a client's own key is beside its secret.
+    package struct Grant: Hashable, Sendable {
+        /// Never 0.
+        package var id: UInt64
+        /// The public key of the cell's authority, which the secret does not tell.
+        package var authority: [UInt8]
+
+        /// Both fields at once.
+        package init(id: UInt64, authority: [UInt8]) {
+            self.id = id
+            self.authority = authority
+        }
+    }
+    package private(set) var bytes: [UInt8]
+    /// From another host it opens nothing without TLS.
+    package var isSecure: Bool
+    /// Nil: it is the cell's.
+    package var grant: Grant?
+
+    /// The 32 bytes of a key; nil for any other count.
+    package init?(bytes: [UInt8], isSecure: Bool = false, grant: Grant? = nil) {
+        guard bytes.count == 32 else { return nil }
+        self.bytes = bytes
+        self.isSecure = isSecure
+        self.grant = grant
+    }
+    /// 64 hexadecimal digits, as in a key file; nil for anything else.
+    package init?(hexadecimal text: some StringProtocol) {
+        guard let bytes = [UInt8](hexadecimal: text) else { return nil }
+        self.init(bytes: bytes)
+    }
+
+    private func made(for purpose: String, _ number: UInt64 = 0) -> [UInt8] {
+        var writer = ByteWriter(capacity: 64)
+        writer.append(Array("martlet \(purpose)".utf8))
+        if number > 0 { writer.write(number) }
+        return Digest(hmacOf: writer.bytes, key: bytes).bytes
+    }
+    /// What a caller calls it, so that a listener with several knows which one is meant.
+    package var name: UInt64 { made(for: "key name").prefix(8).reduce(0) { $0 << 8 | UInt64($1) } }
+    /// What opens the pages of the cell's masters, and nothing else: it does not tell the key.
+    package var pageKey: String { made(for: "pages").hexadecimal }
+    /// A client's own key.
+    package func granted(_ grant: Grant) -> CellKey {
+        var own = self
+        (own.bytes, own.grant) = (made(for: "grant", grant.id), grant)
+        return own
+    }
+    /// A secret number of the cell's authority; the first that is one is used.
+    package func authority(_ number: UInt64) -> [UInt8] { made(for: "authority", number) }
+    /// The same bytes, which only who has this key can read; and back. A key seals one text only.
+    package func sealed(_ text: [UInt8]) -> [UInt8] {
+        let pad = (0...text.count / 32).flatMap { made(for: "seal", UInt64($0 + 1)) }
+        return zip(text, pad).map { $0 ^ $1 }
+    }
+
+    /// The proof that the listener has the key.
+    package func listenerProof(hello: Hello, listener: PeerIdentity, nonce: [UInt8]) -> Digest {
+        proof("martlet listener", hello, listener, nonce)
+    }
+    /// The proof that the caller has the key.
+    package func callerProof(hello: Hello, listener: PeerIdentity, nonce: [UInt8]) -> Digest {
+        proof("martlet caller", hello, listener, nonce)
+    }
+    private func proof(
+        _ label: String, _ hello: Hello, _ listener: PeerIdentity, _ nonce: [UInt8]
+    ) -> Digest {
+        var writer = ByteWriter(capacity: 192)
+        writer.write(label)
+        hello.encode(into: &writer)
+        listener.encode(into: &writer)
+        writer.append(nonce)
+        return Digest(hmacOf: writer.bytes, key: bytes)
+    }
+}
+
+extension Sequence<UInt8> {
+    /// Two digits for each.
+    package var hexadecimal: String {
+        map { ($0 < 16 ? "0" : "") + String($0, radix: 16) }.joined()
+    }
+}
+extension [UInt8] {
+    /// What two digits each say; nil where anything else is among them.
+    package init?(hexadecimal text: some StringProtocol) {
+        let digits = [Character](text)
+        let bytes = stride(from: 0, to: digits.count - 1, by: 2).compactMap { place in
+            digits[place].isHexDigit && digits[place + 1].isHexDigit
+                ? UInt8(String(digits[place...place + 1]), radix: 16) : nil
+        }
+        guard digits.count == bytes.count * 2 else { return nil }
+        self = bytes
+    }
+}

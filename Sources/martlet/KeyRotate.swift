@@ -1,0 +1,138 @@
+// The cell's own key: `martlet key rotate` and `martlet key authority`.
+//
+//   the key file has     command            it has then     unless a server
+//   old                  rotate             new, old        is of a release that knows one key only
+//   new, old             rotate --finish    new             does not take the new one
+//
+// Invariant: files of two steps that follow each other have a key in common.
+
+import ArgumentParser
+import Base
+import Client
+import Glibc
+import Transport
+import Wire
+
+/// What came of a call to each server of a cell.
+struct ServerCalls {
+    /// With the version of the protocol that it speaks.
+    private let answers: [(name: String, result: Result<UInt16, TransportError>)]
+
+    init(_ target: CellTarget, _ fileSystem: FileSystem) throws(CommandFailure) {
+        let status = try attempt("status") { () throws(FileError) in try fileSystem.status() }
+        let servers =
+            status.masters.map { (name: "master \($0.id)", address: $0.address) }
+            + status.servers.map { (name: $0.name, address: $0.address) }
+        let dialer = Dialer(clientOf: target.cell, target.keys)
+        defer { dialer.shutDown() }
+        answers = inParallel(servers, threads: min(servers.count, 32)) { server in
+            let result = Result { () throws(TransportError) in
+                let connection = try dialer.connect(to: server.address)
+                defer { connection.close() }
+                return connection.version
+            }
+            return (server.name, result)
+        }
+    }
+
+    /// A line for each that did not take the call.
+    var failures: [String] {
+        answers.compactMap { name, result in
+            if case .failure(let error) = result { "  \(name): \(error)" } else { nil }
+        }
+    }
+    func requireThisRelease() throws(CommandFailure) {
+        let older = answers.filter { (try? $0.result.get()) ?? .max < Hello.withKeys }.map(\.name)
+        guard !older.isEmpty else { return }
+        throw CommandFailure(
+            .refusedAsUnsafe,
+            "of an older release: \(older.joined(separator: ", ")); upgrade all servers first")
+    }
+}
+
+struct KeyRotate: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "rotate", abstract: "Change the cell's key while everything goes on.",
+        discussion: """
+            Adds a new key to the key file; with --finish takes the old one out. After each of the \
+            two, copy the file to every host that has it: servers and mounts read it within a \
+            second. The authority and the certificates change with the key, and a cell without TLS \
+            gets it so. Between the two, clients with keys of their own need new files: \
+            `martlet key renew`.
+            """)
+    /// Servers that share the file have read it within this.
+    private static let patience = Interval.seconds(3)
+
+    @Flag(help: "Take the old key out, if every server has the new one.")
+    var finish = false
+    @Flag(help: "With --finish: also if servers are down, or lack the new key.")
+    var force = false
+    @OptionGroup var cell: CellOptions
+
+    func validate() throws {
+        if force, !finish { throw ValidationError("--force is for --finish") }
+    }
+
+    mutating func run() throws {
+        var target = try cell.target()
+        let (path, keys) = (try cell.address().keyPath, target.keys.all)
+        guard finish == (keys.count > 1) else {
+            throw CommandFailure(
+                .refusedAsUnsafe,
+                finish
+                    ? "\(path) has one key only: `martlet key rotate` begins a change"
+                    : "\(path) has a new key already: when every host has that file, "
+                        + "`martlet key rotate --finish`")
+        }
+        let fileSystem = try cell.connect("key rotate")
+        defer { fileSystem.close() }
+        var steps = try cell.folder() == nil ? ["copy \(path) to every host that has it"] : []
+        if finish {
+            target.keys = KeyRing(keys[0])
+            if !force { try requireKey(of: target, in: path, fileSystem) }
+            try KeyFile([keys[0]], of: target.cell).write(to: path)
+            steps.append("keep a copy of it where you keep passwords")
+        } else {
+            try ServerCalls(target, fileSystem).requireThisRelease()
+            steps += try fileSystem.listedKeys().filter { !$0.isToken }.map {
+                "martlet key renew \($0.name), and copy that file to its clients"
+            }
+            try KeyFile([.fresh()] + keys, of: target.cell).write(to: path)
+            steps.append("martlet key rotate --finish")
+        }
+        print("\(path) has \(finish ? "the new key only" : "a new key beside the old one"). Now:")
+        for step in steps { print("  \(step)") }
+    }
+
+    private func requireKey(
+        of target: CellTarget, in path: String, _ fileSystem: FileSystem
+    ) throws(CommandFailure) {
+        let end = Clock.now + Self.patience
+        while true {
+            let failures = try ServerCalls(target, fileSystem).failures
+            if failures.isEmpty { return }
+            guard Clock.now < end else {
+                let text =
+                    "these servers would be locked out: copy \(path) to them and start them, or "
+                    + "say --force"
+                throw CommandFailure(.refusedAsUnsafe, ([text] + failures).joined(separator: "\n"))
+            }
+            usleep(500_000)
+        }
+    }
+}
+
+struct KeyAuthority: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "authority", abstract: "Print the certificate of the cell's authority.",
+        discussion: """
+            For browsers, curl and Prometheus; two of them while the cell's key changes. Servers \
+            make their certificates themselves, and anew each day.
+            """)
+
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        for key in try cell.target().keys.all { print(key.authorityCertificate) }
+    }
+}

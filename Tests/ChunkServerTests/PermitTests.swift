@@ -1,0 +1,194 @@
+// Guests read and write what a leader permitted, and nothing else (S13).
+
+import Base
+import ChunkServer
+import Node
+import Testing
+import Wire
+
+private let data = [UInt8](repeating: 7, count: 1_000)
+private let chunk = ChunkID(inode: InodeID(rawValue: 5), index: 0, version: 0)
+private let holder = Permit.Holder(grant: 8, session: SessionID(rawValue: 3), set: TestCell.set)
+
+private func secret(_ number: UInt8, keys: [UInt64] = [8, 9]) -> PermitSecret {
+    PermitSecret(number: UInt64(number), bytes: [number], time: .zero, keys: keys)
+}
+private func permit(
+    _ rights: Rights = .all, on chunk: ChunkID = chunk, for holder: Permit.Holder = holder,
+    truncation: UInt32 = 1, seconds: Int64 = 600, by secret: PermitSecret = secret(5)
+) -> Permit {
+    Permit(
+        rights, on: chunk, truncation: truncation, for: holder, until: .zero + .seconds(seconds),
+        by: secret)
+}
+
+extension TestCell {
+    /// Its client is a guest.
+    fileprivate static func visited() -> TestCell {
+        var cell = TestCell()
+        for index in cell.servers.indices {
+            cell.servers[index].inbox.append(.guest(cell.client, grant: holder.grant))
+        }
+        cell.tell(secret(5))
+        return cell
+    }
+    fileprivate mutating func tell(_ secret: PermitSecret) {
+        for index in servers.indices {
+            servers[index].inbox.append(.frame(from: .master(Self.leader), secret.frame()))
+        }
+    }
+    fileprivate func context(showing permit: Permit) -> ChunkContext {
+        var context = context()
+        context.permits = [permit]
+        return context
+    }
+    fileprivate mutating func status(of request: UInt64) -> ChunkStatus? {
+        run(.milliseconds(100))
+        return writeReply(request)?.status
+    }
+    /// What a write and a read come to.
+    fileprivate mutating func use(_ context: ChunkContext) -> [ChunkStatus?] {
+        [
+            status(of: write(primary, lastRequest + 1, [extent(data)], context)),
+            read(primary, context)?.status,
+        ]
+    }
+    fileprivate mutating func use(_ permit: Permit) -> [ChunkStatus?] {
+        use(context(showing: permit))
+    }
+}
+
+@Suite struct PermitTests {
+    private let done: [ChunkStatus?] = [.done, .done]
+    private let refused: [ChunkStatus?] = [.unpermitted, .unpermitted]
+
+    @Test("A permit that is changed, old or for something else opens nothing")
+    func forged() {
+        var cell = TestCell.visited()
+        #expect(cell.use(permit()) == done)
+        #expect(cell.use(permit(.read)) == [.unpermitted, .done])
+        #expect(cell.use(cell.context()) == refused)
+        let other = ChunkID(inode: InodeID(rawValue: 6), index: 0, version: 0)
+        var changed = [permit([]), permit(seconds: 1), permit(on: other), permit(by: secret(6))]
+        for wrong in changed { #expect(cell.use(wrong) == refused) }
+        (changed[0].rights, changed[1].until) = (.all, permit().until)
+        (changed[2].chunk, changed[3].secret) = (chunk, 5)
+        var holders = [holder, holder, holder]
+        holders[0].grant = 9
+        holders[1].session = SessionID(rawValue: 4)
+        holders[2].set = SetID(rawValue: 1)
+        for wrong in changed + holders.map({ permit(for: $0) }) {
+            #expect(cell.use(wrong) == refused)
+        }
+        let both = [cell.extent(data), cell.extent(data, chunk: 1)]
+        let request = cell.write(cell.primary, 90, both, cell.context(showing: permit()))
+        #expect(cell.status(of: request) == .unpermitted)
+    }
+
+    @Test("Permits outlive their leader and end with their key; only masters say so")
+    func leaders() {
+        var cell = TestCell.visited()
+        cell.tell(secret(6))
+        #expect(cell.use(permit()) == done)
+        _ = cell.ask(cell.primary, secret(7))
+        #expect(cell.use(permit(by: secret(7))) == refused)
+        cell.tell(secret(6, keys: [9]))
+        cell.tell(secret(5))
+        #expect(cell.use(permit()) == refused)
+        // Masters that were loaded from a dump.
+        cell.run(Limits.serverSilence)
+        cell.tell(secret(1))
+        #expect(cell.use(permit(by: secret(1))) == done)
+    }
+
+    @Test("Who may read cuts nothing, and a copy takes permits for both files")
+    func sideDoors() {
+        var cell = TestCell.visited()
+        #expect(cell.use(permit()) == done)
+        var cutting = cell.context(truncation: 1, cuts: [Cut(truncation: 1, size: 0)])
+        cutting.permits = [permit(.read)]
+        #expect(cell.read(cell.primary, cutting)?.status == .outdated)
+        var invented = cell.context(showing: permit())
+        invented.cuts = [Cut(truncation: 2, size: 0)]
+        #expect(cell.use(invented) == refused)
+        let new = ChunkID(inode: InodeID(rawValue: 6), index: 0, version: 0)
+        func copy(_ source: ChunkContext, _ rights: Rights) -> ChunkStatus? {
+            let request = CopyRequest(
+                context: cell.context(showing: permit(rights, on: new)), chunk: new, block: 0,
+                fileEnd: 0, modified: .zero,
+                source: ReadRequest(
+                    context: source, chunk: chunk, block: 0, count: 1, backupFrom: nil))
+            return cell.status(of: cell.ask(cell.primary, request))
+        }
+        let reading = cell.context(showing: permit(.read))
+        #expect(copy(cell.context(), .all) == .unpermitted)
+        #expect(copy(reading, .read) == .unpermitted)
+        #expect(copy(cutting, .all) == .notServing)
+        (cutting.permits, cutting.cuts) = ([permit()], [Cut(truncation: 1, size: .max)])
+        #expect(copy(cutting, .all) != .done)
+        #expect(cell.read(cell.primary, reading)?.content(size: data.count) == data)
+    }
+
+    @Test("A copy is not made of another read that has its number")
+    func sameNumber() {
+        var cell = TestCell()
+        let extents = (0..<2).map { block in
+            var extent = cell.extent(data, block: UInt16(block))
+            extent.pages = [Checksum(of: data).value]
+            return extent
+        }
+        #expect(cell.status(of: cell.write(cell.primary, 1, extents)) == .done)
+        var read = ReadRequest(
+            context: cell.context(), chunk: chunk, block: 0, count: 2, backupFrom: nil)
+        let number = cell.ask(cell.primary, read)
+        (cell.lastRequest, read.count) = (number - 1, 1)
+        let copy = CopyRequest(
+            context: cell.context(), chunk: chunk, block: UInt16(Limits.blocksPerChunk - 1),
+            fileEnd: 0, modified: .zero, source: read)
+        _ = cell.ask(cell.primary, copy)
+        cell.run(.seconds(1))
+        #expect(cell.use(cell.context()) == done)
+    }
+
+    @Test("Whatever numbers a guest puts into requests, no server ends, now or at its next start")
+    func wild() {
+        var cell = TestCell.visited()
+        var random = SeededRandom(seed: 3)
+        func number<Value: FixedWidthInteger>() -> Value {
+            [0, 1, Value(random.below(100)), .max / 2, .max - 3, .max][random.below(6)]
+        }
+        var successes = 0
+        for round in 0..<1_500 {
+            var extent = cell.extent(
+                data, chunk: UInt32(round / 10), start: UInt32(random.below(9)))
+            (extent.fileEnd, extent.modified) = (number(), Timestamp(nanoseconds: number()))
+            if random.chance(1, of: 3) { extent.codec = .lz4 }
+            var own = holder
+            own.session = SessionID(rawValue: UInt64(1 + round / 7))
+            var context = cell.context(
+                showing: permit(on: extent.chunk, for: own, truncation: .max))
+            (context.session, context.truncation) = (own.session, number())
+            if random.chance(1, of: 5) {
+                context.cuts = [Cut(truncation: number(), size: number())]
+            }
+            let write = WriteRequest(
+                context: context, sequence: RequestNumber(rawValue: number()),
+                firstUnacked: RequestNumber(rawValue: number()), extents: [extent])
+            let read = ReadRequest(
+                context: context, chunk: extent.chunk, block: 0, count: UInt16(random.below(3)),
+                backupFrom: RecordNumber(rawValue: number()))
+            let copy = CopyRequest(
+                context: context, chunk: extent.chunk, block: UInt16(random.below(9)),
+                fileEnd: number(), modified: .zero, source: read)
+            _ = (cell.ask(random.below(3), read), cell.ask(cell.primary, copy))
+            if cell.status(of: cell.ask(cell.primary, write)) == .done { successes += 1 }
+        }
+        for index in cell.servers.indices {
+            cell.kill(index)
+            cell.start(index)
+        }
+        cell.run(.seconds(5))
+        #expect(successes > 100 && cell.halted.isEmpty)
+        #expect(cell.servers.allSatisfy { $0.set?.hasRot == false })
+    }
+}
