@@ -91,6 +91,26 @@ final class SecureSide: Sendable {
     }
 }
 
+/// Handshakes of TLS that have begun and not ended, by host. Each costs the event loop a signature,
+/// so a host that leaves many open gets no more.
+final class Greetings: Sendable {
+    /// Two for each disk that a server can have.
+    private static let most = 128
+    private let open = Mutex<[String: Int]>([:])
+
+    /// False: it has too many.
+    func begin(_ host: String) -> Bool {
+        open.withLock { open in
+            guard open[host, default: 0] < Self.most else { return false }
+            open[host, default: 0] += 1
+            return true
+        }
+    }
+    func end(_ host: String) {
+        open.withLock { open in open[host] = open[host].flatMap { $0 > 1 ? $0 - 1 : nil } }
+    }
+}
+
 extension NIOSSLError {
     /// Why a connection ended. What trying again would not mend is a refusal.
     var failure: TransportError {

@@ -65,6 +65,7 @@ final class ProtocolChoice: ChannelInboundHandler, RemovableChannelHandler, @unc
         var counters: TransportCounters
         var keys: KeyRing
         var secure: SecureSide
+        let greetings = Greetings()
         var makeLink: @Sendable (any Channel, _ isSecure: Bool, _ isPrivate: Bool) -> Link
     }
     private static let patience = TimeAmount.nanoseconds(Limits.connectTimeout.nanoseconds)
@@ -72,13 +73,18 @@ final class ProtocolChoice: ChannelInboundHandler, RemovableChannelHandler, @unc
     private static let secureStart: UInt8 = 0x16
 
     private let door: Door
-    /// It looks at what TLS decrypted.
-    private let isSecure: Bool
+    /// The host, where it looks at what TLS decrypted.
+    private let greeter: String?
+    private var isSecure: Bool { greeter != nil }
     private var hasChosen = false
 
-    init(_ door: Door, isSecure: Bool = false) {
+    init(_ door: Door, greeter: String? = nil) {
         self.door = door
-        self.isSecure = isSecure
+        self.greeter = greeter
+    }
+
+    func handlerRemoved(context: ChannelHandlerContext) {
+        if let greeter { door.greetings.end(greeter) }
     }
 
     func channelActive(context: ChannelHandlerContext) {
@@ -111,8 +117,10 @@ final class ProtocolChoice: ChannelInboundHandler, RemovableChannelHandler, @unc
         do {
             // Frames begin with an M, as no method of HTTP does that anybody has.
             if first == Self.secureStart, !isSecure {
+                let host = channel.remoteAddress?.ipAddress ?? ""
+                guard door.greetings.begin(host) else { return refuse(channel) }
                 try handlers.addHandler(
-                    ProtocolChoice(door, isSecure: true), position: .after(self))
+                    ProtocolChoice(door, greeter: host), position: .after(self))
                 try handlers.addHandler(door.secure.handler(), position: .after(self))
             } else if let pages = door.pages, first != UInt8(ascii: "M"),
                 (0x41...0x5A).contains(first)

@@ -101,8 +101,9 @@ struct KeyFile: Sendable {
         try KeyFile([.fresh()], of: cell).write(to: path)
     }
 
-    /// Keeps the keys of this process as the file has them, for as long as it lives.
-    static func follow(_ path: String, _ ring: KeyRing, of cell: CellID) {
+    /// Keeps the keys of this process as the file has them, for as long as it lives. A server
+    /// takes only the next step of a change: any other key would lock it out.
+    static func follow(_ path: String, _ ring: KeyRing, of cell: CellID, isServer: Bool = false) {
         // A link is followed each time: it may lead elsewhere then.
         let path = path.hasPrefix("/") ? path : LocalFile.absolute(".") + "/" + path
         let log = Logger(label: "keys")
@@ -122,6 +123,10 @@ struct KeyFile: Sendable {
                     }
                     guard file.cell ?? cell == cell, file.grant == ring.current.grant?.id else {
                         throw CommandFailure(.denied, "\(path) is of another cell or client now")
+                    }
+                    guard !isServer || file.keys.contains(where: ring.all.contains) else {
+                        throw CommandFailure(
+                            .denied, "\(path) has none of them; a restart takes it as it is")
                     }
                     ring.replace(with: file.keys)
                     let which = file.keys.count > 1 ? "its new and its old key are" : "its key is"

@@ -81,7 +81,7 @@ struct ServeOptions: ParsableArguments {
                 .denied, "\(path) is a client's key, and servers need that of the cell")
         }
         let keys = KeyRing(file.keys)
-        KeyFile.follow(path, keys, of: cell)
+        KeyFile.follow(path, keys, of: cell, isServer: true)
         return (keys, cell)
     }
 

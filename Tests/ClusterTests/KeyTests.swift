@@ -167,7 +167,10 @@ extension Cell {
                 try cell.martlet("key", "renew", "guest", "-o", key)
                 try cell.expect(0, "", status)
                 try cell.martlet("key", "rotate", "--finish")
-                try eventually("the old key is refused") { try cell.attempt(status).status == 7 }
+                // One that got in just before the servers read their file waits for its own.
+                try eventually("the old key is refused") {
+                    try cell.attempt(status + ["--deadline", "3"]).status == 7
+                }
                 try workload.progress(limit: 30)
             }
             // A file that no server got.

@@ -100,6 +100,22 @@ struct SecureTests {
         }
     }
 
+    @Test("A host that leaves many handshakes open loses them, and is taken again then")
+    func greetings() throws {
+        let server = EchoServer()
+        defer { server.stop() }
+        let address = try server.listen(keys: KeyRing(Self.key(7)))
+        let channels = try (0..<140).map { _ in
+            let channel = try ClientBootstrap(group: server.group)
+                .connect(host: "127.0.0.1", port: address.port).wait()
+            channel.writeAndFlush(ByteBuffer(bytes: [0x16]), promise: nil)
+            return channel
+        }
+        for _ in 0..<30_000 where channels.contains(where: \.isActive) { usleep(1_000) }
+        #expect(server.counters.statistics.refusedHandshakes == 140)
+        #expect(call(remote(address), KeyRing(Self.key(7))) == nil)
+    }
+
     @Test("Who speaks TLS 1.2 is refused and counted")
     func version() throws {
         let server = EchoServer()
