@@ -47,8 +47,12 @@ package struct NodeSurroundings: Hashable, Sendable {
     /// The file system of the disk's folder, and what is free there; `spare` is the core's.
     package var space: DiskSpace
     package var connections: ConnectionCounts
+    /// Fingerprints of the cell keys that this process accepts, newest first.
+    package var keys: [UInt64] = []
+    /// The IP address of each connected client, or "unix". Only masters receive it.
+    package var clientHosts: [ConnectionID: String] = [:]
 
-    /// Both fields at once.
+    /// Surroundings without keys or clients.
     package init(space: DiskSpace, connections: ConnectionCounts) {
         self.space = space
         self.connections = connections

@@ -171,6 +171,9 @@ enum Certificate {
 extension CellKey {
     /// The public key of the cell's authority.
     var authorityPoint: [UInt8] { grant?.authority ?? KeyPair.authority(of: self).point }
+    /// Identifies the cell key without revealing it. A client key has the fingerprint of the cell
+    /// key from which it was derived.
+    package var fingerprint: UInt64 { authorityPoint.suffix(8).reduce(0) { $0 << 8 | UInt64($1) } }
     /// The client's own key of this number, as its client needs it.
     package func granted(_ id: UInt64) -> CellKey {
         granted(Grant(id: id, authority: authorityPoint))

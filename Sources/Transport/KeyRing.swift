@@ -11,6 +11,7 @@ package final class KeyRing: Sendable {
     private let keys: Mutex<[CellKey]>
     /// How often they changed.
     private let changes = Atomic<UInt64>(0)
+    private let fingerprintCache = Mutex<(keys: [CellKey], values: [UInt64])>(([], []))
     /// Seconds since 1970, for certificates.
     let wall: @Sendable () -> Int
 
@@ -27,6 +28,14 @@ package final class KeyRing: Sendable {
     package var all: [CellKey] { keys.withLock { $0 } }
     /// The newest.
     package var current: CellKey { keys.withLock { $0[0] } }
+    /// The fingerprints of all keys, newest first. Cached, as each costs a curve multiplication.
+    package var fingerprints: [UInt64] {
+        let keys = all
+        return fingerprintCache.withLock { cache in
+            if cache.keys != keys { cache = (keys, keys.map(\.fingerprint)) }
+            return cache.values
+        }
+    }
     /// From now on these. Connections end that were opened with another one.
     package func replace(with keys: [CellKey]) {
         guard !keys.isEmpty else { return }

@@ -46,3 +46,15 @@ package enum TransportError: Error, Hashable, Sendable, CustomStringConvertible 
         }
     }
 }
+
+extension Refused {
+    /// The client key or token is permanently invalid. The text is part of the protocol: clients
+    /// of version 5 cannot decode another reason.
+    package static let revokedKey = Refused(
+        reason: .wrongKey, text: "the key was revoked or has expired")
+}
+
+extension TransportError {
+    /// The error of a connection that a master ended with `Refused.revokedKey`.
+    package static let revokedKey = TransportError.refused(.wrongKey, Refused.revokedKey.text)
+}
