@@ -36,6 +36,10 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case report = 80
     case orders = 81
     case permits = 82
+    case linkProbe = 83
+    case acceptedKeys = 84
+    case auditRequest = 88
+    case auditReply = 89
     case measures = 96
 }
 
