@@ -49,6 +49,8 @@ package struct NodeSurroundings: Hashable, Sendable {
     package var connections: ConnectionCounts
     /// Fingerprints of the cell keys that this process accepts, newest first.
     package var keys: [UInt64] = []
+    /// Connected masters and chunk servers that accept two cell keys. Only masters receive it.
+    package var rotatingPeers: Set<Peer> = []
     /// The IP address of each connected client, or "unix". Only masters receive it.
     package var clientHosts: [ConnectionID: String] = [:]
 
