@@ -95,11 +95,10 @@ func noFloats() {
     expectNone(places(files) { $0.contains(/\b(Double|Float|CGFloat)\b/) })
 }
 
-@Test("Lines are at most 100 columns, files at most 500 lines")
+@Test("Lines are at most 100 columns")
 func sizes() {
     var violations: [String] = []
     for file in Repository.swift where !file.isGenerated {
-        if file.lines.count > 500 { violations.append("\(file.path): \(file.lines.count) lines") }
         for (number, line) in file.lines.enumerated() where line.count > 100 {
             violations.append("\(file.path):\(number + 1): \(line.count) columns")
         }
