@@ -57,6 +57,10 @@ package enum Change: Hashable, Sendable {
     /// their order. -> done, or the session is over
     case journal([JournalEntry])
 
+    /// As the size of `truncate`: keeps the size and the times, and discards any data that lost
+    /// writes have left beyond the end of the file (K21). Requires log format 3.
+    package static let currentSize = UInt64.max
+
     /// Gives places to so many chunks from `first` on that have none; the leader chooses them.
     package static func allocate(_ inode: InodeID, first: UInt32, count: UInt32) -> Change {
         .allocate(inode, first: first, sets: Array(repeating: .none, count: Int(count)))

@@ -212,9 +212,31 @@ package final class FileSystem: Sendable {
 
     /// The state of the cell, as the leader sees it.
     package func status(_ cancellation: Cancellation? = nil) throws(FileError) -> CellStatus {
-        let reply = try metadata.query(.status, patience(cancellation))
-        guard case .status(let status) = reply else { throw .io }
-        return status
+        do throws(FileError) {
+            guard case .status(let status) = try metadata.query(.status, patience(cancellation))
+            else { throw .io }
+            return status
+        } catch {
+            // The status of a large cell does not fit one frame.
+            guard error == .invalid else { throw error }
+        }
+        var earlier: CellStatus?
+        while true {
+            let reply = try query(.status(after: earlier?.servers.last?.id), cancellation)
+            guard case .status(var page, let isLast) = reply else { throw .io }
+            page.servers = (earlier?.servers ?? []) + page.servers
+            if isLast { return page }
+            earlier = page
+        }
+    }
+
+    /// Sends an operator's query. Errors: notSupported, if the leader runs an older release.
+    package func query(_ query: CellQuery, _ cancellation: Cancellation? = nil) throws(FileError)
+        -> CellReply
+    {
+        guard case .cell(let reply) = try metadata.query(.cell(query), patience(cancellation))
+        else { throw .io }
+        return reply
     }
     /// Capacity and use.
     package func statistics(
@@ -228,9 +250,7 @@ package final class FileSystem: Sendable {
     package func sets(
         _ ids: [SetID], _ cancellation: Cancellation? = nil
     ) throws(FileError) -> [SetView] {
-        guard case .sets(let views) = try metadata.query(.sets(ids), patience(cancellation))
-        else { throw .io }
-        return views
+        try data.routes.fetch(ids, patience(cancellation))
     }
 }
 

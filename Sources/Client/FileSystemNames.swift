@@ -110,18 +110,35 @@ extension FileSystem {
     package func lookup(
         _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
     ) throws(FileError) -> Attributes {
+        while true {
+            let (found, isCurrent) = try lookupName(parent, name, cancellation)
+            do throws(FileError) {
+                return isCurrent ? found : try attributes(found.inode, cancellation)
+            } catch {
+                guard error == .stale else { throw error }
+            }
+        }
+    }
+
+    /// Like `lookup`, but does not wait for the recall of a directory that is delegated to another
+    /// client. Unless `isCurrent`, only the inode number and the kind are valid.
+    package func lookupName(
+        _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> (attributes: Attributes, isCurrent: Bool) {
         try check(name)
         if let own = try ask(in: parent, { $0.lookup(parent, name, now: $1) }) {
-            return overlaid(own: own)
+            return (overlaid(own: own), true)
         }
         if let known = try askCopy(of: parent, { $0.lookup(parent, name, now: $1) }) {
-            return overlaid(known)
+            return (overlaid(known), true)
         }
         let patience = patience(cancellation)
         while true {
-            let found = try entry(
-                metadata.outcome(of: .lookup(parent: parent, name: name), patience))
-            if let found = local.amended([found])[0] { return found }
+            let reply = try metadata.query(.lookup(parent: parent, name: name), patience)
+            if case .delegated(let directory) = reply { return (directory, false) }
+            guard case .outcome(let outcome) = reply else { throw .io }
+            let found = try entry(outcome)
+            if let found = local.amended([found])[0] { return (found, true) }
             try local.confirm(found.inode, patience)
         }
     }

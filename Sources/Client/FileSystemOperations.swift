@@ -23,8 +23,8 @@ extension FileSystem {
     ) throws(FileError) -> [LayoutChunk] {
         let count = UInt32((size + UInt64(Limits.chunk) - 1) / UInt64(Limits.chunk))
         var chunks: [LayoutChunk] = []
-        for first in stride(from: 0, to: count, by: Limits.mappedSets) {
-            let page = min(count - first, UInt32(Limits.mappedSets))
+        for first in stride(from: 0, to: count, by: SetRoutes.pageLength) {
+            let page = min(count - first, UInt32(SetRoutes.pageLength))
             let query = MetadataQuery.layout(inode, first: first, count: page)
             let outcome = try metadata.outcome(of: query, patience(cancellation))
             guard case .layout(let layout) = outcome else { throw .io }

@@ -345,7 +345,12 @@ final class LockKeeper: Sendable {
             var wanted: [InodeID] = []
             if case .wanted(let inodes, let shared, let leader)? = reply {
                 wanted = inodes
-                data.local.heard(leader, shared, asked: asked, session)
+                // A new leader delays changes until the next poll shows that the client follows it.
+                if leader == data.local.leader || registerWriters(session) {
+                    data.local.heard(leader, shared, asked: asked, session)
+                }
+            } else if case .flush(let inodes)? = reply {
+                flush(inodes, session)
             } else {
                 _ = state.wait(atMost: Limits.retryLast) { $0.isClosed ? () : nil }
             }
@@ -356,6 +361,34 @@ final class LockKeeper: Sendable {
             }
             for inode in leaving { giveUp(inode) }
         }
+    }
+
+    /// Tells a new leader which files may have buffered writes here (K20). False on failure.
+    private func registerWriters(_ session: ClientSession) -> Bool {
+        let inodes = table.nodes.filter { node in
+            node.state.withLock { $0.opens > 0 && $0.isWritable }
+        }.map(\.inode)
+        do throws(FileError) {
+            for start in stride(from: 0, to: inodes.count, by: Limits.openFiles) {
+                let page = Array(inodes[start...].prefix(Limits.openFiles))
+                _ = try metadata.query(
+                    .writing(page), session: session, Patience(Limits.requestTimeout))
+            }
+            return true
+        } catch {
+            return error == .notSupported
+        }
+    }
+
+    /// Flushes files that another client is about to truncate or write (K20). The leader repeats
+    /// its request for each file that is not confirmed.
+    private func flush(_ inodes: [InodeID], _ session: ClientSession) {
+        let patience = Patience(deadline: BootClock.now() + Self.returnTime, cancellation: ending)
+        let flushed = inodes.filter { inode in
+            table.node(inode).map { (try? data.settle($0, patience)) != nil } ?? true
+        }
+        _ = try? metadata.query(
+            .flushed(flushed), session: session, Patience(Limits.requestTimeout))
     }
 
     private func hasRight(_ inode: InodeID) -> Bool {

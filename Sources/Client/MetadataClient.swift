@@ -248,7 +248,15 @@ extension MetadataClient {
         var isRepeated = false
         while true {
             try patience.check()
-            let (master, connection) = try connect(patience, &search)
+            let master: MasterTarget
+            let connection: any ServerConnection
+            do throws(FileError) {
+                (master, connection) = try connect(patience, &search)
+            } catch {
+                // The sessions of a revoked key have expired.
+                guard error == .accessDenied, request.session != .none else { throw error }
+                return (.outcome(.sessionDead), isRepeated)
+            }
             guard connection.version >= request.version else { throw .notSupported }
             let reply: MetadataReply
             let since = BootClock.now()
@@ -328,6 +336,7 @@ extension MetadataClient {
             } catch {
                 if error == .cancelled { throw .interrupted }
                 fail(master, error)
+                if error == .revokedKey { throw .accessDenied }
             }
             try pause(&search, patience, atMost: Self.searchPause)
         }

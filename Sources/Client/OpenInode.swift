@@ -127,6 +127,8 @@ final class OpenInode: Sendable {
             self.news = news
         }
 
+        /// Whether the file has buffered writes or can get some.
+        var isWritable: Bool { writers > 0 || !buffer.isClean }
         /// The size with what was written here.
         var size: UInt64 { max(attributes.size, buffer.end ?? 0) }
 

@@ -43,8 +43,20 @@ final class SetRoutes: Sendable {
     /// Asks the masters where sets are now.
     func refresh(_ sets: [SetID], _ patience: Patience) throws(FileError) {
         let asked = BootClock.now()
-        guard case .sets(let views) = try metadata.query(.sets(sets), patience) else { throw .io }
-        learn(views, asked: asked)
+        learn(try fetch(sets, patience), asked: asked)
+    }
+
+    /// The number of replica sets whose views always fit one frame.
+    static let pageLength = 128
+
+    func fetch(_ sets: [SetID], _ patience: Patience) throws(FileError) -> [SetView] {
+        var views: [SetView] = []
+        for start in stride(from: 0, to: sets.count, by: Self.pageLength) {
+            let query = MetadataQuery.sets(Array(sets[start...].prefix(Self.pageLength)))
+            guard case .sets(let page) = try metadata.query(query, patience) else { throw .io }
+            views += page
+        }
+        return views
     }
 
     /// Notes that a disk did not answer in time, or does again.

@@ -104,7 +104,7 @@ extension MasterCore {
         let until = Instant(nanoseconds: end.nanoseconds / turn * turn)
         let hasNews =
             !lead.shared.isFollowed(by: session) || !lead.shared.wanted(of: session).isEmpty
-            || !lead.locks.places.isEmpty
+            || !lead.locks.places.isEmpty || lead.writers.hasRecalls(for: session)
         self.lead?.locks.watches.append(
             LockQueue.Watch(
                 session: session, backlog: backlog, address: address,
@@ -202,7 +202,10 @@ extension MasterCore {
                 wanted.isEmpty
                 ? [] : Set(wanted.lazy.filter { $0.holder == watch.session }.map(\.inode))
             let shared = lead?.shared.wanted(of: watch.session) ?? []
-            if inodes.isEmpty, shared.isEmpty, watch.until > time.now {
+            let isQuiet = inodes.isEmpty && shared.isEmpty
+            if let files = lead?.writers.notify(watch.session, repeats: isQuiet), !files.isEmpty {
+                reply(.flush(files), to: watch.address)
+            } else if isQuiet, watch.until > time.now {
                 next.watches.append(watch)
             } else {
                 reply(

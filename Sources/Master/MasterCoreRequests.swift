@@ -10,6 +10,7 @@ import Base
 import Consensus
 import Namespace
 import Node
+import Placement
 import Wire
 
 extension MasterCore {
@@ -80,15 +81,28 @@ extension MasterCore {
         var barrier = PaxosTag(rawValue: 0)
         switch query {
         case .close(let inode):
-            lead?.files.close(inode, by: session)
+            close(inode, by: session)
             return reply(.done, to: address)
+        case .report(let report): return receive(report, session, address)
+        case .writing(let inodes):
+            guard namespace.hasSession(session) else { return reply(.sessionDead, to: address) }
+            for inode in inodes where namespace.knows(inode) { addWriter(session, to: inode) }
+            return reply(.done, to: address)
+        case .flushed(let inodes):
+            lead?.writers.confirm(inodes, by: session)
+            return reply(.done, to: address)
+        case .lookup(let parent, let name):
+            let place = NamePlace(parent: parent, name: name)
+            lead?.lookups.record(.name(place), by: session, now: time.now)
+            // A removal that is already proposed does not list this session as a holder.
+            if lead?.names[place] != nil { barrier = lead?.removalTag ?? barrier }
         case .opened(let inodes, let isAll):
             lead?.files.take(inodes, isAll: isAll, of: session)
             return reply(.done, to: address)
         case .unshare(let directories, let number):
             lead?.shared.remove(directories, through: number, of: session)
             return reply(.done, to: address)
-        case .open(let inode):
+        case .open(let inode), .openForWriting(let inode):
             guard namespace.hasSession(session) else {
                 return reply(.sessionDead, to: address)
             }
@@ -112,6 +126,37 @@ extension MasterCore {
             QueuedQuery(address: address, session: session, query: query, barrier: barrier))
     }
 
+    private mutating func close(_ inode: InodeID?, by session: SessionID) {
+        guard let inode else { return }
+        lead?.files.close(inode, by: session)
+        if lead?.files.holders(of: inode).contains(session) == false {
+            lead?.writers.remove(session, from: inode)
+        }
+    }
+
+    private mutating func receive(
+        _ report: ClientReport, _ session: SessionID, _ address: ReplyAddress
+    ) {
+        // Only the log may declare a session dead; this master may have lost its leadership.
+        guard namespace.hasSession(session), let disks = lead?.view.disks else {
+            return reply(.grant(SpaceGrant()), to: address)
+        }
+        var report = report
+        report.unreachable.removeAll { lead?.server($0)?.isUp != true }
+        lead?.reports.record(report, of: session)
+        let unreachable = Set(report.unreachable)
+        for set in report.blockedSets { movePrimary(of: set, awayFrom: unreachable) }
+        var grant = SpaceGrant()
+        if knowsSpace, !space.isShort {
+            grant =
+                lead?.reports.grant(
+                    to: session, on: disks, headroom: configuration.spaceHeadroom, now: time.now)
+                ?? grant
+        }
+        if report.wantsSets { grant.sets = reservedSets(avoiding: unreachable) }
+        reply(.grant(grant), to: address)
+    }
+
     // MARK: Reads
 
     /// Attaches the questions of this turn to one probe, and answers those that are ready.
@@ -132,9 +177,7 @@ extension MasterCore {
         for query in reads.queries { refuse(query) }
     }
     private mutating func refuse(_ query: QueuedQuery) {
-        if case .open(let inode) = query.query {
-            lead?.files.close(inode, by: query.session)
-        }
+        close(query.query.openedFile, by: query.session)
         reply(.retry, to: query.address)
     }
 
@@ -155,11 +198,16 @@ extension MasterCore {
         var query = query
         let (session, address) = (query.session, query.address)
         if address.grant != 0, let answer = answer(guest: &query) {
-            if case .open(let inode) = query.query { lead?.files.close(inode, by: session) }
+            close(query.query.openedFile, by: session)
             reply(answer, to: address)
         } else if case .wanted(let backlog, _) = query.query {
             watch(session, backlog, address)
         } else if isForeign(query.query, for: session) {
+            guard let entry = delegatedEntry(query) else { return refuse(query) }
+            reply(.delegated(entry), to: address)
+        } else if case .openForWriting(let inode) = query.query,
+            awaitsWriters(of: inode, for: session, timeout: Limits.shareTerm)
+        {
             refuse(query)
         } else {
             var answer = answer(query.query, by: session)
@@ -182,14 +230,35 @@ extension MasterCore {
             if case .share(let inode, _, _) = query, namespace.isHeld(inode, by: session) {
                 return .outcome(.held(session, .names(of: inode)))
             }
-            return withoutForeign(try result(of: query), session)
+            if let inode = query.openedFile, namespace.isForeignOrphan(inode, for: session) {
+                throw FileError.stale
+            }
+            let result = try result(of: query, by: session)
+            if case .openForWriting(let inode) = query { addWriter(session, to: inode) }
+            if case .lookup = query, case .outcome(.entry(let found)) = result,
+                found.kind != .directory
+            {
+                lead?.lookups.record(.inode(found.inode), by: session, now: time.now)
+            }
+            return withoutForeign(result, session)
         } catch {
-            if case .open(let inode) = query { lead?.files.close(inode, by: session) }
+            close(query.openedFile, by: session)
             return .outcome(.failed(error))
         }
     }
 
-    private func result(of query: MetadataQuery) throws(FileError) -> MetadataReply {
+    private func look(_ file: FileEnd, by session: SessionID) -> FileEndOutcome {
+        let outcome = namespace.look(file)
+        guard case .done(let attributes) = outcome, file.modified != .zero,
+            lead?.writes.isWritten(attributes, after: file.modified, notBy: session) == true,
+            let layout = try? namespace.layout(file.inode, first: 0, count: 0)
+        else { return outcome }
+        return .outdated(attributes, layout)
+    }
+
+    private func result(of query: MetadataQuery, by session: SessionID) throws(FileError)
+        -> MetadataReply
+    {
         switch query {
         case .lookup(let parent, let name):
             return .outcome(.entry(try namespace.lookup(parent, name)))
@@ -211,8 +280,8 @@ extension MasterCore {
             return .content(try namespace.content(of: inode, after: cookie))
         case .share(let inode, _, _):
             return .outcome(.entry(try namespace.attributes(ofShared: inode)))
-        case .look(let files): return .outcome(.extended(files.map { namespace.look($0) }))
-        case .open(let inode):
+        case .look(let files): return .outcome(.extended(files.map { look($0, by: session) }))
+        case .open(let inode), .openForWriting(let inode):
             let count = UInt32(Limits.chunksPerAllocation)
             let layout = try namespace.layout(inode, first: 0, count: count)
             return .outcome(.opened(try namespace.attributes(of: inode), resolve(layout)))
@@ -235,7 +304,9 @@ extension MasterCore {
         case .keys: return .keys(namespace.clientKeys)
         case .permits: return .permits([])
         case .events(let last): return .events(namespace.events(after: last))
-        case .order, .snapshot, .part, .awaitLock, .wanted, .obstacle, .unshare:
+        case .cell(let query): return .cell(answer(query))
+        case .order, .snapshot, .part, .awaitLock, .wanted, .obstacle, .unshare, .report, .writing,
+            .flushed:
             preconditionFailure("handled elsewhere")
         }
     }
@@ -292,7 +363,7 @@ extension MasterCore {
     private mutating func nextCommand() -> (action: Command.Action, purpose: Purpose)? {
         if lead?.commands.isEmpty == false { return lead?.commands.removeFirst() }
         while let change = lead?.takeChange() {
-            if let refusal = use(against: change.request) {
+            if let refusal = use(against: change.request) ?? earlyOutcome(of: change) {
                 reply(refusal, to: change.address)
                 continue
             }
@@ -314,22 +385,27 @@ extension MasterCore {
     private mutating func prepare(_ queued: QueuedChange) -> Command.Action? {
         var change = queued.change
         if queued.address.grant != 0, !isBelievable(change) { return nil }
-        if isForeign(change, for: queued.request.session) { return nil }
+        let session = queued.request.session
+        if isForeign(change, for: session) { return nil }
+        let unreachable = lead?.reports.unreachable(from: session) ?? []
         switch change {
         case .openSession(let nonce, let label): return .openSession(nonce: nonce, label: label)
         case .create(var creation):
-            creation.set = creation.kind == .file ? chooseSet() : nil
+            creation.set = creation.kind == .file ? chooseSet(avoiding: unreachable) : nil
             creation.isOpen = false
             change = .create(creation)
-        case .unlink(let parent, let name, _):
-            change = .unlink(parent: parent, name: name, holders: holders(parent, name))
-        case .rename(let parent, let name, let newParent, let newName, let flags, _, let left):
+        case .unlink(let parent, let name, let own):
+            let holders = holders(parent, name, removedBy: session, isRetained: !own.isEmpty)
+            change = .unlink(parent: parent, name: name, holders: holders)
+        case .rename(
+            let parent, let name, let newParent, let newName, let flags, let own, let left):
+            let holders = holders(newParent, newName, removedBy: session, isRetained: !own.isEmpty)
             change = .rename(
                 parent: parent, name: name, newParent: newParent, newName: newName,
-                flags: flags, holders: holders(newParent, newName), whiteout: left)
+                flags: flags, holders: holders, whiteout: left)
         case .allocate(let inode, let first, let wanted):
             let count = min(wanted.count, Limits.chunksPerAllocation)
-            guard let sets = chooseSets(count) else { return nil }
+            guard let sets = chooseSets(count, avoiding: unreachable) else { return nil }
             change = .allocate(inode, first: first, sets: sets)
         default: break
         }
@@ -338,17 +414,23 @@ extension MasterCore {
             firstIncomplete: queued.request.firstIncomplete, change)
     }
 
-    /// Sessions that may have the file open that a name stands for (K13).
-    private mutating func holders(_ parent: InodeID, _ name: [UInt8]) -> [SessionID] {
-        let found = lead?.files.unknown(now: time.now) ?? []
-        guard let lead else { return [] }
-        if lead.names[NamePlace(parent: parent, name: name)] != nil {
-            return Set(found + lead.files.sessions).sorted()
+    /// The sessions that may have the named file open, or may be about to open it (K13).
+    /// `isRetained`: the kernel of the removing session still refers to the file.
+    private mutating func holders(
+        _ parent: InodeID, _ name: [UInt8], removedBy session: SessionID, isRetained: Bool
+    ) -> [SessionID] {
+        let place = NamePlace(parent: parent, name: name)
+        let inode = namespace.child(parent, name)
+        var found = Set(lead?.lookups.sessions(.name(place), now: time.now) ?? [])
+        if let inode { found.formUnion(lead?.lookups.sessions(.inode(inode), now: time.now) ?? []) }
+        if isRetained { found.insert(session) } else { found.remove(session) }
+        found.formUnion(lead?.files.unknown(now: time.now) ?? [])
+        if lead?.names[place] != nil {
+            found.formUnion(lead?.files.sessions ?? [])
+        } else if let inode {
+            found.formUnion(lead?.files.holders(of: inode) ?? [])
         }
-        guard !lead.files.sessions.isEmpty,
-            let inode = try? namespace.lookup(parent, name).inode
-        else { return found }
-        return Set(found + lead.files.holders(of: inode)).sorted()
+        return found.filter(namespace.hasSession).sorted()
     }
 }
 
@@ -366,13 +448,14 @@ extension Leadership {
 }
 
 extension Command.Action {
-    /// The names that it makes, or gives to another inode.
+    /// The names that it makes, unlinks, or gives to another inode.
     fileprivate var madeNames: [NamePlace] {
         guard case .client(_, _, _, let change) = self else { return [] }
         switch change {
         case .create(let creation):
             return [NamePlace(parent: creation.parent, name: creation.name)]
-        case .link(_, let parent, let name): return [NamePlace(parent: parent, name: name)]
+        case .link(_, let parent, let name), .unlink(let parent, let name, _):
+            return [NamePlace(parent: parent, name: name)]
         case .rename(let parent, let name, let newParent, let newName, let flags, _, _):
             let new = NamePlace(parent: newParent, name: newName)
             return flags.contains(.exchange)

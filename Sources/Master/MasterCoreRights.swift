@@ -121,6 +121,75 @@ extension MasterCore {
         return isOpen ? .held(.none, wish) : nil
     }
 
+    /// Answers the lookup of a directory that is delegated to another session without waiting for
+    /// the recall. The caller's kernel locks the parent directory during a lookup.
+    func delegatedEntry(_ query: QueuedQuery) -> Attributes? {
+        guard case .lookup(let parent, let name) = query.query,
+            versions[query.address.peer, default: 0] >= Hello.withDiagnostics,
+            namespace.foreignRight(over: [parent], of: query.session) == nil
+        else { return nil }
+        return try? namespace.lookup(parent, name)
+    }
+
+    // MARK: Writers of shared files
+
+    /// A writer can delay other clients, so a restricted key must allow writing to the file.
+    mutating func addWriter(_ session: SessionID, to inode: InodeID) {
+        if let key = namespace.key(of: session),
+            namespace.rights(on: inode, with: key, by: session)?.contains(.write) != true
+        {
+            return
+        }
+        lead?.writers.add(session, to: inode)
+    }
+
+    /// Recalls the buffered writes of other sessions; true until they are flushed (K20).
+    mutating func awaitsWriters(of inode: InodeID, for session: SessionID, timeout: Interval? = nil)
+        -> Bool
+    {
+        guard lead?.writers.mustWait(session, for: inode, timeout: timeout, now: time.now) == true
+        else { return false }
+        lead?.wakeWatches(time.now)
+        return true
+    }
+
+    /// The answer to a truncation that needs no log entry, or must not have one yet.
+    mutating func earlyOutcome(of queued: QueuedChange) -> Outcome? {
+        let session = queued.request.session
+        guard case .truncate(let inode, let size) = queued.change,
+            !namespace.isSettled(session, queued.request.number)
+        else { return nil }
+        if size == Change.currentSize {
+            if namespace.format < 3 { return .failed(.notSupported) }
+            if lead?.writers.isTailClean(inode) == true { return .done }
+        }
+        return awaitsWriters(of: inode, for: session) ? .retry : nil
+    }
+
+    /// Records who writes to a file or directory, after a client's change was applied.
+    mutating func trackWriters(_ action: Command.Action, _ outcome: Outcome, from peer: Peer) {
+        guard case .client(let session, _, _, let change) = action else { return }
+        switch (change, outcome) {
+        case (_, .created(let directory, _)) where directory.kind == .directory:
+            // The creator uses it under a delegation, without further requests.
+            noteUse(of: [directory.inode], by: session)
+        case (_, .created(let file, _)):
+            guard versions[peer, default: 0] >= Hello.withDiagnostics,
+                lead?.files.holders(of: file.inode).contains(session) == true
+            else { return }
+            lead?.writers.add(session, to: file.inode)
+            lead?.writers.markTailClean(file.inode)
+        case (.truncate(let inode, Change.currentSize), .opened): lead?.writers.markTailClean(inode)
+        case (_, .extended(let outcomes)):
+            let areHoldersKnown = lead?.files.unknown(now: time.now).isEmpty ?? true
+            for case .done(let file) in outcomes {
+                if areHoldersKnown, lead?.files.holders(of: file.inode) == [session] { continue }
+                lead?.writes.record(file, by: session)
+            }
+        default: break
+        }
+    }
+
     /// Names without the attributes of directories that others have: those are asked for one by
     /// one.
     func withoutForeign(_ reply: MetadataReply, _ session: SessionID) -> MetadataReply {
@@ -134,10 +203,10 @@ extension MasterCore {
     }
 
     /// Where a client may have new files begin.
-    mutating func reservedSets() -> [SetView] {
+    mutating func reservedSets(avoiding servers: Set<ServerID> = []) -> [SetView] {
         var sets: [SetID] = []
         for _ in 0..<Limits.reservedSets {
-            if let set = chooseSet(), !sets.contains(set) { sets.append(set) }
+            if let set = chooseSet(avoiding: servers), !sets.contains(set) { sets.append(set) }
         }
         return sets.sorted().compactMap { namespace.setView($0, isUp: isUp) }
     }

@@ -22,7 +22,8 @@ extension Change {
         case .setAttributes(_, let changes):
             let isKnown = InodeFlags.settable.isSuperset(of: changes.flags ?? [])
             return (changes.mode ?? 0) > 0o7777 || !isKnown ? .invalid : nil
-        case .truncate(_, let size): return size > Limits.fileSize ? .tooLarge : nil
+        case .truncate(_, let size):
+            return size > Limits.fileSize && size != Self.currentSize ? .tooLarge : nil
         case .extend(let files, _):
             return files.isEmpty ? .invalid : listFault(files.count, Limits.extendedFiles)
         case .allocate(_, let first, let sets):

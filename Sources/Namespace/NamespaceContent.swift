@@ -14,25 +14,41 @@ extension Namespace {
     }
 
     mutating func truncate(_ inode: InodeID, _ size: UInt64) throws(FileError) -> Outcome {
+        if size == Change.currentSize { return try trimTail(inode) }
         let slot = try fileSlot(inode)
         let old = inodes[slot].size
         // A client that empties a file by itself may have sent more than it has told of.
         if size < old || size == 0 && (isTold || inodes.isPart) {
-            guard inodes[slot].truncation < .max else { throw .tooLarge }
-            let kept = cuts[inode]?.cuts.count { $0.size < size } ?? 0
-            let cut = cutChunk(slot, size)
-            guard cut == nil || kept < Limits.cuts else { return .retry }
-            removeCuts(inode) { $0.size >= size }
-            inodes[slot].truncation += 1
-            if let cut { addCut(slot, cut, size) }
-            let chunk = UInt64(Limits.chunk)
-            dropChunks(slot, from: UInt32((size + chunk - 1) / chunk))
+            guard try discardContent(slot, from: size) else { return .retry }
         }
         if size > old { inodes[slot].flags.insert(.sparse) }
         if size == 0 { inodes[slot].flags.remove(.sparse) }
         setSize(slot, size)
         touch(slot)
         return .opened(attributes(slot), headLayout(slot))
+    }
+
+    /// Discards the data that lost writes may have left beyond the end of the file (K21).
+    private mutating func trimTail(_ inode: InodeID) throws(FileError) -> Outcome {
+        guard format >= 3, !isTold else { throw .tooLarge }
+        let slot = try fileSlot(inode)
+        guard try discardContent(slot, from: inodes[slot].size) else { return .retry }
+        return .opened(attributes(slot), headLayout(slot))
+    }
+
+    /// Returns false, and changes nothing, while the file has too many pending truncations.
+    private mutating func discardContent(_ slot: Int, from size: UInt64) throws(FileError) -> Bool {
+        guard inodes[slot].truncation < .max else { throw .tooLarge }
+        let inode = inodes.id(slot)
+        let kept = cuts[inode]?.cuts.count { $0.size < size } ?? 0
+        let cut = cutChunk(slot, size)
+        guard cut == nil || kept < Limits.cuts else { return false }
+        removeCuts(inode) { $0.size >= size }
+        inodes[slot].truncation += 1
+        if let cut { addCut(slot, cut, size) }
+        let chunk = UInt64(Limits.chunk)
+        dropChunks(slot, from: UInt32((size + chunk - 1) / chunk))
+        return true
     }
 
     /// What is wrong with one file is its answer alone.

@@ -93,6 +93,23 @@ extension Namespace {
         return locks.contains(HeldLock.Key(.names(of: home), session))
     }
 
+    /// Whether the inode has no name and only another session holds it. That session may change
+    /// and lock the inode locally, so nobody else may start to use it.
+    package func isForeignOrphan(_ inode: InodeID, for session: SessionID) -> Bool {
+        orphans[inode]?.holders == 1 && !isHeld(inode, by: session)
+    }
+
+    /// Whether a change needs such an inode. Size updates and unlocks follow an `open`, which the
+    /// leader has checked.
+    func usesForeignOrphan(_ change: Change, by session: SessionID) -> Bool {
+        switch change {
+        case .extend, .unlock: false
+        default:
+            format >= 3 && !orphans.isEmpty
+                && touched(by: change).contains { isForeignOrphan($0, for: session) }
+        }
+    }
+
     /// The first right of another session over one of these.
     package func foreignRight(
         over inodes: [InodeID], of session: SessionID

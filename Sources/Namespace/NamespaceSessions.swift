@@ -40,6 +40,7 @@ extension Namespace {
             let change = try permitted(change, by: id)
             // Whoever has it for himself is asked to give it back (K1).
             if obstacle(to: change, of: id) != nil { return .retry }
+            if usesForeignOrphan(change, by: id) { throw FileError.stale }
             outcome = try perform(change, by: id)
         } catch {
             outcome = .failed(error)

@@ -20,7 +20,8 @@ package enum MetadataQuery: Hashable, Sendable {
     /// -> layout of `count` chunks from `first`
     case layout(InodeID, first: UInt32, count: UInt32)
     /// -> extended: for each file what it is now: `done` if it still has this truncation number,
-    /// else `outdated`. `end` and `modified` don't count. At most `Limits.extendedFiles`
+    /// else `outdated`. It is also `outdated` if another session may have written to it since
+    /// its change time was `modified`, unless that is zero. At most `Limits.extendedFiles`
     case look([FileEnd])
     /// -> opened; the leader remembers that the session has the file open (K13)
     case open(InodeID)
@@ -73,6 +74,24 @@ package enum MetadataQuery: Hashable, Sendable {
     case keys
     /// -> permits: for those of the chunks that a file has which this guest reaches
     case permits([ChunkID])
+    /// -> cell
+    case cell(CellQuery)
+    /// -> grant
+    case report(ClientReport)
+    /// -> opened; like `open`, after the other writers of the file have flushed (K20)
+    case openForWriting(InodeID)
+    /// -> done; registers the files that the session has open for writing with a new leader
+    case writing([InodeID])
+    /// -> done; confirms a `flush` reply
+    case flushed([InodeID])
+
+    /// The file that the query opens.
+    package var openedFile: InodeID? {
+        switch self {
+        case .open(let inode), .openForWriting(let inode): inode
+        default: nil
+        }
+    }
 
     /// The inodes that it is about, or the directory of a name.
     package var subjects: [InodeID] {
@@ -80,7 +99,7 @@ package enum MetadataQuery: Hashable, Sendable {
         case .lookup(let inode, _), .attributes(let inode), .readLink(let inode),
             .readDirectory(let inode, _, _, _), .extendedAttribute(let inode, _),
             .extendedAttributes(let inode), .layout(let inode, _, _), .open(let inode),
-            .share(let inode, _, _), .content(let inode, _):
+            .share(let inode, _, _), .content(let inode, _), .openForWriting(let inode):
             [inode]
         case .look(let files): files.map(\.inode)
         case .obstacle(let lock), .awaitLock(let lock, _): [lock.inode]
@@ -119,6 +138,9 @@ package struct MetadataRequest: Message {
         switch body {
         case .query(.facts), .query(.events): Hello.withFacts
         case .query(.keys), .query(.permits): Hello.withKeys
+        case .query(.cell), .query(.report), .query(.openForWriting), .query(.writing),
+            .query(.flushed), .change(.truncate(_, Change.currentSize)):
+            Hello.withDiagnostics
         case .change(.operate(let operation)): Hello.version(ofFormat: operation.format)
         default: Hello.versions.lowerBound
         }
@@ -180,6 +202,13 @@ package enum MetadataReply: Message {
     case permits([Permit])
     /// Another answer, to a guest, with permits for chunks that it tells of.
     indirect case permitted([Permit], MetadataReply)
+    case cell(CellReply)
+    case grant(SpaceGrant)
+    /// Answers `wanted`: the session must flush these files and confirm with `flushed`.
+    case flush([InodeID])
+    /// Answers `lookup` for a directory that is delegated to another session. The inode number
+    /// and the kind are current; the other attributes may be stale.
+    case delegated(Attributes)
 }
 
 /// What one master knows of all of them.

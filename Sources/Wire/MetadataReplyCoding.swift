@@ -60,7 +60,8 @@ extension MetadataReply {
         case .content(let content):
             writer.write(30 as UInt8)
             content.encode(into: &writer)
-        case .facts, .events, .keys, .permits, .permitted: encodeNewer(into: &writer)
+        case .facts, .events, .keys, .permits, .permitted, .cell, .grant, .flush, .delegated:
+            encodeNewer(into: &writer)
         }
     }
     /// What came with later versions of the protocol.
@@ -82,6 +83,18 @@ extension MetadataReply {
             writer.write(35 as UInt8)
             writer.writeList(permits) { $1.encode(into: &$0) }
             reply.encode(into: &writer)
+        case .cell(let reply):
+            writer.write(36 as UInt8)
+            reply.encode(into: &writer)
+        case .grant(let grant):
+            writer.write(37 as UInt8)
+            grant.encode(into: &writer)
+        case .flush(let inodes):
+            writer.write(38 as UInt8)
+            writer.writeList(inodes) { $0.write($1) }
+        case .delegated(let attributes):
+            writer.write(39 as UInt8)
+            attributes.encode(into: &writer)
         default: preconditionFailure("coded above")
         }
     }
@@ -140,18 +153,20 @@ extension MetadataReply {
                 Array(try reader.readBytes(bound: Limits.frameData)))
         case 28:
             self = .wanted(
-                try reader.readList(bound: Limits.unlocks) { (reader) throws(DecodeError) in
-                    try reader.read()
-                },
-                shared: try reader.readList(bound: Limits.copies) {
-                    (reader) throws(DecodeError) in try reader.read()
-                }, leader: try reader.read())
+                try reader.readIdentifiers(bound: Limits.unlocks),
+                shared: try reader.readIdentifiers(bound: Limits.copies), leader: try reader.read())
         case 29:
             self = .clients(
                 try reader.readList(bound: Limits.clientPage) { (reader) throws(DecodeError) in
                     try ClientView(from: &reader)
                 })
         case 30: self = .content(try DirectoryContent(from: &reader))
+        default: try self.init(newerTag: tag, from: &reader)
+        }
+    }
+
+    private init(newerTag tag: UInt8, from reader: inout ByteReader) throws(DecodeError) {
+        switch tag {
         case 31: self = .facts(try CellFacts(from: &reader))
         case 32:
             self = .events(
@@ -164,6 +179,10 @@ extension MetadataReply {
                     try ClientKey(from: &reader)
                 })
         case 34: self = .permits(try Self.readPermits(&reader))
+        case 36: self = .cell(try CellReply(from: &reader))
+        case 37: self = .grant(try SpaceGrant(from: &reader))
+        case 38: self = .flush(try reader.readIdentifiers(bound: Limits.openFiles))
+        case 39: self = .delegated(try Attributes(from: &reader))
         default: throw .invalid(field: "metadata reply", value: UInt64(tag))
         }
     }

@@ -40,6 +40,10 @@ extension ByteReader {
     mutating func readName() throws(DecodeError) -> [UInt8] {
         Array(try readBytes(bound: Limits.symlinkTarget))
     }
+
+    mutating func readIdentifiers<ID: Identifier>(bound: Int) throws(DecodeError) -> [ID] {
+        try readList(bound: bound) { (reader) throws(DecodeError) in try reader.read() }
+    }
 }
 
 extension MetadataQuery {
@@ -147,6 +151,21 @@ extension MetadataQuery {
         case .permits(let chunks):
             writer.write(31 as UInt8)
             writer.writeList(chunks) { $0.write($1) }
+        case .cell(let query):
+            writer.write(32 as UInt8)
+            query.encode(into: &writer)
+        case .report(let report):
+            writer.write(33 as UInt8)
+            report.encode(into: &writer)
+        case .openForWriting(let inode):
+            writer.write(34 as UInt8)
+            writer.write(inode)
+        case .writing(let inodes):
+            writer.write(35 as UInt8)
+            writer.writeList(inodes) { $0.write($1) }
+        case .flushed(let inodes):
+            writer.write(36 as UInt8)
+            writer.writeList(inodes) { $0.write($1) }
         default: preconditionFailure("coded above")
         }
     }
@@ -174,22 +193,14 @@ extension MetadataQuery {
         case 9: self = .close(try reader.read())
         case 25:
             self = .opened(
-                try reader.readList(bound: Limits.openFiles) { (reader) throws(DecodeError) in
-                    try reader.read()
-                }, isAll: try reader.readBool())
+                try reader.readIdentifiers(bound: Limits.openFiles), isAll: try reader.readBool())
         case 26:
             self = .share(
                 try reader.read(), number: try reader.read(), leader: try reader.read())
         case 27:
             self = .unshare(
-                try reader.readList(bound: Limits.copies) { (reader) throws(DecodeError) in
-                    try reader.read()
-                }, through: try reader.read())
-        case 10:
-            self = .sets(
-                try reader.readList(bound: Limits.reportedSets) { (reader) throws(DecodeError) in
-                    try reader.read()
-                })
+                try reader.readIdentifiers(bound: Limits.copies), through: try reader.read())
+        case 10: self = .sets(try reader.readIdentifiers(bound: Limits.reportedSets))
         case 11: self = .statistics
         case 12: self = .status
         case 13: self = .map(after: try reader.read())
@@ -216,6 +227,11 @@ extension MetadataQuery {
                 try reader.readList(bound: Permit.most) { (reader) throws(DecodeError) in
                     try reader.readChunk()
                 })
+        case 32: self = .cell(try CellQuery(from: &reader))
+        case 33: self = .report(try ClientReport(from: &reader))
+        case 34: self = .openForWriting(try reader.read())
+        case 35: self = .writing(try reader.readIdentifiers(bound: Limits.openFiles))
+        case 36: self = .flushed(try reader.readIdentifiers(bound: Limits.openFiles))
         default: throw .invalid(field: "metadata query", value: UInt64(tag))
         }
     }

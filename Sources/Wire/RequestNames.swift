@@ -10,7 +10,7 @@ package enum RequestNames {
         "extendedAttributes", "layout", "open", "close", "sets", "statistics", "status", "map",
         "operations", "masters", "order", "snapshot", "part", "obstacle", "awaitLock", "wanted",
         "look", "clients", "content", "opened", "share", "unshare", "facts", "events", "keys",
-        "permits",
+        "permits", "cell", "report", "openForWriting", "writing", "flushed",
     ]
     package static let changes = [
         "", "create", "link", "unlink", "removeDirectory", "rename", "setAttributes", "truncate",

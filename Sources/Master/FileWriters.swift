@@ -1,0 +1,129 @@
+// The sessions that may hold buffered writes for each file (K20, K21).
+//
+// Before a session truncates a file or opens it for writing, the other writers must flush. The
+// leader answers the request with `retry` until they have.
+//
+//   writer      event                             next
+//   idle        another session needs the file    recalled
+//   recalled    the leader answers its poll       notified
+//   notified    the writer confirms the flush     idle
+//   any         it closes the file                (none)
+//   any         its session ends                  (none): the file may have a stale tail
+//
+// This state is not replicated. Clients register their files again with a new leader.
+
+import Base
+
+struct FileWriters: Sendable {
+    private struct Recall: Sendable {
+        let started: Instant
+        var retried: Instant
+        /// Each writer must confirm a notification with this number or a later one.
+        let number: UInt64
+        var writers: [SessionID]
+    }
+    private struct File: Sendable {
+        /// The number of the last recall that each writer has confirmed.
+        var writers: [SessionID: UInt64] = [:]
+        /// By requesting session.
+        var recalls: [SessionID: Recall] = [:]
+        /// No lost write has left data beyond the end of the file.
+        var isTailClean = false
+    }
+    private struct Writer: Sendable {
+        var files: Set<InodeID> = []
+        var recalled: Set<InodeID> = []
+        var notified: [InodeID] = []
+        var notifiedNumber: UInt64 = 0
+    }
+
+    /// A request that is not repeated within this time was abandoned.
+    private static let retryWindow = Interval.seconds(1)
+
+    private var files: [InodeID: File] = [:]
+    private var writers: [SessionID: Writer] = [:]
+    private var lastNumber: UInt64 = 0
+
+    /// In ascending order.
+    var sessions: [SessionID] { writers.keys.sorted() }
+
+    mutating func add(_ session: SessionID, to inode: InodeID) {
+        guard writers[session, default: Writer()].files.insert(inode).inserted else { return }
+        files[inode, default: File()].writers[session] = lastNumber
+    }
+
+    mutating func remove(_ session: SessionID, from inode: InodeID) {
+        guard writers[session]?.files.remove(inode) != nil else { return }
+        writers[session]?.recalled.remove(inode)
+        files[inode]?.writers[session] = nil
+        if files[inode]?.writers.isEmpty == true { files[inode] = nil }
+    }
+
+    mutating func end(_ session: SessionID) {
+        for inode in writers[session]?.files.sorted() ?? [] {
+            files[inode]?.isTailClean = false
+            remove(session, from: inode)
+        }
+        writers[session] = nil
+    }
+
+    func isTailClean(_ inode: InodeID) -> Bool { files[inode]?.isTailClean ?? false }
+    mutating func markTailClean(_ inode: InodeID) { files[inode]?.isTailClean = true }
+
+    /// Starts or continues a recall. Returns true while `session` must wait for other writers.
+    /// Without a `timeout`, it waits for a silent writer until that writer's session ends.
+    mutating func mustWait(
+        _ session: SessionID, for inode: InodeID, timeout: Interval?, now: Instant
+    ) -> Bool {
+        guard var file = files.removeValue(forKey: inode) else { return false }
+        defer { files[inode] = file }
+        file.recalls = file.recalls.filter { now - $0.value.retried < Self.retryWindow }
+        var recall: Recall
+        if let known = file.recalls.removeValue(forKey: session) {
+            recall = known
+        } else {
+            lastNumber += 1
+            let others = file.writers.keys.filter { $0 != session }.sorted()
+            recall = Recall(started: now, retried: now, number: lastNumber, writers: others)
+            for other in others { writers[other]?.recalled.insert(inode) }
+        }
+        let number = recall.number
+        recall.writers.removeAll { file.writers[$0, default: .max] >= number }
+        if recall.writers.isEmpty { return false }
+        if let timeout, now - recall.started >= timeout {
+            file.isTailClean = false
+            return false
+        }
+        recall.retried = now
+        file.recalls[session] = recall
+        return true
+    }
+
+    func hasRecalls(for session: SessionID) -> Bool {
+        writers[session].map { !$0.recalled.isEmpty || !$0.notified.isEmpty } ?? false
+    }
+
+    /// Returns the files that the session must flush. An unconfirmed notification is repeated
+    /// only if `repeats` is set, so that it cannot starve other recalls.
+    mutating func notify(_ session: SessionID, repeats: Bool) -> [InodeID] {
+        guard hasRecalls(for: session), var writer = writers[session],
+            repeats || !writer.recalled.isEmpty
+        else { return [] }
+        let pending = writer.recalled.union(writer.notified).intersection(writer.files).sorted()
+        writer.notified = Array(pending.prefix(Limits.openFiles))
+        writer.recalled = Set(pending.dropFirst(Limits.openFiles))
+        writer.notifiedNumber = lastNumber
+        writers[session] = writer
+        return writer.notified
+    }
+
+    /// The session has flushed these files since its last notification.
+    mutating func confirm(_ inodes: [InodeID], by session: SessionID) {
+        guard let writer = writers[session] else { return }
+        let flushed = Set(inodes).intersection(writer.files)
+        for inode in writer.notified where flushed.contains(inode) {
+            files[inode]?.writers[session] = writer.notifiedNumber
+        }
+        writers[session]?.notified.removeAll(where: flushed.contains)
+    }
+}

@@ -1,0 +1,77 @@
+// Recent lookups and writes, as the leader remembers them. This state is not replicated.
+
+import Base
+
+/// Sessions that have just resolved a name and may be about to open the file. They count as
+/// holders if the file loses its last name, so that their `open` does not fail (K13).
+struct RecentLookups: Sendable {
+    enum Key: Hashable, Sendable {
+        case name(NamePlace)
+        case inode(InodeID)
+    }
+
+    /// A lookup is remembered for one to two generations.
+    private static let generation = Interval.seconds(1)
+    private static let generationSize = 1 << 17
+
+    private var current: [Key: [SessionID]] = [:]
+    private var previous: [Key: [SessionID]] = [:]
+    private var started = Instant.zero
+
+    mutating func record(_ key: Key, by session: SessionID, now: Instant) {
+        guard session != .none else { return }
+        age(now)
+        if current[key]?.contains(session) != true { current[key, default: []].append(session) }
+    }
+
+    mutating func sessions(_ key: Key, now: Instant) -> [SessionID] {
+        age(now)
+        return (current[key] ?? []) + (previous[key] ?? [])
+    }
+
+    private mutating func age(_ now: Instant) {
+        guard now - started >= Self.generation || current.count >= Self.generationSize else {
+            return
+        }
+        previous = now - started < Self.generation * 2 ? current : [:]
+        current = [:]
+        started = now
+    }
+}
+
+/// The last writers of files that several sessions have open. A client cannot tell from the
+/// attributes whether another client wrote just before its own change (K2).
+struct RecentWrites: Sendable {
+    private struct Entry: Sendable {
+        var session: SessionID
+        var changed: Timestamp
+        /// The change time of the last write by a different session.
+        var changedByOther: Timestamp
+    }
+
+    private static let capacity = 65_536
+
+    private var entries: [InodeID: Entry] = [:]
+    /// Writes up to this time are unknown.
+    private var horizon: Timestamp
+
+    init(since time: Timestamp) { horizon = time }
+
+    mutating func record(_ file: Attributes, by session: SessionID) {
+        if entries.count >= Self.capacity {
+            self = RecentWrites(since: entries.values.lazy.map(\.changed).reduce(horizon, max))
+        }
+        entries[file.inode] = Entry(
+            session: session, changed: file.changed,
+            changedByOther: lastWrite(to: file.inode, notBy: session))
+    }
+
+    /// Whether another session may have written to the file after its change time was `time`.
+    func isWritten(_ file: Attributes, after time: Timestamp, notBy session: SessionID) -> Bool {
+        time < min(file.changed, max(horizon, lastWrite(to: file.inode, notBy: session)))
+    }
+
+    private func lastWrite(to inode: InodeID, notBy session: SessionID) -> Timestamp {
+        entries[inode].map { $0.session == session ? $0.changedByOther : $0.changed } ?? .zero
+    }
+}
