@@ -86,6 +86,7 @@ package struct ClientCore: Sendable {
     private static let idleAround = Interval.milliseconds(100)
     private static let mostInterests = 16_384
     private var sets: [SetID] = []
+    private var isPlacedByGrants = false
     /// The cell wants every change on disk before it is answered.
     package private(set) var isOff = false
     private var isReserving = false
@@ -96,6 +97,8 @@ package struct ClientCore: Sendable {
     /// The last change of an inode that was not told, and what each entry of the journal changed.
     var changes: [InodeID: UInt64] = [:]
     private var subjects: [[InodeID]] = []
+    /// For each entry, the inode whose owner would notice if the entry were lost.
+    private var affected: [InodeID?] = []
     /// Files that were made, or got their first chunk, and not told.
     private var births: [InodeID: UInt64] = [:]
     /// Of the journal's first entries, those that are being told.
@@ -310,9 +313,10 @@ package struct ClientCore: Sendable {
 
     // MARK: Changes
 
-    /// Makes a change here, if all that it touches is.
+    /// Makes a change here, if all that it touches is. `isRecoverable`: the masters would
+    /// reconstruct its effect if the session ended.
     package mutating func make(
-        _ change: Change, at time: Timestamp, now: Instant
+        _ change: Change, at time: Timestamp, now: Instant, isRecoverable: Bool = false
     ) -> Local<Outcome> {
         guard session != .none, !isRefused, change.isForJournals else { return .masters }
         let touched = part.touched(by: change)
@@ -342,7 +346,7 @@ package struct ClientCore: Sendable {
             return .done(.held(held.session, held.lock))
         }
         guard let whole = complete(change) else { return isOff ? .masters : .later }
-        let outcome = write(whole, at: time)
+        let outcome = write(whole, at: time, isRecoverable: isRecoverable)
         guard case .created(let attributes, _) = outcome, case .create(let creation) = whole else {
             return .done(outcome)
         }
@@ -353,9 +357,9 @@ package struct ClientCore: Sendable {
 
     /// Adds what the leader would choose; nil: there is no inode for it now.
     private func complete(_ change: Change) -> Change? {
-        func holders(_ parent: InodeID, _ name: [UInt8]) -> [SessionID] {
+        func holders(_ parent: InodeID, _ name: [UInt8], _ asked: [SessionID]) -> [SessionID] {
             guard let inode = part.child(parent, name) else { return [] }
-            return opens[inode] == nil ? [] : [session]
+            return opens[inode] == nil && asked.isEmpty ? [] : [session]
         }
         switch change {
         case .create(var creation):
@@ -366,25 +370,31 @@ package struct ClientCore: Sendable {
             if creation.kind == .file, !sets.isEmpty { creation.set = nextSet }
             return .create(creation)
         case .allocate(let inode, _, _): return .allocate(inode, first: 0, sets: [nextSet])
-        case .unlink(let parent, let name, _):
-            return .unlink(parent: parent, name: name, holders: holders(parent, name))
-        case .rename(let parent, let name, let newParent, let newName, let flags, _, var left):
+        case .unlink(let parent, let name, let own):
+            return .unlink(parent: parent, name: name, holders: holders(parent, name, own))
+        case .rename(
+            let parent, let name, let newParent, let newName, let flags, let own, var left):
             if left != nil {
                 guard let inode = part.reservations.next else { return nil }
                 left?.inode = inode
             }
             return .rename(
                 parent: parent, name: name, newParent: newParent, newName: newName, flags: flags,
-                holders: holders(newParent, newName), whiteout: left)
+                holders: holders(newParent, newName, own), whiteout: left)
         default: return change
         }
+    }
+
+    /// Replaces the replica sets in which new files begin.
+    package mutating func placeNewFiles(in sets: [SetID]) {
+        if !sets.isEmpty { (self.sets, isPlacedByGrants) = (sets, true) }
     }
 
     /// Where the next file begins.
     private var nextSet: SetID { sets[Int(made / Self.filesPerSet % UInt64(sets.count))] }
 
     @discardableResult mutating func write(
-        _ change: Change, at time: Timestamp
+        _ change: Change, at time: Timestamp, isRecoverable: Bool = false
     ) -> Outcome {
         lastTime = max(lastTime + Interval(nanoseconds: 1), time)
         let entry = JournalEntry(time: lastTime, change: change)
@@ -405,6 +415,7 @@ package struct ClientCore: Sendable {
         if case .allocate(let inode, _, _) = change { births[inode] = made }
         for inode in touched { changes[inode] = made }
         subjects.append(touched)
+        affected.append(isRecoverable ? nil : change.affected(of: touched))
         return outcome
     }
 
@@ -414,10 +425,15 @@ package struct ClientCore: Sendable {
     package mutating func hurry() { wanted = made }
     /// Whether somebody waits for what was not told.
     package var isUrgent: Bool { wanted > told || journal.count >= Limits.journalBatch }
-    /// Changes that the masters do not have, and the files that they are of.
+    /// The number of changes that the masters have not confirmed.
     package var untold: Int { Int(made - told) }
-    package var changed: [InodeID] {
-        changes.keys.filter { (try? part.attributes(of: $0))?.kind == .file }.sorted()
+    /// The inodes that would lose a change if the session ended now. A file that was created and
+    /// removed again loses nothing.
+    package var unconfirmed: [InodeID] {
+        Set(affected.compactMap(\.self)).filter { inode in
+            let isRemoved = ((try? part.attributes(of: inode))?.links ?? 0) == 0
+            return !isRemoved || births[inode] == nil
+        }.sorted()
     }
     /// Whether `nextRequest` has something to say.
     package var hasRequest: Bool {
@@ -451,7 +467,8 @@ package struct ClientCore: Sendable {
             isReserving = false
             part.take(reservation, for: session)
             isOff = part.reservations.count == 0
-            sets = reservation.sets.map(\.configuration.set)
+            // Later sets come with the space grants, which know whom this client can reach.
+            if !isPlacedByGrants { sets = reservation.sets.map(\.configuration.set) }
         case (.journal, .done):
             for inode in subjects.prefix(flying).joined() {
                 let through = told + UInt64(flying)
@@ -459,6 +476,7 @@ package struct ClientCore: Sendable {
                 if let birth = births[inode], birth <= through { births[inode] = nil }
             }
             subjects.removeFirst(flying)
+            affected.removeFirst(flying)
             journal.removeFirst(flying)
             told += UInt64(flying)
             flying = 0
@@ -484,12 +502,25 @@ extension Change {
         default: nil
         }
     }
+    /// The inode that the change is about, given the inodes that it touched or created; nil for
+    /// changes that leave no trace after the session.
+    fileprivate func affected(of touched: [InodeID]) -> InodeID? {
+        switch self {
+        case .lock, .unlock, .allocate, .releaseOrphans: nil
+        case .link: touched.first
+        case .rename: touched.dropFirst(2).first
+        default: touched.last
+        }
+    }
+
     /// About how many bytes it takes in the log.
     fileprivate var weight: Int {
         switch self {
         case .create(let creation): 100 + creation.name.count + creation.target.count
         case .setExtendedAttribute(_, _, let value, _): 400 + value.count
         case .lock, .unlock: 100
+        case .extend(let files, let numbers): 32 + 28 * files.count + 16 * numbers.count
+        case .releaseOrphans(let inodes): 32 + 8 * inodes.count
         default: 600
         }
     }

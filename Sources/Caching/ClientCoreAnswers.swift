@@ -96,13 +96,26 @@ extension ClientCore: KnownNames {
         return found
     }
     /// One that was opened or made here, as often as that, is closed; true: it is gone, as it had
-    /// no name.
-    package mutating func closeFile(_ inode: InodeID) -> Bool {
+    /// no name. `isRetained`: the kernel still refers to it.
+    package mutating func closeFile(_ inode: InodeID, isRetained: Bool = false) -> Bool {
         guard let count = opens[inode] else { return false }
         opens[inode] = count > 1 ? count - 1 : nil
-        guard count == 1, (try? part.attributes(of: inode))?.links == 0 else { return false }
+        guard !isRetained, isUnusedOrphan(inode) else { return false }
         write(.releaseOrphans([inode]), at: lastTime)
         return true
+    }
+
+    /// Whether the file was removed here and is not open.
+    package func isUnusedOrphan(_ inode: InodeID) -> Bool {
+        opens[inode] == nil && (try? part.attributes(of: inode))?.links == 0
+    }
+
+    /// Releases removed files. Returns those that only the masters can release.
+    package mutating func releaseOrphans(_ inodes: [InodeID]) -> [InodeID] {
+        let unknown = inodes.filter { !knows($0) }
+        let unused = inodes.filter(isUnusedOrphan)
+        if !unused.isEmpty { write(.releaseOrphans(unused), at: lastTime) }
+        return unknown
     }
     package func isOpen(_ inode: InodeID) -> Bool { opens[inode] != nil }
     /// Open files of a directory of which the masters do not know that they are open.

@@ -39,6 +39,7 @@ package struct WriteBuffer: Sendable {
     private struct Flight {
         var layers: [Layer]
         var tick: UInt64
+        var since: Instant
         /// Extents without an answer; nil while they are being made.
         var open: Int?
         var isOutdated = false
@@ -55,6 +56,7 @@ package struct WriteBuffer: Sendable {
         let extent: Extent
         /// Of the first write in it.
         let tick: UInt64
+        let since: Instant
         /// How many extents were answered with it.
         let answers: UInt64
     }
@@ -73,6 +75,10 @@ package struct WriteBuffer: Sendable {
     private var strandedFlights = 0
     /// The file was truncated by somebody else since something here was sent.
     private var isOvertaken = false
+    /// Writes up to this number are durable, even if they are not settled (decision 0029).
+    private var syncedTick: UInt64 = 0
+    /// `close` has returned for the writes up to this number; 0 once they are safe or lost.
+    private var deferredTick: UInt64 = 0
 
     /// The number of the last write.
     package private(set) var tick: UInt64 = 0
@@ -80,8 +86,8 @@ package struct WriteBuffer: Sendable {
     package private(set) var bytes = 0
     /// Bytes of memory held by extents that are acknowledged but not settled.
     package private(set) var unsettledBytes = 0
-    /// Since when there is something to settle.
-    package private(set) var unsettledSince: Instant?
+    /// The time of the oldest write that is acknowledged but not settled.
+    package var unsettledSince: Instant? { unsettled.first?.since }
     /// End of the furthest byte written since all was settled.
     package private(set) var end: UInt64?
     /// Time of the last write since all was settled.
@@ -107,6 +113,47 @@ package struct WriteBuffer: Sendable {
     package var hasReady: Bool { !ready.isEmpty }
     /// Whether some extent has no answer yet.
     package var hasOpenFlights: Bool { openFlights > 0 }
+    /// Whether a crash of the client would lose a write.
+    package var hasUnsynced: Bool { oldestUnsynced != .max }
+    /// Whether a crash would lose a write for which `close` has returned (K18).
+    package var isDeferred: Bool { deferredTick > 0 }
+
+    /// The time of the oldest write that is not settled.
+    package var oldestWrite: Instant? {
+        let entry = ledger[ledgerHead...].first(where: isPending).flatMap { entries[$0.block] }
+        guard let pending = entry?.flight?.since ?? entry?.dirty?.since else {
+            return unsettledSince
+        }
+        return min(pending, unsettledSince ?? pending)
+    }
+
+    /// `close` returns without waiting for the writes so far.
+    package mutating func deferWrites() {
+        deferredTick = tick
+        updateDeferral()
+    }
+
+    /// A sync has made the writes up to this number durable.
+    package mutating func markSynced(through last: UInt64) {
+        syncedTick = max(syncedTick, last)
+        updateDeferral()
+    }
+
+    /// The file was removed, so no other change has to wait for its content.
+    package mutating func endDeferral() { deferredTick = 0 }
+
+    private var oldestUnsynced: UInt64 {
+        guard let last = unsettled.last, last.tick > syncedTick else { return oldestPending }
+        return min(oldestPending, unsettled.first { $0.tick > syncedTick }?.tick ?? .max)
+    }
+
+    private mutating func updateDeferral() {
+        if isDeferred, oldestUnsynced > deferredTick { endDeferral() }
+    }
+
+    private func unsyncedLength(_ items: [Unsettled]) -> Int {
+        items.reduce(0) { $0 + ($1.tick > syncedTick ? Int($1.extent.length) : 0) }
+    }
 }
 
 // Writing and sending.
@@ -140,7 +187,7 @@ extension WriteBuffer {
         let dirty = entries[block]?.dirty
         if dirty == nil { ledger.append((tick, block)) }
         let layers = dirty?.runs.list.map(Layer.run) ?? []
-        let flight = Flight(layers: layers, tick: dirty?.tick ?? tick)
+        let flight = Flight(layers: layers, tick: dirty?.tick ?? tick, since: dirty?.since ?? now)
         entries[block] = Entry(dirty: nil, flight: flight)
         openFlights += 1
         return true
@@ -153,7 +200,8 @@ extension WriteBuffer {
         guard let entry = entries[block], entry.flight == nil, let dirty = entry.dirty,
             !isStranded
         else { return nil }
-        let flight = Flight(layers: dirty.runs.list.map(Layer.run), tick: dirty.tick)
+        let flight = Flight(
+            layers: dirty.runs.list.map(Layer.run), tick: dirty.tick, since: dirty.since)
         entries[block] = Entry(dirty: nil, flight: flight)
         openFlights += 1
         return dirty.runs.list
@@ -175,7 +223,7 @@ extension WriteBuffer {
     }
 
     /// Takes the answer to one extent of a block.
-    package mutating func answer(_ block: FileBlock, _ outcome: ExtentOutcome, now: Instant) {
+    package mutating func answer(_ block: FileBlock, _ outcome: ExtentOutcome) {
         guard var flight = entries[block]?.flight, let open = flight.open, open > 0 else {
             preconditionFailure("an answer to nothing")
         }
@@ -200,7 +248,7 @@ extension WriteBuffer {
             fail(failure, losing: Self.length(flight.layers))
             bytes -= Self.count(flight.layers)
         } else {
-            settleLater(flight, in: block, now: now)
+            settleLater(flight, in: block)
         }
         land(block)
     }
@@ -236,8 +284,8 @@ extension WriteBuffer {
     }
 
     /// The masters refuse for good what Extend said: these bytes will never count.
-    package mutating func refuse(_ settled: Settlement, _ error: FileError, now: Instant) {
-        fail(error, losing: take(settled, now).reduce(0) { $0 + Int($1.extent.length) })
+    package mutating func refuse(_ settled: Settlement, _ error: FileError) {
+        fail(error, losing: take(settled).reduce(0) { $0 + Int($1.extent.length) })
     }
 
     /// The file has a new truncation number that was not made here: what was sent under the old
@@ -263,7 +311,8 @@ extension WriteBuffer {
     /// miss it. What is flying is no longer seen, and is dropped when it is answered.
     package mutating func abandon(_ error: FileError?) {
         guard !isClean else { return }
-        var count = unsettled.reduce(0) { $0 + Int($1.extent.length) }
+        var count = unsyncedLength(unsettled)
+        endDeferral()
         trimLedger()
         for index in ledgerHead..<ledger.count {
             let block = ledger[index].block
@@ -315,6 +364,7 @@ extension WriteBuffer {
             let end = Self.end(of: item)
             guard end <= size || item.tick < pending else { break }
             settlement.extents += 1
+            settlement.isSynced = item.tick <= syncedTick
             settlement.end = max(settlement.end, end)
         }
         return settlement.extents > 0 ? settlement : nil
@@ -325,11 +375,9 @@ extension WriteBuffer {
     }
 
     /// Extend was chosen: what it was made of is safe.
-    package mutating func settle(_ settled: Settlement, now: Instant) {
-        _ = take(settled, now)
-    }
+    package mutating func settle(_ settled: Settlement) { _ = take(settled) }
     /// Others may have been answered since, and come before some of it.
-    private mutating func take(_ settled: Settlement, _ now: Instant) -> [Unsettled] {
+    private mutating func take(_ settled: Settlement) -> [Unsettled] {
         var (taken, rest): ([Unsettled], [Unsettled]) = ([], [])
         for item in unsettled {
             if taken.count < settled.extents, item.answers <= settled.answers {
@@ -341,8 +389,7 @@ extension WriteBuffer {
             }
         }
         unsettled = rest
-        unsettledSince = rest.isEmpty ? nil : now
-        if isClean { forgetSettled() }
+        forgetSettled()
         return taken
     }
 
@@ -356,7 +403,6 @@ extension WriteBuffer {
         unsettled = []
         bytes -= unsettledBytes
         unsettledBytes = 0
-        unsettledSince = nil
         var order: [FileBlock] = []
         var contents: [FileBlock: [Run?]] = [:]
         func add(_ block: FileBlock, _ extent: Extent) {
@@ -375,11 +421,15 @@ extension WriteBuffer {
             entries[block]?.flight = nil
             strandedFlights -= 1
         }
+        // The restored writes get new numbers.
+        let wasDeferred = isDeferred
+        defer { if wasDeferred { deferWrites() } }
         for block in order {
             tick += 1
-            let flight = flights[block] ?? Flight(layers: [], tick: tick)
+            let flight =
+                flights[block] ?? Flight(layers: [], tick: tick, since: lost.first?.since ?? now)
             if flights[block] == nil { ledger.append((tick, block)) }
-            putBack(flight, below: block, contents: contents[block] ?? [], now: now)
+            putBack(flight, below: block, contents: contents[block] ?? [])
         }
     }
 }
@@ -408,27 +458,28 @@ extension WriteBuffer {
         }
     }
 
-    private mutating func settleLater(_ flight: Flight, in block: FileBlock, now: Instant) {
+    private mutating func settleLater(_ flight: Flight, in block: FileBlock) {
         let place = unsettled.lastIndex { $0.tick <= flight.tick }.map { $0 + 1 } ?? 0
         var items: [Unsettled] = []
         for case .extent(let extent) in flight.layers {
             answers += 1
             items.append(
-                Unsettled(block: block, extent: extent, tick: flight.tick, answers: answers))
+                Unsettled(
+                    block: block, extent: extent, tick: flight.tick, since: flight.since,
+                    answers: answers))
             unsettledBytes += extent.payload.count
         }
         unsettled.insert(contentsOf: items, at: place)
-        if unsettledSince == nil { unsettledSince = now }
     }
 
     /// Makes the content of a flight dirty again, below what was written since.
     private mutating func putBack(
-        _ flight: Flight, below block: FileBlock, contents: [Run?], now: Instant
+        _ flight: Flight, below block: FileBlock, contents: [Run?]
     ) {
         bytes -= Self.count(flight.layers)
         let newer = entries[block]?.dirty
         if let newer { bytes -= newer.runs.count }
-        var dirty = Dirty(tick: min(flight.tick, newer?.tick ?? flight.tick), since: now)
+        var dirty = Dirty(tick: min(flight.tick, newer?.tick ?? flight.tick), since: flight.since)
         dirty.isWanted = newer?.isWanted ?? false
         for run in contents {
             if let run {
@@ -477,10 +528,8 @@ extension WriteBuffer {
     }
 
     private mutating func forgetSettled() {
-        if unsettled.isEmpty {
-            unsettledBytes = 0
-            unsettledSince = nil
-        }
+        if unsettled.isEmpty { unsettledBytes = 0 }
+        updateDeferral()
         if isClean {
             end = nil
             modified = nil

@@ -51,6 +51,8 @@ package struct Settlement: Hashable, Sendable {
     /// The file is at least so long.
     package var end: UInt64
     package let modified: Timestamp
+    /// The masters would recover all of it if the client crashed (decision 0029).
+    package var isSynced = false
 }
 extension Settlement {
     /// Nothing was written, and the file changes all the same.

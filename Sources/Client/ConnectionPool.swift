@@ -25,9 +25,13 @@ final class ConnectionPool: Sendable {
     }
     private typealias Begin = @Sendable (Result<any ServerConnection, TransportError>) -> Void
     private let door: any ServerDoor
+    let reachability: Reachability
     private let places = Monitor<[Key: Place]>([:])
 
-    init(door: any ServerDoor) { self.door = door }
+    init(door: any ServerDoor, reachability: Reachability) {
+        self.door = door
+        self.reachability = reachability
+    }
 
     /// Sends a request to the server of a disk; `receive` gets each reply up to the last, or an
     /// error, on an event loop or at once.
@@ -37,7 +41,10 @@ final class ConnectionPool: Sendable {
     ) {
         let key = Key(server: location.server, address: location.address, purpose: purpose)
         let since = BootClock.now()
-        let receive: Receive = { result in
+        let receive: Receive = { [reachability] result in
+            if case .failure(let error) = result, error != .overloaded {
+                reachability.suspect(location)
+            }
             if (try? result.get()).map({ ReadReply.isLast($0) }) ?? true {
                 SlowRequests.note(frame, to: location.address, since: since)
             }
@@ -71,15 +78,8 @@ final class ConnectionPool: Sendable {
         switch step {
         case .use(let connection): begin(.success(connection))
         case .wait: break
-        case .dial: dial(key)
+        case .dial: door.open(chunkServer: key.server, at: key.address) { self.dialed(key, $0) }
         }
-    }
-
-    private func dial(_ key: Key) {
-        let server = key.server.rawValue
-        door.open(
-            key.address, expects: { $0.role == .chunkServer && $0.node == server },
-            result: { self.dialed(key, $0) })
     }
 
     private func dialed(_ key: Key, _ result: Result<any ServerConnection, TransportError>) {

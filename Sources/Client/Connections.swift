@@ -30,6 +30,8 @@ extension PeerConnection: ServerConnection {}
 package protocol ServerDoor: Sendable {
     /// Servers are shown a client's own key, not the cell's.
     var isOfGuest: Bool { get }
+    /// The fingerprints of the keys that this client can use, newest first.
+    var keyFingerprints: [UInt64] { get }
     /// Connects and waits for it. Errors: unreachable, silent, refused, cancelled.
     func open(
         _ address: PeerAddress, expects: @escaping @Sendable (PeerIdentity) -> Bool,
@@ -42,7 +44,19 @@ package protocol ServerDoor: Sendable {
     /// Ends every connection.
     func shutDown()
 }
+extension ServerDoor {
+    func open(
+        chunkServer server: ServerID, at address: PeerAddress,
+        result: @escaping @Sendable (Result<any ServerConnection, TransportError>) -> Void
+    ) {
+        open(
+            address, expects: { $0.role == .chunkServer && $0.node == server.rawValue },
+            result: result)
+    }
+}
+
 extension Dialer: ServerDoor {
+    package var keyFingerprints: [UInt64] { credentials.keys.fingerprints }
     package var isOfGuest: Bool { credentials.keys.current.grant != nil }
     package func open(
         _ address: PeerAddress, expects: @escaping @Sendable (PeerIdentity) -> Bool,

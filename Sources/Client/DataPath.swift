@@ -21,6 +21,9 @@ final class DataPath: Sendable {
     let lanes: WriteLanes
     let cache: Monitor<BlockCache>
     let budget: WriteBudget
+    let reachability: Reachability
+    let names = NameHints()
+    let losses: LossLog
     let flushList = FlushList()
     let news = ChangeList()
     /// Whether what was written to a file needed a right of its session (K7, K8).
@@ -31,8 +34,10 @@ final class DataPath: Sendable {
     ) {
         self.metadata = metadata
         self.local = local
-        routes = SetRoutes(metadata: metadata)
-        pool = ConnectionPool(door: door)
+        losses = LossLog(names: names)
+        reachability = Reachability(door: door)
+        routes = SetRoutes(metadata: metadata, reachability: reachability)
+        pool = ConnectionPool(door: door, reachability: reachability)
         lanes = WriteLanes(metadata: metadata, routes: routes, pool: pool)
         cache = Monitor(BlockCache(bound: options.cacheBytes))
         budget = WriteBudget(bound: options.writeBufferBytes)

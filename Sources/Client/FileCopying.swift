@@ -21,35 +21,59 @@ extension FileSystem {
     ) throws(FileError) -> UInt64 {
         guard source.options.read, target.options.write else { throw .badHandle }
         guard start < Limits.fileSize else { throw .tooLarge }
-        if target.node.flags.contains(.immutable) { throw .notPermitted }
         let patience = patience(cancellation)
+        try data.validate(source.node, patience)
+        try data.validate(target.node, patience)
+        if target.node.flags.contains(.immutable) { throw .notPermitted }
         // The cell copies what it has.
         try data.settle(source.node, patience)
         let size = source.node.state.withLock { $0.size }
         guard offset < size else { return 0 }
         let count = min(count, size - offset, Limits.fileSize - start, Self.most)
         var done: UInt64 = 0
-        // Nobody was told of the size and the time of these.
-        var isOpenEnded = false
-        var failure: FileError?
         do throws(FileError) {
             while done < count {
-                let inside = try data.copyInside(
-                    source.node, offset + done, to: target.node, start + done,
-                    count: count - done, patience)
-                done += inside
-                isOpenEnded = inside > 0
-                if isOpenEnded { continue }
+                done += try copyBlocks(
+                    source, offset + done, to: target, start + done, count: count - done, patience)
+                guard done < count else { break }
                 done += try copyHere(
                     source, offset + done, to: target, start + done, count: count - done,
                     cancellation)
             }
         } catch {
-            failure = error
+            if done == 0 { throw error }
         }
-        if let failure, done == 0 { throw failure }
-        if isOpenEnded { try end(target.node, at: start + done) }
         return done
+    }
+
+    /// Copies as many whole blocks as possible inside the cell. Returns the number of bytes.
+    private func copyBlocks(
+        _ source: OpenFile, _ offset: UInt64, to target: OpenFile, _ start: UInt64, count: UInt64,
+        _ patience: Patience
+    ) throws(FileError) -> UInt64 {
+        let node = target.node
+        try node.takeTurn(patience)
+        defer { node.endTurn() }
+        try prepareWrite(through: target, at: start, patience)
+        let truncation = node.state.withLock { $0.map.truncation }
+        var done: UInt64 = 0
+        do throws(FileError) {
+            while done < count {
+                let copied = try data.copyInside(
+                    source.node, offset + done, to: node, start + done, count: count - done,
+                    patience)
+                if copied == 0 { break }
+                done += copied
+            }
+        } catch {
+            if done == 0 { throw error }
+        }
+        guard done > 0 else { return 0 }
+        // The cell does not copy holes.
+        if source.node.flags.contains(.sparse) { node.state.withLock { $0.isPunched = true } }
+        try end(node, at: start + done)
+        // A truncation by another client may have discarded the blocks.
+        return node.state.withLock { $0.map.truncation } == truncation ? done : 0
     }
 
     /// The file is at least so long, and changed now; also if the caller is being killed.
@@ -88,15 +112,13 @@ extension FileSystem {
 
 extension DataPath {
     /// Has whole blocks copied by the primary of the new ones; how many bytes: 0 where that is not
-    /// possible.
+    /// possible. The caller has the target's turn.
     func copyInside(
         _ source: OpenInode, _ offset: UInt64, to target: OpenInode, _ start: UInt64,
         count: UInt64, _ patience: Patience
     ) throws(FileError) -> UInt64 {
         let block = UInt64(Limits.block)
         guard offset % block == 0, start % block == 0, count >= block else { return 0 }
-        try target.takeTurn(patience)
-        defer { target.endTurn() }
         // What was written there before is in the cell, and the next write comes after the copy.
         if !target.state.withLock({ $0.buffer.isClean }) { try settle(target, patience) }
         let (from, to) = (FileBlock(at: offset), FileBlock(at: start))

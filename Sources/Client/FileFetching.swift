@@ -193,6 +193,7 @@ extension DataPath {
         _ ask: (DiskLocation, SetView, LayoutChunk) throws(FileError) -> Answer<Content>
     ) throws(FileError) -> Content? {
         var retry = RetryPolicy(deadline: patience.deadline)
+        let since = BootClock.now()
         while true {
             try patience.check()
             try revive(node, patience)
@@ -214,6 +215,10 @@ extension DataPath {
                     }
                 }
                 if damaged == view.locations.count { throw .io }
+                metadata.waits.note(
+                    "a read from set \(place.set)", since: since,
+                    for: view.locations.map(\.address.logText).joined(separator: ", "),
+                    "no replica can answer")
             }
             let before = routeState(of: place.set, node)
             // A leader that does not answer is no reason not to ask the same members again.

@@ -73,7 +73,7 @@ extension FileSystem {
         _ file: OpenFile, from offset: UInt64, toHole: Bool, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> UInt64 {
         let patience = patience(cancellation)
-        try data.revive(file.node, patience)
+        try data.validate(file.node, patience)
         let shown = file.node.state.withLock { $0.shown }
         guard offset < shown.size else { throw .noSuchOffset }
         guard shown.flags.contains(.sparse) else { return toHole ? shown.size : offset }

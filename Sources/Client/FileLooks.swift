@@ -17,12 +17,19 @@ final class ChangeList: Sendable {
     private struct State {
         var inodes: [InodeID] = []
         var isFollowed = false
+        var checkedAt = Instant.zero
         var isClosed = false
     }
     private let state = Monitor(State())
 
     /// Whether anybody wants to know.
     var isFollowed: Bool { state.withLock { $0.isFollowed } }
+
+    /// When the last complete check of all files in the kernel's cache began.
+    var checkedAt: Instant {
+        get { state.withLock { $0.checkedAt } }
+        set { state.withLock { $0.checkedAt = newValue } }
+    }
 
     func add(_ inode: InodeID) {
         state.update { state in
@@ -48,6 +55,19 @@ final class ChangeList: Sendable {
 extension DataPath {
     /// How often files are looked at whose content is kept outside.
     static let lookInterval = Interval.milliseconds(400)
+    /// The maximum age of a cached size or block when a call uses it.
+    private static let cacheAge = Interval.milliseconds(500)
+    /// The kernel's pages are dropped if the leader has not confirmed them for this long.
+    static let pageAge = Interval.milliseconds(900)
+
+    /// Bounds the age of the cached size and content (K2). Every call that uses either begins here.
+    func validate(_ node: OpenInode, _ patience: Patience) throws(FileError) {
+        try revive(node, patience)
+        let now = BootClock.now()
+        guard node.state.withLock({ now - $0.validatedAt > Self.cacheAge }) else { return }
+        guard local.isLeased(node.inode) else { return try look(at: [node], patience) }
+        node.state.withLock { $0.validatedAt = now }
+    }
 
     /// Learns what files are now, size and layout of one moment.
     func look(at nodes: [OpenInode], _ patience: Patience) throws(FileError) {
@@ -56,9 +76,11 @@ extension DataPath {
             let page = rest.prefix(Limits.extendedFiles)
             rest = rest.dropFirst(page.count)
             let marks = page.map { node in
-                FileEnd(
-                    inode: node.inode, end: 0,
-                    truncation: node.state.withLock { $0.map.truncation }, modified: .zero)
+                node.state.withLock {
+                    FileEnd(
+                        inode: node.inode, end: 0, truncation: $0.map.truncation,
+                        modified: $0.validatedChange)
+                }
             }
             let asked = BootClock.now()
             guard
@@ -76,8 +98,9 @@ extension DataPath {
 
     /// Looks at those files whose content a kernel keeps, for the news of them.
     func lookAround(_ nodes: [OpenInode]) {
+        let start = BootClock.now()
         let kept = nodes.filter { node in
-            !local.serves(node.inode)
+            !local.isLeased(node.inode)
                 && node.state.withLock { state in
                     state.tellNews()
                     return state.isKept
@@ -85,6 +108,7 @@ extension DataPath {
         }
         do throws(FileError) {
             try look(at: kept, Patience(Limits.requestTimeout))
+            news.checkedAt = start
         } catch {
             Self.log.debug("no news of open files: \(error)")
         }
@@ -103,9 +127,9 @@ extension DataPath {
                 throw error
             }
             do throws(FileError) {
-                let outcome = try metadata.outcome(
-                    of: .open(node.inode), session: session, patience)
-                guard case .opened(let attributes, let layout) = outcome else { throw .io }
+                let (attributes, layout) = try metadata.open(
+                    node.inode, forWriting: node.state.withLock { $0.isWritable }, session: session,
+                    patience)
                 routes.learn(layout.sets)
                 let neededRight = try rights.withLock { $0 }?.call(node) ?? false
                 let isCounted = node.change { state in
@@ -118,7 +142,7 @@ extension DataPath {
                 if !isCounted { metadata.post(.close(node.inode), session: session) }
             } catch {
                 if error == .io, session.isDead { continue }
-                if error == .stale { node.change { $0.buffer.abandon(.io) } }
+                if error == .stale { node.abandonMissing() }
                 throw error
             }
         }
@@ -148,6 +172,20 @@ extension FileSystem {
     package func isKept(_ file: OpenFile) -> Bool { file.node.state.withLock { $0.isKept } }
     /// What a kernel keeps of the file is wrong: `nextChange` tells it.
     package func retract(_ file: OpenFile) { data.news.add(file.inode) }
+
+    /// Whether the kernel may have dirty mapped pages of the file, which this client has not seen.
+    package func mayBeMapped(_ inode: InodeID) -> Bool {
+        table.node(inode)?.state.withLock { $0.mappers > 0 } ?? false
+    }
+
+    /// Drops the kernel's pages while the leader does not confirm them. Never blocks.
+    func expirePages() {
+        let oldest = BootClock.now() + DataPath.pageAge * -1
+        guard data.news.isFollowed, data.news.checkedAt < oldest else { return }
+        for node in table.nodes where !local.isLeased(node.inode) {
+            node.state.withLock { if $0.validatedAt < oldest { $0.invalidateKernel() } }
+        }
+    }
 
     /// Looks at open files until the client closes. For a thread of its own.
     func follow(_ pause: (Interval) -> Bool) {

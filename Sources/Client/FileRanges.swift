@@ -15,6 +15,7 @@ extension FileSystem {
         _ cancellation: Cancellation? = nil
     ) throws(FileError) {
         guard file.options.write else { throw .badHandle }
+        try data.validate(file.node, patience(cancellation))
         if !file.node.flags.isDisjoint(with: isZeroed ? .settable : .immutable) {
             throw .notPermitted
         }
@@ -65,6 +66,7 @@ extension FileSystem {
         let node = file.node
         try node.takeTurn(patience)
         defer { node.endTurn() }
+        try prepareGap(in: node, upTo: size, patience)
         while node.state.withLock({ $0.size < size }) {
             try data.settle(node, patience)
             _ = try data.extend(node, to: size, patience)

@@ -56,6 +56,7 @@ extension DataPath {
         _ patience: Patience
     ) throws(FileError) -> Int {
         let node = file.node
+        try validate(node, patience)
         var count = 0
         for _ in 0...Self.newBeginnings {
             let changes = try prepare(node, patience)

@@ -73,13 +73,23 @@ extension OpenInode.State {
             let isNews = new.changed >= attributes.changed
             adopt(new)
             if isNews { isTorn = false }
-        case .outdated(let new, let layout): adopt(new, layout, first: 0, count: 0)
+            validatedChange = max(validatedChange, new.changed)
+        case .outdated(let new, let layout):
+            adopt(new, layout, first: 0, count: 0)
+            // A change of this client has hidden an earlier write of another one.
+            if validatedChange < new.changed {
+                noteChange()
+                invalidate()
+            }
         case .failed: return
         }
         provenAt = max(provenAt, asked)
+        validatedAt = max(validatedAt, asked)
     }
 
     var hasUnheardLoss: Bool { heard < buffer.failures }
+    /// The error that no handle has reported yet, unless the file is removed.
+    var unreportedLoss: FileError? { hasUnheardLoss && !isRemoved ? buffer.lastFailure : nil }
     /// How many errors there were, and the last one, for who reports them.
     mutating func tellFailures() -> (UInt64, FileError?) {
         heard = buffer.failures
@@ -111,7 +121,7 @@ extension OpenInode.State {
     /// They were, and answered with these attributes.
     mutating func settle(_ settlement: Settlement, _ end: FileEnd, _ attributes: Attributes) {
         adopt(attributes, own: end.end)
-        buffer.settle(settlement, now: BootClock.now())
+        buffer.settle(settlement)
     }
 
     /// Whether these are the attributes of the content that is known.
@@ -134,8 +144,14 @@ extension OpenInode.State {
     /// Nothing read so far is used any more, here or in the kernel.
     private mutating func invalidate() {
         tag = CacheTag(truncation: map.truncation, attributes: attributes)
+        validatedChange = attributes.changed
         map.forgetAbsent()
         for index in fetches.indices { fetches[index].poisoned = .max }
+        invalidateKernel()
+    }
+
+    /// Makes the kernel drop its pages of the file.
+    mutating func invalidateKernel() {
         if isKept { newsSince = newsSince ?? BootClock.now() }
         isKept = false
         tellNews()

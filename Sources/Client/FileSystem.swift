@@ -27,6 +27,8 @@ package final class FileSystem: Sendable {
     let locks: LockKeeper
     let accesses: AccessTimes
     let storedSizes = StoredSizes()
+    let references = InodeReferences()
+    let reporter: Reporter
     /// Threads that lend to the kernel.
     let lenders = Mutex(0)
     private let door: any ServerDoor
@@ -52,7 +54,9 @@ package final class FileSystem: Sendable {
         local.learn.withLock { [data] in $0 = Hook { data.routes.learn($0) } }
         local.lost.withLock { [table, data] in
             $0 = Hook { (changed: [InodeID]) in
-                for node in table.nodes { node.noteLoss() }
+                for inode in changed {
+                    data.losses.record(inode, .io, "unconfirmed changes are lost with the session")
+                }
                 table.noteLoss(of: changed)
                 data.budget.noteLoss()
             }
@@ -61,6 +65,7 @@ package final class FileSystem: Sendable {
         self.locks = locks
         data.rights.withLock { $0 = Hook { locks.held($0) } }
         self.options = options
+        reporter = Reporter(data: data, door: door)
         accesses = AccessTimes(options.accessRule)
     }
 
@@ -88,6 +93,8 @@ package final class FileSystem: Sendable {
         }
         threads.start { [lanes = data.lanes] in lanes.tend() }
         threads.start { [self] in follow { threads.pause($0) } }
+        threads.start { [self] in while threads.pause(Patience.poll) { expirePages() } }
+        threads.start { [reporter] in reporter.run() }
         if local.isOn {
             threads.start { [local] in local.tell() }
             threads.start { [self] in while threads.pause(.zero) { giveBack() } }
@@ -98,12 +105,35 @@ package final class FileSystem: Sendable {
         }
         threads.start { [self] in
             var suspects: [InodeID] = []
-            var isRenewed = true
-            while threads.pause(isRenewed ? Limits.sessionRenewal : Limits.retryLast) {
-                isRenewed = renew(&suspects)
+            var due = BootClock.now() + Limits.sessionRenewal
+            while threads.pause(Patience.poll) {
+                releaseForgotten()
+                guard BootClock.now() >= due else { continue }
+                let isRenewed = renew(&suspects)
+                due = BootClock.now() + (isRenewed ? Limits.sessionRenewal : Limits.retryLast)
                 Memory.giveBack()
             }
         }
+    }
+
+    /// Counts a reference of the kernel to an inode other than a directory.
+    package func retain(_ inode: InodeID) { references.add(inode) }
+
+    /// Drops references that `retain` has counted.
+    package func forget(_ inode: InodeID, count: UInt64) {
+        guard references.drop(inode, count: count) else { return }
+        if let node = table.node(inode), local.isUnusedOrphan(inode) { node.discardIfUnused() }
+        references.queueRelease(inode)
+    }
+
+    private func releaseForgotten() {
+        let forgotten = references.takeReleases(atMost: Self.releases)
+        guard !forgotten.isEmpty else { return }
+        let unused = local.releaseOrphans(forgotten).filter { !table.isOpen($0) }
+        guard !unused.isEmpty, let session = metadata.liveSession else { return }
+        // If this fails, `renew` finds the orphans again.
+        _ = try? metadata.change(
+            .releaseOrphans(unused), session: session, Patience(Limits.requestTimeout))
     }
 
     /// Keeps the session alive. Unlinked files that the leader takes for open here, twice in a
@@ -119,7 +149,8 @@ package final class FileSystem: Sendable {
             let orphans = try metadata.renew(session, Patience(Limits.sessionRenewal))
                 .filter { inode in
                     // One that got a name here is no orphan when that is told.
-                    !table.isOpen(inode) && !local.state.withLock { $0.core.knows(inode) }
+                    !table.isOpen(inode) && !references.isRetained(inode)
+                        && !local.state.withLock { $0.core.knows(inode) }
                 }
             let released = Array(orphans.filter(Set(suspects).contains).prefix(Self.releases))
             suspects = Set(orphans).subtracting(released).sorted()
@@ -130,8 +161,11 @@ package final class FileSystem: Sendable {
             try tellAccesses(session)
             return isReopened
         } catch {
-            let reason = metadata.lastError.map { "; last of a master: \($0)" } ?? ""
-            DataPath.log.warning("the session was not renewed: \(error)\(reason)")
+            let cause =
+                session.isDead
+                ? "it has expired, was evicted, or its key is invalid"
+                : metadata.lastError.map { "\($0)" } ?? "\(error)"
+            DataPath.log.warning("the session was not renewed: \(cause)")
             return false
         }
     }
@@ -170,20 +204,23 @@ package final class FileSystem: Sendable {
     package func close() {
         let patience = Patience(options.deadline ?? Self.closingTime)
         var isSettled = true
-        for node in data.flushList.nodes {
-            do throws(FileError) {
-                try data.settle(node, patience)
-            } catch {
-                isSettled = false
-                DataPath.log.error("inode \(node.inode): written data is lost: \(error)")
+        if (try? data.settle(data.flushList.nodes, patience)) == nil {
+            for node in data.flushList.nodes {
+                do throws(FileError) {
+                    try data.settle(node, patience)
+                } catch {
+                    isSettled = false
+                    node.change { $0.buffer.abandon(error) }
+                }
             }
         }
+        reporter.close()
         locks.close()
         do throws(FileError) {
             try local.confirm(patience)
         } catch {
             isSettled = false
-            DataPath.log.error("changes of names and attributes are lost: \(error)")
+            DataPath.log.warning("the masters did not confirm the journal: \(error)")
         }
         local.close()
         // A session that expires is fenced, so that no write of it comes late; a closed one is not.
@@ -197,6 +234,7 @@ package final class FileSystem: Sendable {
         data.flushList.close()
         data.lanes.close()
         threads.close()
+        local.goOn(in: nil)
         data.pool.close()
         metadata.close()
         door.shutDown()
@@ -205,6 +243,14 @@ package final class FileSystem: Sendable {
     func patience(_ cancellation: Cancellation?) -> Patience {
         Patience(
             deadline: options.deadline.map { BootClock.now() + $0 }, cancellation: cancellation)
+    }
+
+    /// Describes the changes that were lost after their calls had succeeded; nil if none were.
+    package var lossSummary: String? {
+        let (count, paths) = data.losses.summary
+        guard count > 0 else { return nil }
+        let list = (paths + (count > paths.count ? ["…"] : [])).joined(separator: ", ")
+        return "changes to \(count) file\(count == 1 ? "" : "s") were lost: \(list)"
     }
 
     /// What this client's key opens; nil: it has the cell's.
@@ -291,9 +337,10 @@ final class OpenTable: Sendable {
         }
     }
 
-    /// Something of these was lost; files that are open know it.
+    /// Changes of these files were lost. Their present or next handles report the error.
     func noteLoss(of inodes: [InodeID]) {
         known.withLock { known in
+            for inode in inodes { known.nodes[inode]?.state.update { $0.buffer.noteLoss() } }
             known.lost += inodes.filter { known.nodes[$0] == nil }
             known.lost.removeFirst(max(0, known.lost.count - Self.mostLost))
         }

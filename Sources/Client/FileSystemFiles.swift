@@ -27,7 +27,10 @@ extension FileSystem {
                 } use: { (outcome, isLocal) throws(FileError) in
                     guard case .created(let attributes, let layout) = outcome else { throw .io }
                     let made = handle(attributes, layout, options, session, isLocal: isLocal)
-                    made.0.node.state.withLock { $0.isPlain = true }
+                    made.0.node.state.withLock {
+                        ($0.isPlain, $0.tailCheckedAt) = (true, $0.validatedAt)
+                    }
+                    data.names.record(attributes, in: parent, name)
                     return made
                 }
             } catch {
@@ -88,12 +91,15 @@ extension FileSystem {
                 let opened = try local.outside(patience) {
                     () throws(FileError) -> (OpenFile, Attributes)? in
                     if local.serves(inode) { return nil }
-                    let outcome = try metadata.outcome(
-                        of: .open(inode), session: session, patience)
-                    guard case .opened(let attributes, let layout) = outcome else { throw .io }
+                    // The right to append already orders the writes of an append-only handle.
+                    let isWriter = options.write && (options.read || !options.append)
+                    let (attributes, layout) = try metadata.open(
+                        inode, forWriting: isWriter, session: session, patience)
                     return handle(attributes, layout, options, session, isLocal: false)
                 }
                 if let opened { return opened }
+                // The file is delegated to this client, but the session awaits its renewal.
+                if !local.isLeased(inode) { try patience.pause(Limits.retryFirst) }
             } catch {
                 // New work gets a new session.
                 guard error == .io, session.isDead else { throw error }
@@ -108,17 +114,19 @@ extension FileSystem {
         data.routes.learn(layout.sets)
         let (node, isNew) = table.open(attributes.inode) {
             OpenInode(
-                attributes, layout, session: session, budget: data.budget,
-                flusher: data.flushList, news: data.news)
+                attributes, layout, session: session, data: data)
         }
+        if isLocal, options.write { reporter.demandSpace() }
         let (shown, isCounted) = node.change { state -> (Attributes, Bool) in
             if options.write { state.writers += 1 }
+            if options.write, options.read { state.mappers += 1 }
             if isLocal {
-                state.isLocal = true
                 if !isNew { state.adopt(attributes, own: attributes.size) }
                 return (state.shown, true)
             }
             if !isNew { state.adopt(attributes, layout, first: 0, count: 1) }
+            // The next read must check whether an own change has hidden another client's write.
+            if state.validatedChange < state.attributes.changed { state.validatedAt = .zero }
             let isCounted = state.session === session
             if isCounted { state.opens += 1 }
             return (state.shown, isCounted)
@@ -179,7 +187,10 @@ extension FileSystem {
         defer { node.endTurn() }
         // Nobody else can append to what is here.
         let home = appends ? local.enter(node.inode) : nil
-        if appends, home == nil { try beginAppend(node, patience) }
+        if appends, home == nil {
+            try data.validate(node, patience)
+            try beginAppend(node, patience)
+        }
         defer {
             if let home { local.leave(home) } else if appends { locks.endAppend(node) }
         }
@@ -187,7 +198,66 @@ extension FileSystem {
         guard start < Limits.fileSize, UInt64(bytes.count) <= Limits.fileSize - start else {
             throw .tooLarge
         }
+        if !appends { try prepareWrite(through: file, at: start, patience) }
         return (try data.write(bytes, to: node, at: start, modified, patience), start)
+    }
+
+    /// Prepares a write that leaves a gap or overwrites stored content. The caller has the turn.
+    func prepareWrite(through file: OpenFile, at start: UInt64, _ patience: Patience)
+        throws(FileError)
+    {
+        let (size, stored) = file.node.state.withLock { ($0.size, $0.attributes.size) }
+        if start > size { return try prepareGap(in: file.node, upTo: start, patience) }
+        guard start < stored, !file.hasOverwritten.load(ordering: .relaxed) else { return }
+        try data.settleClosedFiles(before: file.inode, patience)
+        // Data does not pass through the journal, so it could overtake the sizes.
+        try local.confirm(patience)
+        file.hasOverwritten.store(true, ordering: .relaxed)
+    }
+
+    /// Ensures that the range from the end of the file to `end` reads as zeros once the file
+    /// covers it. Lost writes can leave data there (K21). The caller has the turn.
+    func prepareGap(in node: OpenInode, upTo end: UInt64, _ patience: Patience) throws(FileError) {
+        try data.validate(node, patience)
+        let now = BootClock.now()
+        let (size, checked, failures) = node.state.withLock {
+            ($0.size, $0.tailCheckedAt, $0.buffer.failures)
+        }
+        if end <= size || failures == 0 && local.isAlone(node.inode) { return }
+        if let checked, now - checked < DataPath.lossWindow || local.serves(node.inode) { return }
+        try data.settle(node, patience)
+        let trimmed = try trimTail(of: node.inode, patience)
+        node.state.update { state in
+            if let (attributes, layout) = trimmed {
+                state.adopt(attributes, layout, first: 0, count: 1)
+            }
+            state.tailCheckedAt = now
+        }
+    }
+
+    /// Discards any data beyond the end of a file. Returns nil if the layout did not change.
+    private func trimTail(of inode: InodeID, _ patience: Patience) throws(FileError) -> (
+        Attributes, Layout
+    )? {
+        do throws(FileError) {
+            return try truncateAtMasters(inode, to: Change.currentSize, patience)
+        } catch {
+            // Masters of an older release cannot do it.
+            guard error == .notSupported else { throw error }
+            return nil
+        }
+    }
+
+    private func truncateAtMasters(_ inode: InodeID, to size: UInt64, _ patience: Patience)
+        throws(FileError) -> (Attributes, Layout)?
+    {
+        try local.around(inode, patience) {
+            () throws(FileError) -> ((Attributes, Layout)?, Attributes?, Layout?) in
+            let outcome = try metadata.change(.truncate(inode, size: size), patience)
+            guard case .opened(let attributes, let layout) = outcome else { return (nil, nil, nil) }
+            data.routes.learn(layout.sets)
+            return ((attributes, layout), attributes, layout)
+        }
     }
 
     /// Gets the right to write to the end of a file, in whatever session it goes on.
@@ -233,39 +303,93 @@ extension FileSystem {
     ) throws(FileError) {
         let patience = patience(cancellation)
         let what = dataOnly ? Synced.data : .all
+        let last = file.node.state.withLock { $0.buffer.tick }
         let told = try data.tellAhead(file.node, what, patience)
         try flush(file, for: what, patience)
         try local.confirm(file.inode, patience, after: told)
         // What the masters did not have may have been lost with the session since.
         try tellFailures(file)
-    }
-    /// fsync of a directory: names and attributes are durable, here all that were changed.
-    package func syncNames(_ cancellation: Cancellation? = nil) throws(FileError) {
-        try local.confirm(patience(cancellation))
-    }
-    /// Everything that was written or changed before the call is durable.
-    package func syncAll(_ cancellation: Cancellation? = nil) throws(FileError) {
-        try data.settle(data.flushList.nodes, patience(cancellation))
-        try local.confirm(patience(cancellation))
+        file.node.change { $0.buffer.markSynced(through: last) }
     }
 
-    /// A process closed a descriptor of the file: `flush`, but what nobody else can see is written
-    /// out in the background; and its locks go (K8).
+    /// fsync of a directory: all names and attributes that were changed here are durable.
+    /// Errors: io or noSpace, once after a loss (K6).
+    package func syncNames(in directory: InodeID = .root, _ cancellation: Cancellation? = nil)
+        throws(FileError)
+    {
+        try reportingLoss(in: directory) { () throws(FileError) in
+            try local.confirm(patience(cancellation))
+        }
+    }
+
+    /// Everything that was written or changed before the call is durable. Errors as `syncNames`.
+    package func syncAll(_ cancellation: Cancellation? = nil) throws(FileError) {
+        try reportingLoss(in: nil) { () throws(FileError) in
+            try data.settle(data.flushList.nodes, patience(cancellation))
+            try local.confirm(patience(cancellation))
+        }
+        guard data.budget.hasLosses else { return }
+        for node in table.nodes {
+            if let error = node.state.withLock({ $0.writers > 0 ? $0.unreportedLoss : nil }) {
+                throw error
+            }
+        }
+    }
+
+    private func reportingLoss(in directory: InodeID?, _ sync: () throws(FileError) -> Void)
+        throws(FileError)
+    {
+        let result = Result(catching: sync)
+        if case .failure(let error) = result, error != .io { throw error }
+        if let error = data.losses.takeSyncError(of: directory) { throw error }
+        try result.get()
+    }
+
+    /// A process closed a descriptor of the file. Its locks are released (K8). The call waits like
+    /// `flush` unless the writes may be deferred.
     package func close(
         _ file: OpenFile, by owner: UInt64, _ cancellation: Cancellation? = nil
     ) throws(FileError) {
         defer { locks.flushed(file, owner: owner) }
-        if local.serves(file.inode) { return try tellFailures(file) }
+        if deferWrites(of: file) { return try tellFailures(file) }
         try flush(file, cancellation)
+    }
+
+    /// Writes are deferred only if no other client can see the file, the leader has granted space
+    /// for them, and write-back keeps within the loss window (K18).
+    private func deferWrites(of file: OpenFile) -> Bool {
+        guard local.serves(file.inode) else { return false }
+        guard file.options.write,
+            file.node.state.withLock({ $0.buffer.hasUnsynced && !$0.isRemoved })
+        else { return true }
+        guard reporter.covers(file.node),
+            BootClock.now() - data.flushList.settledThrough < DataPath.lossWindow
+        else { return false }
+        file.node.change { $0.buffer.deferWrites() }
+        return true
     }
 
     /// The last close of a handle, which must not be used afterwards. What is not safe yet is
     /// still written in the background.
     package func release(_ file: OpenFile) {
         locks.released(file)
-        if file.options.write { file.node.state.withLock { $0.writers -= 1 } }
+        if file.options.write { releaseWriter(file) }
         table.close(file.node, metadata)
-        if file.isLocal, local.closeFile(file.inode) { file.node.discardIfUnused() }
+        if file.isLocal, local.closeFile(file.inode, isRetained: references.isRetained(file.inode))
+        {
+            file.node.discardIfUnused()
+        }
+    }
+
+    /// The kernel writes mapped pages after the last `close`, and ignores errors of a release.
+    private func releaseWriter(_ file: OpenFile) {
+        let loss = file.node.change { state -> FileError? in
+            state.writers -= 1
+            if file.options.read { state.mappers -= 1 }
+            if !state.isRemoved { state.buffer.deferWrites() }
+            return state.writers == 0 ? state.unreportedLoss : nil
+        }
+        if let loss { data.losses.record(file.inode, loss, "writes failed after the last close") }
     }
 
     /// Changes attributes, and the size if one is given, after making own data safe.
@@ -331,6 +455,9 @@ extension FileSystem {
         _ inode: InodeID, to size: UInt64, _ patience: Patience
     ) throws(FileError) -> Attributes {
         if let node = table.node(inode) { return try truncate(node, to: size, patience) }
+        let old = try attributes(of: inode, patience).size
+        if size < old { try data.settleClosedFiles(before: inode, patience) }
+        if size > old, !local.isAlone(inode) { _ = try trimTail(of: inode, patience) }
         return try truncateAlone(inode, to: size, patience).0
     }
 
@@ -344,11 +471,8 @@ extension FileSystem {
         {
             return (attributes, layout)
         }
-        return try local.around(inode, patience) { () throws(FileError) in
-            guard case .opened(let attributes, let layout) = try metadata.change(change, patience)
-            else { throw .io }
-            return ((attributes, layout), attributes, layout)
-        }
+        guard let truncated = try truncateAtMasters(inode, to: size, patience) else { throw .io }
+        return truncated
     }
 
     /// Truncates a file that is open here: own data is safe before, so that the truncation comes
@@ -358,10 +482,13 @@ extension FileSystem {
     ) throws(FileError) -> Attributes {
         try node.takeTurn(patience)
         defer { node.endTurn() }
+        if size > 0 { try prepareGap(in: node, upTo: size, patience) }
+        if !local.serves(node.inode) || node.state.withLock({ size < $0.size }) {
+            try data.settleClosedFiles(before: node.inode, patience)
+        }
         if size == 0, let emptied = try empty(node, patience) { return emptied }
         try data.settle(node, patience)
         let (attributes, layout) = try truncateAlone(node.inode, to: size, patience)
-        data.routes.learn(layout.sets)
         return node.state.update { $0.adopt(attributes, layout, cutAt: size) }
     }
 

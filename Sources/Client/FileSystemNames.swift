@@ -127,12 +127,23 @@ extension FileSystem {
     ) throws(FileError) -> (attributes: Attributes, isCurrent: Bool) {
         try check(name)
         if let own = try ask(in: parent, { $0.lookup(parent, name, now: $1) }) {
+            data.names.record(own, in: parent, name)
             return (overlaid(own: own), true)
         }
+        var result: Attributes?
+        defer { data.names.recordLookup(result, in: parent, name) }
+        let found = try lookupShared(parent, name, patience(cancellation))
+        result = found.attributes
+        data.names.record(found.attributes, in: parent, name)
+        return found
+    }
+
+    private func lookupShared(_ parent: InodeID, _ name: [UInt8], _ patience: Patience)
+        throws(FileError) -> (attributes: Attributes, isCurrent: Bool)
+    {
         if let known = try askCopy(of: parent, { $0.lookup(parent, name, now: $1) }) {
             return (overlaid(known), true)
         }
-        let patience = patience(cancellation)
         while true {
             let reply = try metadata.query(.lookup(parent: parent, name: name), patience)
             if case .delegated(let directory) = reply { return (directory, false) }
@@ -146,6 +157,10 @@ extension FileSystem {
     package func attributes(
         _ inode: InodeID, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> Attributes {
+        try attributes(of: inode, patience(cancellation))
+    }
+
+    func attributes(of inode: InodeID, _ patience: Patience) throws(FileError) -> Attributes {
         let own = try local.ask(about: inode) { (part) throws(FileError) in
             try part.attributes(of: inode)
         }
@@ -154,7 +169,7 @@ extension FileSystem {
             try part.attributes(of: inode)
         }
         if let known { return overlaid(known) }
-        return try entry(metadata.outcome(of: .attributes(inode), patience(cancellation)))
+        return try entry(metadata.outcome(of: .attributes(inode), patience))
     }
     /// Runs what tells the kernel of an inode, or of names in it: how long it may believe that,
     /// because nobody else can change it so long; nil: others can.
@@ -182,11 +197,18 @@ extension FileSystem {
         user: UInt32, group: UInt32, device: UInt32, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> Attributes {
         try check(name)
-        let change = Change.create(
+        return try create(
             Creation(
                 parent: parent, name: name, kind: kind, mode: mode, umask: umask, user: user,
-                group: group, device: device))
-        return try entry(self.change(change, patience(cancellation)))
+                group: group, device: device), cancellation)
+    }
+
+    private func create(_ creation: Creation, _ cancellation: Cancellation?) throws(FileError)
+        -> Attributes
+    {
+        let made = try entry(change(.create(creation), patience(cancellation)))
+        data.names.record(made, in: creation.parent, creation.name)
+        return made
     }
     /// Makes a symbolic link. Errors: exists, notFound, nameTooLong (target over 4,095 bytes).
     package func makeSymlink(
@@ -195,11 +217,10 @@ extension FileSystem {
     ) throws(FileError) -> Attributes {
         try check(name)
         if target.count > Limits.symlinkTarget { throw .nameTooLong }
-        let change = Change.create(
+        return try create(
             Creation(
                 parent: parent, name: name, kind: .symlink, mode: 0o777, user: user, group: group,
-                target: target))
-        return try entry(self.change(change, patience(cancellation)))
+                target: target), cancellation)
     }
     /// Gives a file one more name. Errors: exists, tooManyLinks, notPermitted (a directory).
     package func link(
@@ -233,10 +254,56 @@ extension FileSystem {
         _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
     ) throws(FileError) {
         try check(name)
-        let change = Change.unlink(parent: parent, name: name)
-        let gone = nameless(parent, name)
-        try done(self.change(change, patience(cancellation)))
-        gone?.discardIfUnused()
+        let patience = patience(cancellation)
+        try replacing(parent, name, patience) { (holders) throws(FileError) in
+            try change(.unlink(parent: parent, name: name, holders: holders), patience)
+        }
+    }
+
+    /// Runs a change that takes a name from its present file. `body` receives the holders to
+    /// request. `isUnlinked` is false if the file gets another name in exchange.
+    private func replacing(
+        _ parent: InodeID, _ name: [UInt8], isUnlinked: Bool = true, _ patience: Patience,
+        _ body: ([SessionID]) throws(FileError) -> Outcome
+    ) throws(FileError) {
+        let (victim, isDelegated) = target(parent, name)
+        let doomed = victim.flatMap {
+            isUnlinked && $0.kind != .directory && $0.links == 1 ? $0.inode : nil
+        }
+        if !isDelegated || victim.map(hasDurableContent) == true {
+            try data.settleClosedFiles(before: doomed, patience)
+        }
+        guard let doomed else { return try done(body([])) }
+        let isRetained = references.retainRemoved(doomed)
+        do throws(FileError) {
+            try done(body(isRetained ? [metadata.session(patience).id] : []))
+        } catch {
+            references.cancelRemoval(doomed)
+            throw error
+        }
+        guard isDelegated, let node = table.node(doomed) else { return }
+        node.change { state in
+            state.isRemoved = true
+            state.buffer.endDeferral()
+        }
+        if !isRetained { node.discardIfUnused() }
+    }
+
+    /// The inode that a name refers to. Unless `isDelegated`, the result is only a hint.
+    private func target(_ parent: InodeID, _ name: [UInt8]) -> (
+        attributes: Attributes?, isDelegated: Bool
+    ) {
+        do throws(FileError) {
+            if let own = try local.ask({ $0.lookup(parent, name, now: $1) }) { return (own, true) }
+            return (data.names.lastLookup(in: parent, name), false)
+        } catch {
+            return (nil, true)
+        }
+    }
+
+    /// Whether a crash now could leave content in a file of a delegated directory.
+    private func hasDurableContent(_ file: Attributes) -> Bool {
+        file.size > 0 || local.isEndOpen(of: file.inode, isLonger: true)
     }
     /// Removes an empty directory. Errors: notFound, notDirectory, notEmpty.
     package func removeDirectory(
@@ -254,12 +321,15 @@ extension FileSystem {
         try check(name)
         try check(newName)
         let patience = patience(cancellation)
-        let change = Change.rename(
-            parent: parent, name: name, newParent: newParent, newName: newName, flags: flags,
-            whiteout: whiteout)
-        let gone = flags.contains(.exchange) ? nil : nameless(newParent, newName)
-        try done(
-            afterContent(of: change, patience) { () throws(FileError) in
+        let moved = target(parent, name).attributes
+        // Renaming a name to itself removes nothing.
+        let isUnlinked = !flags.contains(.exchange) && (parent != newParent || name != newName)
+        try replacing(newParent, newName, isUnlinked: isUnlinked, patience) {
+            (holders) throws(FileError) in
+            let change = Change.rename(
+                parent: parent, name: name, newParent: newParent, newName: newName, flags: flags,
+                holders: holders, whiteout: whiteout)
+            return try afterContent(of: change, patience) { () throws(FileError) in
                 try checkLoss(of: parent, name, cancellation)
                 return try self.change(change, patience) { () throws(FileError) in
                     // Its session may have ended since, with the journal.
@@ -269,8 +339,9 @@ extension FileSystem {
                 } use: { outcome, _ in
                     outcome
                 }
-            })
-        gone?.discardIfUnused()
+            }
+        }
+        if let moved { data.names.record(moved, in: newParent, newName) }
     }
 
     /// What was written to a file and lost must not take the place of what is there.
@@ -280,13 +351,6 @@ extension FileSystem {
         guard data.budget.hasLosses else { return }
         let moved = try lookup(parent, name, cancellation)
         if table.hearLoss(of: moved.inode) { throw .io }
-    }
-    /// The file, if it is known here, whose last name this is.
-    private func nameless(_ parent: InodeID, _ name: [UInt8]) -> OpenInode? {
-        guard let found = try? local.ask({ $0.lookup(parent, name, now: $1) }), found.links == 1,
-            found.kind == .file
-        else { return nil }
-        return table.node(found.inode)
     }
 
     /// Names of a directory after a cookie (0: from the start), in the order of their cookies,

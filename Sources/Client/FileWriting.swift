@@ -128,6 +128,8 @@ extension DataPath {
                 place = try allocate(block.chunk, of: node, patience)
             } catch {
                 if error == .interrupted || error == .timedOut { throw error }
+                // The masters' disks are full. Nobody could report the loss of a closed file.
+                if error == .noSpace, node.state.withLock({ $0.buffer.isDeferred }) { throw error }
                 node.change { $0.buffer.drop(block, error) }
                 return []
             }
@@ -259,11 +261,11 @@ extension DataPath {
             try send(blocks, of: node, patience)
             sent.append((node, last))
         }
-        var rest = sent[...]
-        while !rest.isEmpty {
-            try extendTogether(rest.prefix(Limits.extendedFiles), patience)
-            rest = rest.dropFirst(Limits.extendedFiles)
+        var arrived: [OpenInode] = []
+        for (node, last) in sent where try arrive(node, through: last, patience) {
+            arrived.append(node)
         }
+        try extendTogether(arrived, patience)
         // Those that were changed meanwhile, or that something is wrong with.
         for node in nodes { try settle(node, patience) }
     }
@@ -304,7 +306,8 @@ extension DataPath {
         let session = node.session
         let outcome: FileEndOutcome
         do throws(FileError) {
-            if let here = try extendHere(end, patience) {
+            if let here = try extendHere(end, isSynced: settlement.isSynced && least == 0, patience)
+            {
                 outcome = here
             } else {
                 outcome = try session.extends.tell(end, patience) { files throws(FileError) in
@@ -324,7 +327,7 @@ extension DataPath {
         case .failed(let error):
             if settlement.extents == 0 { throw error }
             // The masters refuse it for good: the bytes will never count.
-            node.change { $0.buffer.refuse(settlement, error, now: BootClock.now()) }
+            node.change { $0.buffer.refuse(settlement, error) }
             return true
         case .outdated(let attributes, let layout):
             node.state.update { state in
@@ -337,14 +340,18 @@ extension DataPath {
     }
 
     /// Tells the masters where files end that others can see, as far as their data arrived.
-    private func extendTogether(
-        _ sent: ArraySlice<(node: OpenInode, last: UInt64)>, _ patience: Patience
-    ) throws(FileError) {
-        guard sent.count > 1, let session = sent.first?.node.session else { return }
-        var arrived: [OpenInode] = []
-        for (node, last) in sent where node.session === session && !local.serves(node.inode) {
-            if try arrive(node, through: last, patience) { arrived.append(node) }
+    func extendTogether(_ nodes: [OpenInode], _ patience: Patience) throws(FileError) {
+        guard nodes.count > 1, let session = metadata.liveSession else { return }
+        var rest = nodes.filter { $0.session === session && !local.serves($0.inode) }[...]
+        while !rest.isEmpty {
+            try extend(batch: rest.prefix(Limits.extendedFiles), session, patience)
+            rest = rest.dropFirst(Limits.extendedFiles)
         }
+    }
+
+    private func extend(
+        batch arrived: ArraySlice<OpenInode>, _ session: ClientSession, _ patience: Patience
+    ) throws(FileError) {
         var told: [(node: OpenInode, settlement: Settlement, end: FileEnd)] = []
         defer { for file in told { file.node.endExtend() } }
         for node in arrived {
@@ -372,12 +379,13 @@ extension DataPath {
 
     /// The same where nobody else can see the file; nil: others can.
     private func extendHere(
-        _ end: FileEnd, _ patience: Patience
+        _ end: FileEnd, isSynced: Bool, _ patience: Patience
     ) throws(FileError) -> FileEndOutcome? {
         guard local.serves(end.inode) else { return nil }
         let numbers = routes.numbers { $0.toAnnounce }
         let change = Change.extend([end], numbers: numbers)
-        guard case .extended(let outcomes)? = try local.make(change, patience) else { return nil }
+        let outcome = try local.make(change, patience, isRecoverable: isSynced)
+        guard case .extended(let outcomes)? = outcome else { return nil }
         routes.numbers { $0.announced(numbers) }
         return outcomes.first
     }
@@ -441,7 +449,7 @@ extension DataPath {
             try look(at: [node], patience)
         } catch {
             guard error == .stale else { throw error }
-            return node.change { $0.buffer.abandon(.io) }
+            return node.abandonMissing()
         }
         if node.state.withLock({ $0.map.truncation }) == before {
             // The chunk server heard of it first.

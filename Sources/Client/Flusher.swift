@@ -8,11 +8,16 @@ import Synchronization
 import Wire
 
 extension DataPath {
-    /// Dirty bytes are sent, and acknowledged ones settled, when they are so old.
-    private static let age = Interval.seconds(1)
+    /// A crash of the client loses no write that is older than this.
+    static let lossWindow = Interval.seconds(1)
+    /// A write is sent at this age and settled in the next turn. That leaves time for the journal
+    /// within `lossWindow`.
+    private static let age = Interval.milliseconds(650)
+    /// The same for files that other clients can read; their caches add to the delay.
+    private static let sharedAge = Interval.milliseconds(250)
     /// The same while memory is short.
     private static let tightAge = Interval.milliseconds(100)
-    private static let turn = Interval.milliseconds(250)
+    private static let turn = Interval.milliseconds(100)
     /// How long one file may hold up the others here.
     private static let perFile = Interval.seconds(2)
 
@@ -20,40 +25,73 @@ extension DataPath {
     /// hears of every file that became clean.
     func flushInBackground(clean: (OpenInode) -> Void) {
         while let nodes = flushList.next(atMost: Self.turn) {
+            var oldest = BootClock.now()
+            var due: [OpenInode] = []
             for node in nodes {
-                tend(node)
-                if flushList.removeClean(node) { clean(node) }
+                attempt { (patience) throws(FileError) in
+                    if try writeOut(node, patience) { due.append(node) }
+                }
             }
+            attempt { (patience) throws(FileError) in try extendTogether(due, patience) }
+            for node in due {
+                attempt { (patience) throws(FileError) in _ = try extend(node, patience) }
+            }
+            for node in nodes {
+                let since = node.state.withLock {
+                    $0.buffer.isDeferred ? $0.buffer.oldestWrite : nil
+                }
+                if let since {
+                    oldest = min(oldest, since)
+                } else if flushList.removeClean(node) {
+                    clean(node)
+                }
+            }
+            flushList.settledThrough = oldest
         }
     }
 
-    private func tend(_ node: OpenInode) {
-        let patience = Patience(Self.perFile)
+    private func attempt(_ body: (Patience) throws(FileError) -> Void) {
         do throws(FileError) {
-            try revive(node, patience)
+            try body(Patience(Self.perFile))
         } catch {
-            return Self.log.debug("inode \(node.inode): not in a new session yet: \(error)")
+            // The data stays buffered for the next turn, or for a flush.
+            Self.log.debug("write-back is delayed: \(error)")
         }
-        let isTight = budget.isTight
+    }
+
+    /// Sends the file's old dirty blocks. Returns whether acknowledged data is due to be settled.
+    private func writeOut(_ node: OpenInode, _ patience: Patience) throws(FileError) -> Bool {
+        try revive(node, patience)
+        let (isTight, settleBytes) = (budget.isTight, budget.settleBytes)
         let now = BootClock.now()
-        let (blocks, isStranded, mustExtend) = node.change { state in
-            let isLate = state.isEmptied && state.writers == 0
-            let old = isLate ? now : now + (isTight ? Self.tightAge : Self.age) * -1
-            let ready = state.buffer.takeReady()
-            let blocks = ready + state.buffer.demand(dirtySince: old)
+        let (blocks, isStranded, isDue) = node.change { state in
+            // The leader counts no opens of a file in a delegated directory.
+            var age = isTight ? Self.tightAge : state.opens > 0 ? Self.sharedAge : Self.age
+            if state.isEmptied, state.writers == 0 { age = .zero }
+            let old = now + age * -1
+            let blocks = state.buffer.takeReady() + state.buffer.demand(dirtySince: old)
             let isOld = state.buffer.unsettledSince.map { $0 <= old } ?? false
-            let isMuch = state.buffer.unsettledBytes >= budget.settleBytes
             let canRestore = state.buffer.isStranded && !state.buffer.hasOpenFlights
-            return (blocks, canRestore, isOld || isMuch)
+            return (blocks, canRestore, isOld || state.buffer.unsettledBytes >= settleBytes)
         }
-        do throws(FileError) {
-            try send(blocks, of: node, patience)
-            if isStranded { try restore(node, patience) }
-            if mustExtend { _ = try extend(node, patience) }
-        } catch {
-            // Out of time: all of it is still there for the next turn, or for a flush.
-            Self.log.debug("inode \(node.inode): not written out yet: \(error)")
+        try send(blocks, of: node, patience)
+        if isStranded { try restore(node, patience) }
+        return isDue
+    }
+
+    /// Settles all closed files before a change destroys content of `victim` (K19). Their sizes
+    /// then precede the change in the journal.
+    func settleClosedFiles(before victim: InodeID?, _ patience: Patience) throws(FileError) {
+        guard local.isOn else { return }
+        if flushList.hasDeferred {
+            let closed = flushList.nodes.filter { node in
+                node.inode != victim && node.state.withLock { $0.buffer.isDeferred }
+            }
+            try settle(closed, patience)
         }
+        // The journal of a dead session is reported as lost before the change can proceed.
+        if local.session == nil { try local.confirm(patience) }
+        try losses.checkRemoval()
     }
 }
 

@@ -44,8 +44,8 @@ extension FileSystem {
                 try patience.pause(.milliseconds(1))
                 continue
             }
-            guard case .opened = try metadata.outcome(of: .open(inode), session: session, patience)
-            else { throw .io }
+            let isWritable = node.state.withLock { $0.isWritable }
+            _ = try metadata.open(inode, forWriting: isWritable, session: session, patience)
             node.state.withLock { $0.opens += 1 }
             local.handOver(inode)
         }

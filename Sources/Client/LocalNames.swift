@@ -69,13 +69,27 @@ final class LocalNames: Sendable {
         }
     }
 
+    /// Like `look`, but only while the delegations cannot have passed to another client.
+    private func lookLeased<Value>(_ body: (inout ClientCore, Instant) -> Value?) -> Value? {
+        guard isOn else { return nil }
+        let now = BootClock.now()
+        return state.withLock { state in
+            state.session?.hasLease(at: now) == true ? body(&state.core, now) : nil
+        }
+    }
+
+    /// Whether no other client can have changed the inode.
+    func isLeased(_ inode: InodeID) -> Bool {
+        lookLeased { core, _ in core.serves(inode) } ?? false
+    }
+
     // MARK: Questions
 
     /// An answer from here; nil: the masters have to be asked.
     func ask<Value>(
         _ body: (inout ClientCore, Instant) -> Result<Value, FileError>?
     ) throws(FileError) -> Value? {
-        guard let result = look(body) else { return nil }
+        guard let result = lookLeased(body) else { return nil }
         return try result.get()
     }
     func ask<Value>(
@@ -93,7 +107,7 @@ final class LocalNames: Sendable {
     /// Makes a change here; nil: it is the masters', and if `givesWay` what is here of it goes back
     /// to them. Errors: those of the change, interrupted, timedOut.
     func make(
-        _ change: Change, _ patience: Patience, givesWay: Bool = true
+        _ change: Change, _ patience: Patience, givesWay: Bool = true, isRecoverable: Bool = false
     ) throws(FileError) -> Outcome? {
         guard isOn else { return nil }
         let time = metadata.writeTime()
@@ -102,7 +116,10 @@ final class LocalNames: Sendable {
             guard state.session?.isDead == false,
                 let change = isSquashed ? state.core.withoutRoot(change) : change
             else { return .masters }
-            let made = state.core.make(change, at: time, now: BootClock.now())
+            // Wait for the next renewal: the journal of an expired session would be lost.
+            let now = BootClock.now()
+            guard state.session?.hasLease(at: now) == true else { return nil }
+            let made = state.core.make(change, at: time, now: now, isRecoverable: isRecoverable)
             if case .later = made { return nil }
             return made
         }
@@ -252,7 +269,7 @@ final class LocalNames: Sendable {
     func enter(_ inode: InodeID) -> InodeID? { look { core, _ in core.enter(inode) } }
     /// The same, and how long the kernel may believe what the call tells it.
     func enterTelling(_ inode: InodeID) -> (directory: InodeID, belief: Interval)? {
-        look { core, now in core.enter(inode).map { ($0, core.belief(now: now)) } }
+        lookLeased { core, now in core.enter(inode).map { ($0, core.belief(now: now)) } }
     }
     func leave(_ directory: InodeID, belief: Interval = .zero) {
         let now = BootClock.now()
@@ -260,11 +277,23 @@ final class LocalNames: Sendable {
     }
 
     /// Whether the file is gone with that.
-    func closeFile(_ inode: InodeID) -> Bool {
+    func closeFile(_ inode: InodeID, isRetained: Bool) -> Bool {
         guard isOn else { return false }
         defer { wake() }
-        return state.withLock { $0.core.closeFile(inode) }
+        return state.withLock { $0.core.closeFile(inode, isRetained: isRetained) }
     }
+
+    func isUnusedOrphan(_ inode: InodeID) -> Bool {
+        look { core, _ in core.isUnusedOrphan(inode) } ?? false
+    }
+
+    /// Releases removed files. Returns those that only the masters can release.
+    func releaseOrphans(_ inodes: [InodeID]) -> [InodeID] {
+        defer { wake() }
+        return look { core, _ in core.releaseOrphans(inodes) } ?? inodes
+    }
+
+    func placeNewFiles(in sets: [SetID]) { state.withLock { $0.core.placeNewFiles(in: sets) } }
 
     // MARK: Telling
 
@@ -398,14 +427,16 @@ final class LocalNames: Sendable {
             goOn(in: try metadata.session(Patience(deadline: end, cancellation: ending)))
         } catch {
             if error == .accessDenied, state.withLock({ $0.session != nil }) {
-                Self.log.error("the key was revoked, or its time is over: all calls fail")
+                Self.log.error("client key revoked or expired; remount with a valid key")
                 goOn(in: nil)
             }
             _ = state.wait(atMost: Limits.retryLast) { $0.isClosed ? () : nil }
         }
     }
-    private func goOn(in session: ClientSession?) {
-        let (count, changed) = state.withLock { ($0.core.untold, $0.core.changed) }
+    /// Reports the unconfirmed changes as lost and starts an empty journal.
+    func goOn(in session: ClientSession?) {
+        let (untold, changed) = state.withLock { ($0.core.untold, $0.core.unconfirmed) }
+        let count = changed.isEmpty ? 0 : untold
         if count > 0 {
             Self.log.error("\(count) changes of names and attributes are lost with their session")
             // Before anybody could believe that they were told; it throws nothing.

@@ -17,6 +17,7 @@ final class ClientSession: Sendable {
     let id: SessionID
     private let dead = Atomic<Bool>(false)
     private let alive = Atomic<Int64>(0)
+    private let leaseEnd = Atomic<Int64>(0)
     /// The numbers of its changes.
     let window = Monitor(RequestWindow(bound: Limits.repliesPerSession))
     let extends = ExtendQueue()
@@ -26,6 +27,15 @@ final class ClientSession: Sendable {
     /// The masters forgot it: nothing of it is executed any more.
     var isDead: Bool { dead.load(ordering: .acquiring) }
     func die() { dead.store(true, ordering: .releasing) }
+    /// Whether the session cannot have expired yet. Delegations count only while this holds.
+    func hasLease(at now: Instant) -> Bool {
+        !isDead && now.nanoseconds < leaseEnd.load(ordering: .acquiring)
+    }
+    /// The masters renewed the session after `sent`. Their clock may run an eighth faster (M14).
+    func extendLease(from sent: Instant) {
+        leaseEnd.max((sent + Limits.sessionTerm * 7 / 8).nanoseconds, ordering: .releasing)
+    }
+
     /// When a request was sent that the masters still answered in it.
     var aliveAt: Instant { Instant(nanoseconds: alive.load(ordering: .acquiring)) }
     func live(at sent: Instant) {
@@ -54,12 +64,16 @@ final class MetadataClient: Sendable {
     private static let searchPause = Interval.milliseconds(100)
 
     private static let reachTry = Interval.seconds(1)
+    private static let retryReason =
+        "another client holds the file or directory (see `martlet client list`), "
+        + "or no replica set accepts data (see `martlet health`)"
 
     private let label: String
     private let door: any ServerDoor
     private let state: Monitor<State>
     /// What has to come before a request.
     let order = Mutex<Hook<(MetadataRequest.Body, Patience), Void>?>(nil)
+    let waits = WaitLog()
     /// This client has a key of its own.
     let isGuest: Bool
     private let key = Mutex<ClientKey?>(nil)
@@ -144,6 +158,24 @@ final class MetadataClient: Sendable {
         return outcome
     }
 
+    /// Opens a file at the leader. A writer waits until the other writers have flushed (K20).
+    func open(_ inode: InodeID, forWriting: Bool, session: ClientSession, _ patience: Patience)
+        throws(FileError) -> (Attributes, Layout)
+    {
+        do throws(FileError) {
+            let query: MetadataQuery = forWriting ? .openForWriting(inode) : .open(inode)
+            guard
+                case .opened(let attributes, let layout) = try outcome(
+                    of: query, session: session, patience)
+            else { throw .io }
+            return (attributes, layout)
+        } catch {
+            // A leader of an older release does not track writers.
+            guard forWriting, error == .notSupported else { throw error }
+            return try open(inode, forWriting: false, session: session, patience)
+        }
+    }
+
     /// Sends a question that nobody waits for, soon, if a leader is connected; `hear` gets its
     /// answer, nil if there is none.
     func post(
@@ -207,6 +239,7 @@ final class MetadataClient: Sendable {
         else { throw .io }
         let session = ClientSession(id: id)
         session.live(at: asked)
+        session.extendLease(from: asked)
         state.update { state in
             state.session = session
             state.time = (time, asked, BootClock.now())
@@ -220,6 +253,7 @@ final class MetadataClient: Sendable {
         let reply = try change(.renewSession, session: session, patience)
         guard case .orphans(let inodes, let time) = reply else { return [] }
         state.withLock { $0.time = (time, asked, BootClock.now()) }
+        session.extendLease(from: asked)
         return inodes
     }
 
@@ -246,12 +280,18 @@ extension MetadataClient {
         var search = RetryPolicy(deadline: patience.deadline)
         var overload = search
         var isRepeated = false
+        let start = BootClock.now()
+        func logWait(_ master: MasterTarget, _ reason: String) {
+            waits.note(
+                RequestNames.all[RequestNames.number(of: frame)], since: start,
+                for: "master \(master.address.logText)", reason)
+        }
         while true {
             try patience.check()
             let master: MasterTarget
             let connection: any ServerConnection
             do throws(FileError) {
-                (master, connection) = try connect(patience, &search)
+                (master, connection) = try connect(patience, &search, logWait)
             } catch {
                 // The sessions of a revoked key have expired.
                 guard error == .accessDenied, request.session != .none else { throw error }
@@ -270,6 +310,7 @@ extension MetadataClient {
                 if error == .cancelled { throw .interrupted }
                 if error != .overloaded { isRepeated = true }
                 if case .closed = error { connection.close() }
+                logWait(master, "\(error)")
                 fail(master, error)
                 try pause(&search, patience, atMost: Self.searchPause)
                 continue
@@ -277,10 +318,14 @@ extension MetadataClient {
             switch reply {
             case .notLeader(let leader, let membership):
                 follow(leader, membership, from: master)
+                if leader == nil { logWait(master, "no leader is elected") }
                 try patience.pause(leader == nil ? Self.electionPause : Limits.retryFirst)
             // A new leader, or one who waits for others, can do it soon.
-            case .outcome(.retry): try pause(&search, patience, atMost: Self.searchPause)
+            case .outcome(.retry):
+                logWait(master, Self.retryReason)
+                try pause(&search, patience, atMost: Self.searchPause)
             case .outcome(.failed(.busy)):
+                logWait(master, "the leader is overloaded")
                 try pause(&overload, patience, atMost: Limits.retryLast)
             case .outcome(.failed(let error)): throw error
             default: return (reply, isRepeated)
@@ -311,7 +356,7 @@ extension MetadataClient {
 
     /// A connection to the master believed to lead.
     private func connect(
-        _ patience: Patience, _ search: inout RetryPolicy
+        _ patience: Patience, _ search: inout RetryPolicy, _ logWait: (MasterTarget, String) -> Void
     ) throws(FileError) -> (MasterTarget, any ServerConnection) {
         while true {
             let (master, open) = try state.wait(patience) {
@@ -337,6 +382,7 @@ extension MetadataClient {
                 if error == .cancelled { throw .interrupted }
                 fail(master, error)
                 if error == .revokedKey { throw .accessDenied }
+                logWait(master, "\(error)")
             }
             try pause(&search, patience, atMost: Self.searchPause)
         }

@@ -74,8 +74,12 @@ final class OpenInode: Sendable {
         var loans = 0
         /// Opens that the leader counts.
         var opens = 0
-        /// It was made or opened where only this client was.
-        var isLocal = false
+        /// Handles through which the kernel can map the file and dirty its pages.
+        var mappers = 0
+        /// It lost its last name here, so nobody misses its content after the last close.
+        var isRemoved = false
+        /// When the file was last known to have no stale data beyond its end (K21).
+        var tailCheckedAt: Instant?
         var tail = FileTail()
         /// Zeros were written where something was.
         var isPunched = false
@@ -100,6 +104,10 @@ final class OpenInode: Sendable {
         var heardAt = BootClock.now()
         /// An answer to a question of then proved the map.
         var provenAt = BootClock.now()
+        /// The cached size and content were current at this time (K2).
+        var validatedAt = BootClock.now()
+        /// The caches reflect all writes of other clients up to this change time.
+        var validatedChange: Timestamp
         /// When the cell last had nothing of a block that has a place.
         var missedAt = Instant.zero
         /// It has no capabilities.
@@ -121,6 +129,7 @@ final class OpenInode: Sendable {
         ) {
             self.session = session
             self.attributes = attributes
+            validatedChange = attributes.changed
             // Create and open answer with the first chunk.
             map = FileMap(layout, first: 0, count: 1)
             tag = CacheTag(truncation: layout.truncation, attributes: attributes)
@@ -167,15 +176,16 @@ final class OpenInode: Sendable {
     let state: Monitor<State>
     private let budget: WriteBudget
     private let flusher: FlushList
+    private let losses: LossLog
 
     init(
-        _ attributes: Attributes, _ layout: Layout, session: ClientSession, budget: WriteBudget,
-        flusher: FlushList, news: ChangeList
+        _ attributes: Attributes, _ layout: Layout, session: ClientSession, data: DataPath
     ) {
         inode = attributes.inode
-        self.budget = budget
-        self.flusher = flusher
-        state = Monitor(State(attributes, layout, session, news))
+        budget = data.budget
+        flusher = data.flushList
+        losses = data.losses
+        state = Monitor(State(attributes, layout, session, data.news))
     }
 
     var session: ClientSession { state.withLock { $0.session } }
@@ -183,34 +193,45 @@ final class OpenInode: Sendable {
 
     /// Changes the write buffer, wakes who waits for it, keeps the accounts and tells of losses.
     func change<Result>(_ body: (inout State) -> Result) -> Result {
-        var (delta, lost, mustList, hasFailed) = (0, 0, false, false)
-        var failure: FileError?
+        var (delta, mustList) = (0, false)
         let result = state.update { state -> Result in
-            let before = state.buffer.accounts
+            let (before, wasDeferred) = (state.buffer.accounts, state.buffer.isDeferred)
             let result = body(&state)
             mustList = !state.isListed && !state.buffer.isClean
             if mustList { state.isListed = true }
             let after = state.buffer.accounts
             delta = after.bytes - before.bytes
-            lost = after.lost - before.lost
-            hasFailed = after.failures > before.failures
-            if hasFailed { state.tail = FileTail() }
-            failure = state.buffer.lastFailure
+            // Record a loss under the lock, before a waiting sync can see the buffer clean.
+            if after.failures > before.failures {
+                (state.tail, state.tailCheckedAt) = (FileTail(), nil)
+                budget.noteLoss()
+                report(lostBytes: after.lost - before.lost, state, wasDeferred: wasDeferred)
+            }
+            if wasDeferred != state.buffer.isDeferred {
+                flusher.countDeferred(wasDeferred ? -1 : 1)
+            }
             return result
         }
         if delta != 0 { budget.adjust(inode, by: delta) }
         if mustList { flusher.add(self) }
-        if hasFailed { budget.noteLoss() }
-        if lost > 0, let failure {
-            DataPath.log.error("inode \(inode): \(lost) written bytes are lost: \(failure)")
-        }
         return result
+    }
+
+    private func report(lostBytes count: Int, _ state: State, wasDeferred: Bool) {
+        guard count > 0, let error = state.buffer.lastFailure, error != .stale, !state.isRemoved
+        else { return }
+        let description = "\(count) written bytes are lost: \(error)"
+        if wasDeferred || state.writers == 0 {
+            losses.record(inode, error, description)
+        } else {
+            losses.log(inode, description)
+        }
     }
 
     /// The cell answered one extent.
     func answer(_ block: FileBlock, _ outcome: ExtentOutcome) {
         let wantsFlusher = change { state -> Bool in
-            state.buffer.answer(block, outcome, now: BootClock.now())
+            state.buffer.answer(block, outcome)
             return state.buffer.hasReady || state.buffer.isStranded
                 || state.buffer.unsettledBytes >= budget.settleBytes
         }
@@ -223,11 +244,11 @@ final class OpenInode: Sendable {
             if state.users == 0 { state.buffer.abandon(nil) }
         }
     }
-    /// Changes of it were lost with their session.
-    func noteLoss() {
+    /// The masters do not have the file. Only its open handles can miss the buffered data.
+    func abandonMissing() {
         change { state in
-            if state.isLocal { state.buffer.noteLoss() }
-            state.isLocal = false
+            state.isRemoved = true
+            state.buffer.abandon(state.users > 0 ? .io : nil)
         }
     }
 
@@ -262,6 +283,8 @@ package final class OpenFile: Sendable {
     /// How many errors of the file this handle was told at flush or sync (K6), and by write.
     let told: Mutex<(flush: UInt64, write: UInt64)>
     let habit = Mutex(ReadAhead())
+    /// The handle has overwritten stored content (K19).
+    let hasOverwritten = Atomic<Bool>(false)
     /// The client's core counts it, not the leader.
     let isLocal: Bool
 
@@ -284,7 +307,7 @@ final class WriteBudget: Sendable {
         var used = 0
         var files: [InodeID: Int] = [:]
     }
-    private let bound: Int
+    let bound: Int
     private let state = Monitor(State())
     private let hasFailed = Atomic<Bool>(false)
     /// Something that was written is lost.
@@ -299,6 +322,7 @@ final class WriteBudget: Sendable {
     /// files share the room, as nobody else gives any back.
     var settleBytes: Int { isTight ? bound / 8 : bound / 8 * 3 }
 
+    var used: Int { state.withLock { $0.used } }
     /// Whether old bytes should be sent to make room.
     var isTight: Bool { state.withLock { $0.used > bound / 2 } }
 
@@ -333,6 +357,19 @@ final class FlushList: Sendable {
         var isClosed = false
     }
     private let state = Monitor(State())
+
+    private let deferredFiles = Atomic<Int>(0)
+    private let progress = Atomic<Int64>(0)
+
+    /// Whether some closed file has writes that a crash would lose.
+    var hasDeferred: Bool { deferredFiles.load(ordering: .acquiring) > 0 }
+    func countDeferred(_ change: Int) { deferredFiles.add(change, ordering: .releasing) }
+
+    /// All writes to closed files from before this time are settled.
+    var settledThrough: Instant {
+        get { Instant(nanoseconds: progress.load(ordering: .acquiring)) }
+        set { progress.store(newValue.nanoseconds, ordering: .releasing) }
+    }
 
     func add(_ node: OpenInode) {
         state.withLock { $0.nodes[node.inode, default: []].append(node) }

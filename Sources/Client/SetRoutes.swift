@@ -16,9 +16,13 @@ final class SetRoutes: Sendable {
         var suspectUntil: [DiskID: Instant] = [:]
     }
     private let metadata: MetadataClient
+    private let reachability: Reachability
     private let state = Monitor(State())
 
-    init(metadata: MetadataClient) { self.metadata = metadata }
+    init(metadata: MetadataClient, reachability: Reachability) {
+        self.metadata = metadata
+        self.reachability = reachability
+    }
 
     /// Takes what an answer of the masters said. `asked`: to a question of then for the sets alone.
     func learn(_ views: [SetView], asked: Instant = .zero) {
@@ -71,10 +75,12 @@ final class SetRoutes: Sendable {
     func readers(of view: SetView) -> [DiskLocation] {
         let now = BootClock.now()
         let primary = view.configuration.primary
+        let unreachable = reachability.unreachable
         let ranked = state.withLock { state in
             view.locations.enumerated().map { index, location in
                 let isSuspect = state.suspectUntil[location.disk].map { $0 > now } ?? false
-                let penalty = (location.isUp ? 0 : 4) + (isSuspect ? 2 : 0)
+                let isUp = location.isUp && !unreachable.contains(location.server)
+                let penalty = (isUp ? 0 : 4) + (isSuspect ? 2 : 0)
                 return (penalty + (location.disk == primary ? 0 : 1), index, location)
             }
         }

@@ -23,7 +23,7 @@ package enum SlowRequests {
         guard end - since >= least else { return }
         let name = RequestNames.all[RequestNames.number(of: frame)]
         guard !RequestNames.isPatient(name) else { return }
-        let text = "\(name) at \(whom.network.isEmpty ? whom.socket : whom.network)"
+        let text = "\(name) at \(whom.logText)"
         entries.withLock { entries in
             if entries.count == bound { entries.removeFirst() }
             entries.append(Entry(text: text, since: since, end: end))

@@ -75,6 +75,7 @@ final class WriteLanes: Sendable {
             }
             return parts
         }
+        let since = BootClock.now()
         var retry = RetryPolicy(deadline: nil)
         /// Tries that have failed.
         var failures = 0
@@ -181,6 +182,11 @@ final class WriteLanes: Sendable {
         for request in requests { send(request) }
     }
 
+    /// The replica sets with unanswered writes, in ascending order.
+    var busySets: [SetID] {
+        Set(state.withLock { $0.lanes.filter { !$0.value.queues.isEmpty }.map(\.key.set) }).sorted()
+    }
+
     /// Forms requests of what may fly now.
     private static func take(from lane: inout Lane, _ key: Key) -> [Request] {
         var requests: [Request] = []
@@ -209,7 +215,12 @@ final class WriteLanes: Sendable {
         else { return wait(request, needsRoute: true) }
         // Who waits here for an answer hears late of the member that takes its place.
         guard primary.isUp || !view.locations.contains(where: \.isUp) else {
+            logWait(request, primary, "the server is down and the set has no new primary yet")
             return wait(request, needsRoute: true, hasFailed: false)
+        }
+        // The set has probably moved away from an unreachable primary; ask before timing out.
+        if request.failures == 0, pool.reachability.unreachable.contains(primary.server) {
+            return wait(request, needsRoute: true)
         }
         let chunks = request.jobs.lazy.map(\.extent.chunk)
         guard let permits = metadata.permits(.write, on: chunks, request.session) else {
@@ -225,15 +236,25 @@ final class WriteLanes: Sendable {
             sequence: request.sequence, firstUnacked: oldest,
             extents: request.jobs.map(\.extent))
         pool.start(message.frame(), to: primary, for: .writing, timeout: request.timeout) {
-            self.receive($0, to: request)
+            self.receive($0, from: primary, to: request)
         }
     }
 
-    private func receive(_ result: Result<Frame, TransportError>, to request: Request) {
+    private func logWait(_ request: Request, _ primary: DiskLocation, _ reason: String) {
+        metadata.waits.note(
+            "a write to set \(request.key.set)", since: request.since,
+            for: "chunk server \(primary.address.logText)", reason)
+    }
+
+    private func receive(
+        _ result: Result<Frame, TransportError>, from primary: DiskLocation, to request: Request
+    ) {
         guard case .success(let frame) = result, let reply = try? WriteReply(frame) else {
+            if case .failure(let error) = result { logWait(request, primary, "\(error)") }
             if case .failure(.overloaded) = result { return wait(request, needsRoute: false) }
             return wait(request, needsRoute: true)
         }
+        if reply.status != .done { logWait(request, primary, "the server answers \(reply.status)") }
         switch reply.status {
         case .done:
             routes.numbers { $0.wrote(request.key.set, reply.number) }

@@ -148,6 +148,7 @@ extension Namespace {
         case .setAttributes(let inode, let changes):
             guard changes.flags == nil else { return false }
             return has(changes.isTouch ? .immutable : flagged, inode)
+        case .truncate(_, Change.currentSize): return false
         case .truncate(let inode, _), .setExtendedAttribute(let inode, _, _, _),
             .removeExtendedAttribute(let inode, _):
             return has(flagged, inode)

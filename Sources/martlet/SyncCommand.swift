@@ -23,6 +23,12 @@ struct SyncCommand: ParsableCommand {
         let directory = open(place.path, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
         guard directory >= 0 else { throw CommandFailure(errno: errno, place.path) }
         defer { close(directory) }
-        guard fsync(directory) == 0 else { throw CommandFailure(errno: errno, place.path) }
+        guard fsync(directory) != 0 else { return }
+        let code = errno
+        guard code == EIO || code == ENOSPC else { throw CommandFailure(errno: code, place.path) }
+        throw CommandFailure(
+            .failed,
+            "\(place.path): some changes were not stored: \(String(cString: strerror(code))). "
+                + "The mount's log lists the affected files; write them again")
     }
 }

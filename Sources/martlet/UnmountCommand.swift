@@ -55,6 +55,11 @@ struct Unmount: ParsableCommand {
         guard result == 0 else { throw CommandFailure(errno: result, "unmounting \(point.path)") }
         guard !lazy, let process else { return }
         while !process.hasEnded(within: 50) { try wait.check() }
+        if let loss = process.lastMessage {
+            let message = "\(point.path) is unmounted, but \(loss). The mount's log lists them all"
+            guard force else { throw CommandFailure(.failed, message) }
+            write(error: "martlet: \(message)")
+        }
     }
 
     private static func absence(at point: MountPoint) -> String {
@@ -103,12 +108,12 @@ struct Unmount: ParsableCommand {
                 let way = process.map { "; `kill -9 \($0.id)` gives it up" } ?? ""
                 throw CommandFailure(
                     .timedOut,
-                    "\(path): what was written is not in the cell yet. It gets there when the cell "
-                        + "answers (`martlet health` says what is wrong)\(way)")
+                    "\(path): the cell does not answer. The mount keeps trying to store any "
+                        + "pending writes (`martlet health` shows the cause)\(way)")
             }
             if !hasTold, now - start >= Unmount.patience {
                 hasTold = true
-                write(error: "martlet: \(path): waiting until what was written is in the cell")
+                write(error: "martlet: \(path): waiting for the cell to confirm any pending writes")
             }
         }
     }

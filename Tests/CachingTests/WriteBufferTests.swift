@@ -62,10 +62,10 @@ private struct Model {
         let (block, extent) = flying.remove(at: random.below(flying.count))
         let start = Int(block.offset) + Int(extent.start)
         if overtaken {
-            buffer.answer(block, .outdated, now: now)
+            buffer.answer(block, .outdated)
         } else {
             cell.replaceSubrange(start..<start + Int(extent.length), with: extent.payload)
-            buffer.answer(block, .done, now: now)
+            buffer.answer(block, .done)
         }
     }
 
@@ -118,7 +118,7 @@ private struct Model {
                     for block in model.buffer.demand(dirtySince: old) { model.seal(block) }
                 default:
                     if let settlement = model.buffer.settlement() {
-                        model.buffer.settle(settlement, now: model.now)
+                        model.buffer.settle(settlement)
                     }
                 }
                 #expect(model.isOneFlightPerBlock())
@@ -146,7 +146,7 @@ private struct Model {
             }
         }
         if let settlement = model.buffer.settlement() {
-            model.buffer.settle(settlement, now: model.now)
+            model.buffer.settle(settlement)
         }
     }
 
@@ -198,7 +198,7 @@ private struct Model {
         let early = model.buffer.seal(block)
         let demanded = model.buffer.demand(through: model.buffer.tick)
         #expect(early == nil && demanded.isEmpty)
-        model.buffer.answer(block, .done, now: .zero)
+        model.buffer.answer(block, .done)
         let ready = model.buffer.takeReady()
         let sealed = model.buffer.seal(block)
         #expect(ready == [block] && sealed == [Run(start: 5, bytes: [2])])
@@ -227,7 +227,7 @@ private struct Model {
             }
             model.seal(FileBlock(rawValue: UInt32(block)))
         }
-        model.buffer.answer(FileBlock(rawValue: 0), .failed(.noSpace), now: .zero)
+        model.buffer.answer(FileBlock(rawValue: 0), .failed(.noSpace))
         #expect(model.buffer.failures == 1 && model.buffer.lastFailure == .noSpace)
         model.flying.removeFirst()
         model.answer(&random)
@@ -246,7 +246,7 @@ private struct Model {
         }
         model.buffer.abandon(.io)
         while let (block, _) = model.flying.popLast() {
-            model.buffer.answer(block, .failed(.io), now: .zero)
+            model.buffer.answer(block, .failed(.io))
         }
         model.buffer.abandon(.io)
         #expect(model.buffer.isClean && model.buffer.bytes == 0)
@@ -297,15 +297,15 @@ private struct Model {
             }
             model.seal(FileBlock(rawValue: UInt32(block)))
         }
-        model.buffer.answer(FileBlock(rawValue: 1), .done, now: .zero)
+        model.buffer.answer(FileBlock(rawValue: 1), .done)
         #expect(model.buffer.settlement() == nil)
         // What the masters know to be so long can't get a hole.
         guard let told = model.buffer.settlement(of: UInt64(2 * Limits.block)) else {
             Issue.record("nothing is told")
             return
         }
-        model.buffer.answer(FileBlock(rawValue: 0), .done, now: .zero)
-        model.buffer.settle(told, now: .zero)
+        model.buffer.answer(FileBlock(rawValue: 0), .done)
+        model.buffer.settle(told)
         #expect(model.buffer.settlement()?.end == 3)
     }
 }

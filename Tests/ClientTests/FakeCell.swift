@@ -327,6 +327,7 @@ extension FakeCell {
             if creation.isOpen { state.opened[inode, default: 0] += 1 }
             return .created(file.attributes, layout(inode, 0, 1, state))
         case .extend(let files, _): return .extended(files.map { extend($0, now, &state) })
+        case .truncate(_, Change.currentSize): return .done
         case .truncate(let inode, let size): return truncate(inode, size, now, &state)
         case .allocate(let inode, let first, let sets):
             let count = UInt32(sets.count)

@@ -177,6 +177,7 @@ private final class SimConnection: ServerConnection, @unchecked Sendable {
 private struct SimDoor: ServerDoor, @unchecked Sendable {
     unowned let process: SimProcess
     let isOfGuest: Bool
+    var keyFingerprints: [UInt64] { [] }
 
     func open(
         _ address: PeerAddress, expects: @escaping @Sendable (PeerIdentity) -> Bool,

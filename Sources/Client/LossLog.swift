@@ -1,0 +1,77 @@
+// Changes that were lost after their calls had succeeded, when no open descriptor can report the
+// error (K6). Each loss is logged with its path and fails the next sync.
+
+import Base
+import Logging
+import Synchronization
+import Wire
+
+final class LossLog: Sendable {
+    private struct State {
+        var count = 0
+        var firstPaths: [String] = []
+        var counted = RecentTable<InodeID, Bool>(generation: LossLog.capacity)
+        var error = FileError.io
+        /// Each kind of call reports a loss once.
+        var failsSync = false
+        var failsDirectorySync = false
+        var failsRemoval = false
+        /// Directories with a loss that their own `fsync` has not reported.
+        var directories: Set<InodeID> = []
+    }
+    private static let capacity = 16_384
+
+    private let names: NameHints
+    private let state = Mutex(State())
+
+    init(names: NameHints) { self.names = names }
+
+    /// Logs a loss that an open descriptor will report.
+    func log(_ inode: InodeID, _ description: String) {
+        DataPath.log.error("\(names.path(of: inode)): inode \(inode): \(description)")
+    }
+
+    func record(_ inode: InodeID, _ error: FileError, _ description: String) {
+        log(inode, description)
+        let (path, parent) = (names.path(of: inode), names.parent(of: inode))
+        state.withLock { state in
+            state.error = error == .noSpace ? error : .io
+            (state.failsSync, state.failsDirectorySync, state.failsRemoval) = (true, true, true)
+            if let parent, state.directories.count < Self.capacity {
+                state.directories.insert(parent)
+            }
+            guard state.counted[inode] == nil else { return }
+            state.counted.set(inode, to: true)
+            state.count += 1
+            if state.firstPaths.count < ClientReport.pathCount,
+                path.utf8.count <= ClientReport.pathLength
+            {
+                state.firstPaths.append(path)
+            }
+        }
+    }
+
+    /// The number of affected files since the client started, and the first of their paths.
+    var summary: (count: Int, paths: [String]) { state.withLock { ($0.count, $0.firstPaths) } }
+
+    /// The error for a sync of one directory, or of the whole mount if `directory` is nil.
+    func takeSyncError(of directory: InodeID?) -> FileError? {
+        state.withLock { state in
+            let fails: Bool
+            if let directory {
+                fails = state.directories.remove(directory) != nil || state.failsDirectorySync
+            } else {
+                fails = state.failsSync
+                state.failsSync = false
+            }
+            (state.failsDirectorySync, state.failsRemoval) = (false, false)
+            return fails ? state.error : nil
+        }
+    }
+
+    /// Fails the first destructive change after a loss that no call has reported. The lost file
+    /// may have been the replacement for the content that the change destroys (K19).
+    func checkRemoval() throws(FileError) {
+        if state.withLock({ exchange(&$0.failsRemoval, with: false) }) { throw .io }
+    }
+}
