@@ -8,6 +8,14 @@
 import CFuse
 import Glibc
 
+private func readProcessFile(_ name: String, of thread: pid_t) -> String? {
+    guard thread > 0, let file = fopen("/proc/\(thread)/\(name)", "re") else { return nil }
+    defer { fclose(file) }
+    var bytes = [UInt8](repeating: 0, count: 1 << 16)
+    let count = fread(&bytes, 1, bytes.count, file)
+    return String(decoding: bytes[..<count], as: UTF8.self)
+}
+
 /// What ends a call that lasts.
 enum Endurance: Sendable {
     /// The caller's death.
@@ -51,11 +59,8 @@ package struct CallerSignals: Hashable, Sendable {
 
     /// The thread with this id; nil if there is none that this process can see.
     init?(of thread: pid_t) {
-        guard thread > 0, let file = fopen("/proc/\(thread)/status", "re") else { return nil }
-        defer { fclose(file) }
-        var bytes = [UInt8](repeating: 0, count: 1 << 16)
-        let count = fread(&bytes, 1, bytes.count, file)
-        self.init(status: String(decoding: bytes[..<count], as: UTF8.self))
+        guard let status = readProcessFile("status", of: thread) else { return nil }
+        self.init(status: status)
     }
 
     private static func set(_ signals: Int32...) -> UInt64 {
@@ -86,6 +91,19 @@ struct Caller: @unchecked Sendable {
         self.request = request
         self.endurance = endurance
         thread = fuse_req_ctx(request)!.pointee.pid
+    }
+
+    #if arch(x86_64)
+        /// The numbers of rename, renameat and renameat2.
+        private static let renameCalls = [82, 264, 316]
+    #else
+        private static let renameCalls = [38, 276]
+    #endif
+
+    /// False only if the caller is known to be in a system call other than a rename.
+    var mayBeRenaming: Bool {
+        let number = readProcessFile("syscall", of: thread).flatMap { Int($0.prefix { $0 != " " }) }
+        return number.map { $0 < 0 || Self.renameCalls.contains($0) } ?? true
     }
 
     /// Whether it waits no more. Of a thread that can't be seen, as it is in another container, is

@@ -185,7 +185,7 @@ extension FuseOperations {
             let room = UnsafeMutableRawBufferPointer(rebasing: buffer.prefix(size))
             var names = NameBuffer(request: request, room: room)
             // The kernel remembers them as if it had looked each up.
-            fileSystem.telling(inode(number)) { belief in
+            telling(number) { belief in
                 _ = addDots(number, from: UInt64(offset)) {
                     names.add($0, fuse_entry_param(dots: $1), offset: $2)
                 }
@@ -194,12 +194,17 @@ extension FuseOperations {
                     if let found = entry.attributes {
                         directories.note(found, inode(number), entry.name)
                     }
-                    let known = entry.attributes.map { fuse_entry_param($0, belief: belief) }
-                    guard
-                        names.add(
-                            entry.name, known ?? fuse_entry_param(named: entry),
-                            offset: entry.cookie)
-                    else { break }
+                    var known = fuse_entry_param(named: entry)
+                    if let found = entry.attributes,
+                        let node = retain(found, at: .init(number, entry.name), for: nil)
+                    {
+                        known = fuse_entry_param(found, belief: belief)
+                        known.ino = node
+                    }
+                    guard names.add(entry.name, known, offset: entry.cookie) else {
+                        if known.ino != 0 { forget(known.ino, count: 1) }
+                        break
+                    }
                     given += 1
                     end = entry.cookie
                 }
@@ -268,7 +273,7 @@ extension fuse_entry_param {
     }
     fileprivate init(dots number: fuse_ino_t) {
         self.init()
-        attr.st_ino = UInt(number)
+        attr.st_ino = UInt(DirectoryNodes.inode(of: number).rawValue)
         attr.st_mode = S_IFDIR
     }
 }

@@ -92,6 +92,7 @@ extension FuseOperations {
         // What nobody else can have changed is as the kernel has it.
         if fileSystem.isAlone(file) {
             info.pointee.keep_cache = 1
+            if !isDirect { fileSystem.keep(file) }
             // It may be read without our hearing of it.
             if !options.write, info.pointee.flags & MARTLET_O_NOATIME == 0 {
                 fileSystem.noteAccess(file)
@@ -130,7 +131,7 @@ extension FuseOperations {
         let exclusive = info.pointee.flags & O_EXCL != 0
         let caller = request.caller
         let created = request.attempt { (cancellation) throws(FileError) in
-            let made = try inDirectory(parent, cancellation) {
+            let made = try changing(parent, cancellation) {
                 (directory) throws(FileError) -> (OpenFile, Attributes)? in
                 try require([.write, .search], on: parent, request, cancellation)
                 // A file without a name (O_TMPFILE) comes with one that no other has.
@@ -156,7 +157,8 @@ extension FuseOperations {
         }
         guard let (file, attributes) = created else { return }
         handle(file, options, info)
-        let isTaken = fileSystem.telling(inode(parent)) {
+        fileSystem.retain(file.inode)
+        let isTaken = telling(parent) {
             request.reply(created: attributes, belief: $0, info)
         }
         if !isTaken {
@@ -289,11 +291,38 @@ extension FuseOperations {
         let found = request.attempt { (cancellation) throws(FileError) in
             guard offset >= 0 else { throw .noSuchOffset }
             guard [MARTLET_SEEK_DATA, MARTLET_SEEK_HOLE].contains(whence) else { throw .invalid }
-            return try fileSystem.seek(
+            return try seek(
                 FileHandle.of(info).file, from: UInt64(offset),
                 toHole: whence == MARTLET_SEEK_HOLE, cancellation)
         }
         if let found { fuse_reply_lseek(request.raw, off_t(found)) }
+    }
+
+    /// `fuse_lseek` does not write dirty mapped pages first. A range is therefore reported as a
+    /// hole only after the kernel has dropped its pages there.
+    private func seek(
+        _ file: OpenFile, from offset: UInt64, toHole: Bool, _ cancellation: Cancellation
+    ) throws(FileError) -> UInt64 {
+        func search(from start: UInt64) -> Result<UInt64, FileError> {
+            Result { () throws(FileError) in
+                try fileSystem.seek(file, from: start, toHole: toHole, cancellation)
+            }
+        }
+        var found = search(from: offset)
+        guard fileSystem.mayBeMapped(file.inode) else { return try found.get() }
+        while toHole, case .success(let hole) = found {
+            pages.drop(file.inode, from: hole, count: UInt64(Limits.block))
+            let next = search(from: hole)
+            if next == found || next == .failure(.noSuchOffset) { return hole }
+            found = next
+        }
+        switch found {
+        case .success(let data) where data > offset:
+            pages.drop(file.inode, from: offset, count: data - offset)
+        case .failure(.noSuchOffset) where !toHole: pages.drop(file.inode, from: offset)
+        default: return try found.get()
+        }
+        return try search(from: offset).get()
     }
 
     func flush(_ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) {
@@ -320,7 +349,7 @@ extension FuseOperations {
             if number == fuse_ino_t(FUSE_ROOT_ID) {
                 try fileSystem.syncAll(cancellation)
             } else {
-                try fileSystem.syncNames(cancellation)
+                try fileSystem.syncNames(in: inode(number), cancellation)
             }
         }
         if done != nil { request.replyDone() }

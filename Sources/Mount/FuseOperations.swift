@@ -2,12 +2,11 @@
 // operation; the table that libfuse gets is in FuseTable.swift, files are in FileOperations.swift,
 // directories in DirectoryOperations.swift.
 //
-// What is not here is the kernel's: permission checks (default_permissions), umask, locks, access,
-// lseek, fsyncdir (a reply to a change is durable already).
+// The kernel checks permissions (default_permissions).
 //
 // Invariants:
-//  1. Node numbers of the kernel are inode ids; 1 is the directory that is mounted. Inode ids are
-//     never reissued (S8), so a forget needs nothing and an old handle finds nobody else's file.
+//  1. Node numbers of the kernel are inode ids or their aliases (DirectoryNodes.swift); 1 is the
+//     mounted directory. Inode ids are never reissued (S8), so an old handle finds no other file.
 //  2. The kernel keeps attributes and names of directories for a tick (decision 0004), and pages of
 //     open files until it hears that somebody else changed them (KernelMemory.swift).
 
@@ -15,6 +14,7 @@ import Base
 import CFuse
 import Client
 import Glibc
+import Synchronization
 import Wire
 
 /// The operations of one mounted cell.
@@ -25,6 +25,7 @@ final class FuseOperations: Sendable {
     let buffers = BufferPool()
     let pages = KernelPages()
     let directories = KnownDirectories()
+    let nodes = Mutex(DirectoryNodes())
     let races = LostRaces()
     let options: SystemOptions
     /// Root of this host is nobody (SquashedRoot.swift).
@@ -38,7 +39,7 @@ final class FuseOperations: Sendable {
     }
 
     func inode(_ number: fuse_ino_t) -> InodeID {
-        number == UInt64(FUSE_ROOT_ID) ? root : InodeID(rawValue: number)
+        number == UInt64(FUSE_ROOT_ID) ? root : DirectoryNodes.inode(of: number)
     }
 
     /// The bytes of a name; longer ones than the cell has never leave this machine.
@@ -49,33 +50,50 @@ final class FuseOperations: Sendable {
     }
 
     func lookup(_ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>) {
+        var isCurrent = true
         let found = request.attempt { (cancellation) throws(FileError) -> Attributes? in
             do throws(FileError) {
                 return try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                     let name = try self.name(name)
                     try require(.search, on: parent, request, cancellation)
-                    let found = try fileSystem.lookup(directory, name, cancellation)
-                    directories.note(found, directory, name)
-                    return found
+                    let found = try fileSystem.lookupName(directory, name, cancellation)
+                    directories.note(found.attributes, directory, name)
+                    isCurrent = found.isCurrent
+                    return found.attributes
                 }
             } catch {
                 guard error == .notFound else { throw error }
                 return nil
             }
         }
-        if let found { reply(request, found, in: parent) }
+        if let found { reply(request, found, named: name, in: parent, isCurrent: isCurrent) }
     }
-    private func reply(_ request: FuseRequest, _ entry: Attributes?, in parent: fuse_ino_t) {
-        fileSystem.telling(inode(parent)) { request.reply(entry: entry, belief: $0) }
+
+    /// Answers with the inode of a name, or with its absence. Unless `isCurrent`, the kernel
+    /// fetches the attributes before it uses them; it does not lock the parent then.
+    private func reply(
+        _ request: FuseRequest, _ found: Attributes?, named name: UnsafePointer<CChar>,
+        in parent: fuse_ino_t, isCurrent: Bool = true
+    ) {
+        let number = found.flatMap {
+            retain($0, at: try? .init(parent, self.name(name)), for: request)
+        }
+        telling(parent) { belief in
+            guard found != nil || belief != nil else { return request.fail(.notFound) }
+            var entry = fuse_entry_param(found, belief: belief)
+            entry.ino = number ?? 0
+            if !isCurrent { entry.attr_timeout = 0 }
+            request.reply(entry: entry)
+        }
     }
 
     func getattr(_ request: FuseRequest, _ number: fuse_ino_t) {
         let found = request.attempt { (cancellation) throws(FileError) in
             let found = try attributes(number, cancellation)
-            return (found, fileSystem.storedBytes(of: found, cancellation))
+            return (found, storedBytes(of: found, cancellation))
         }
         if let (found, stored) = found {
-            fileSystem.telling(inode(number)) {
+            telling(number) {
                 request.reply(found, stored: stored, belief: $0)
             }
         }
@@ -110,7 +128,7 @@ final class FuseOperations: Sendable {
         if let changed {
             directories.note(changed)
             let stored = fileSystem.storedBytes(of: changed)
-            fileSystem.telling(inode(number)) {
+            telling(number) {
                 request.reply(changed, stored: stored, belief: $0)
             }
         }
@@ -130,7 +148,7 @@ final class FuseOperations: Sendable {
         let caller = request.caller
         let made = request.attempt { (cancellation) throws(FileError) in
             guard let kind = FileKind(typeBits: mode) else { throw .invalid }
-            return try inDirectory(parent, cancellation) { (directory) throws(FileError) in
+            return try changing(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
                 let name = try self.name(name)
                 let made = try fileSystem.makeNode(
@@ -141,7 +159,7 @@ final class FuseOperations: Sendable {
                 return made
             }
         }
-        if let made { reply(request, made, in: parent) }
+        if let made { reply(request, made, named: name, in: parent) }
     }
 
     func symlink(
@@ -150,7 +168,7 @@ final class FuseOperations: Sendable {
     ) {
         let caller = request.caller
         let made = request.attempt { (cancellation) throws(FileError) in
-            try inDirectory(parent, cancellation) { (directory) throws(FileError) in
+            try changing(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
                 return try fileSystem.makeSymlink(
                     directory, try self.name(name),
@@ -158,7 +176,7 @@ final class FuseOperations: Sendable {
                     user: caller.user, group: caller.group, cancellation)
             }
         }
-        if let made { reply(request, made, in: parent) }
+        if let made { reply(request, made, named: name, in: parent) }
     }
 
     func link(
@@ -166,18 +184,18 @@ final class FuseOperations: Sendable {
         _ name: UnsafePointer<CChar>
     ) {
         let linked = request.attempt { (cancellation) throws(FileError) in
-            try inDirectory(parent, cancellation) { (directory) throws(FileError) in
+            try changing(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
                 return try fileSystem.link(
                     inode(number), directory, try self.name(name), cancellation)
             }
         }
-        if let linked { reply(request, linked, in: parent) }
+        if let linked { reply(request, linked, named: name, in: parent) }
     }
 
     func unlink(_ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>) {
         let done: Void? = request.attempt { (cancellation) throws(FileError) in
-            try inDirectory(parent, cancellation) { (directory) throws(FileError) in
+            try changing(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
                 try fileSystem.unlink(directory, try self.name(name), cancellation)
             }
@@ -187,7 +205,7 @@ final class FuseOperations: Sendable {
 
     func rmdir(_ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>) {
         let done: Void? = request.attempt { (cancellation) throws(FileError) in
-            try inDirectory(parent, cancellation) { (directory) throws(FileError) in
+            try changing(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
                 try fileSystem.removeDirectory(directory, try self.name(name), cancellation)
             }
@@ -206,12 +224,17 @@ final class FuseOperations: Sendable {
             let flags = RenameFlags(rawValue: bits)
             let (user, group) = request.caller
             let whiteout = flags.contains(.whiteout) ? Whiteout(user: user, group: group) : nil
-            try inDirectory(parent, cancellation) { (directory) throws(FileError) in
+            try changing(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
                 try require(name: newName, in: newParent, request, cancellation)
                 try fileSystem.rename(
                     directory, try self.name(name), inode(newParent), try self.name(newName),
                     flags: flags, whiteout: whiteout, cancellation)
+            }
+            let old = DirectoryNodes.Place(parent, try self.name(name))
+            let new = DirectoryNodes.Place(newParent, try self.name(newName))
+            nodes.withLock {
+                $0.rename(old, to: new, isExchange: flags.contains(.exchange), now: BootClock.now())
             }
         }
         if done != nil { request.replyDone() }
@@ -264,6 +287,8 @@ extension FuseOperations {
                 return try fileSystem.extendedAttribute(
                     inode(number), try check(name), cancellation)
             } catch {
+                // A removed directory keeps its last attributes, without extended ones.
+                if error == .stale, directories.find(inode(number)) != nil { throw .noAttribute }
                 // `ls -l` asks for the label of each file, until it hears that there are none.
                 let isLabel = strcmp(name, "security.selinux") == 0
                 throw isLabel && error == .noAttribute ? .notSupported : error
@@ -309,6 +334,8 @@ extension FuseOperations {
                 flags: wanted, cancellation)
             guard isAccessList(name) else { return }
             let file = try attributes(number, cancellation)
+            // A default ACL does not change the mode.
+            guard strcmp(name, "system.posix_acl_access") == 0 else { return }
             // Who is not in the group must not give its rights to others.
             let isPrivileged = request.caller.user == 0 || request.isMember(of: file.group)
             if file.mode & 0o2000 != 0, !isPrivileged {

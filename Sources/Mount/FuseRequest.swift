@@ -47,10 +47,8 @@ struct FuseRequest {
     func reply(written count: Int) { fuse_reply_write(raw, count) }
     func reply(size: Int) { fuse_reply_xattr(raw, size) }
 
-    /// What a name stands for; nil: nothing. `belief`: no other client changes that for so long.
-    func reply(entry attributes: Attributes?, belief: Interval?) {
-        guard attributes != nil || belief != nil else { return fail(.notFound) }
-        var entry = fuse_entry_param(attributes, belief: belief)
+    func reply(entry: fuse_entry_param) {
+        var entry = entry
         fuse_reply_entry(raw, &entry)
     }
 

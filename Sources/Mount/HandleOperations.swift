@@ -7,6 +7,7 @@
 import Base
 import CFuse
 import Client
+import Synchronization
 
 /// "." and "..", which the kernel looks up for handles only.
 enum RelativeName {
@@ -38,7 +39,14 @@ extension FuseOperations {
         guard let found else { return }
         var entry = fuse_entry_param(found)
         // The kernel knows the directory that is mounted by another number than the cell.
-        if found.inode == root { entry.ino = fuse_ino_t(FUSE_ROOT_ID) }
-        fuse_reply_entry(request.raw, &entry)
+        if found.inode == root {
+            entry.ino = fuse_ino_t(FUSE_ROOT_ID)
+        } else if name == .itself, found.kind == .directory {
+            entry.ino = number
+            nodes.withLock { $0.add(number, at: nil) }
+        } else {
+            entry.ino = retain(found, at: nil, for: request) ?? entry.ino
+        }
+        request.reply(entry: entry)
     }
 }

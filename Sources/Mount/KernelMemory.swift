@@ -17,12 +17,13 @@ final class KernelPages: Sendable {
     private let session = Mutex<SessionPointer?>(nil)
 
     func begin(_ session: SessionPointer) { self.session.withLock { $0 = session } }
-    /// Whatever it has from an offset on.
-    func drop(_ inode: InodeID, from offset: UInt64 = 0) {
+    /// Drops `count` bytes from an offset on, or all if `count` is 0. The kernel first writes the
+    /// dirty pages among them.
+    func drop(_ inode: InodeID, from offset: UInt64 = 0, count: UInt64 = 0) {
         guard let session = session.withLock({ $0 }) else { return }
         // An error says that it has nothing of the file.
         let start = offset == .max ? -1 : off_t(offset)
-        _ = fuse_lowlevel_notify_inval_inode(session.raw, inode.rawValue, start, 0)
+        _ = fuse_lowlevel_notify_inval_inode(session.raw, inode.rawValue, start, off_t(count))
     }
     /// Takes its attributes back and no page, so a call about the file may do it too.
     func dropAttributes(of inode: InodeID) { drop(inode, from: .max) }
@@ -48,12 +49,10 @@ final class KnownDirectories: Sendable {
         var name: [UInt8]
         var found: Int64
     }
-    /// So many at least are remembered, and twice as many at most.
-    private static let generation = 16_384
     /// The kernel finds a name without asking for a tick, which lasts 10 ms at most.
     private static let trust: Int64 = 30_000_000
 
-    private let known = Mutex<(new: [InodeID: Known], old: [InodeID: Known])>(([:], [:]))
+    private let known = Mutex(RecentTable<InodeID, Known>(generation: 16_384))
 
     func note(_ attributes: Attributes, _ parent: InodeID, _ name: [UInt8]) {
         guard attributes.kind == .directory else { return }
@@ -66,7 +65,7 @@ final class KnownDirectories: Sendable {
         insert(known)
     }
     func find(_ inode: InodeID) -> Known? {
-        known.withLock { $0.new[inode] ?? $0.old[inode] }
+        known.withLock { $0[inode] }
     }
     /// Its attributes, if the kernel has just been told of them.
     func findNews(of inode: InodeID) -> Attributes? {
@@ -83,10 +82,7 @@ final class KnownDirectories: Sendable {
     }
 
     private func insert(_ entry: Known) {
-        known.withLock { known in
-            if known.new.count >= Self.generation { known = ([:], known.new) }
-            known.new[entry.attributes.inode] = entry
-        }
+        known.withLock { $0.set(entry.attributes.inode, to: entry) }
     }
     fileprivate static func now() -> Int64 {
         var time = timespec()
@@ -129,6 +125,57 @@ extension FuseOperations {
                 while let inode = fileSystem.nextChange() { pages.drop(inode) }
             }
         }
+    }
+
+    /// Counts a reply that gives an inode to the kernel, and returns its node number. Without a
+    /// `request`, the result is nil for a directory that the kernel knows under another parent.
+    func retain(
+        _ found: Attributes, at place: @autoclosure () -> DirectoryNodes.Place?,
+        for request: FuseRequest?
+    ) -> fuse_ino_t? {
+        guard found.kind == .directory else {
+            fileSystem.retain(found.inode)
+            return found.inode.rawValue
+        }
+        let place = place()
+        var number = nodes.withLock { $0.number(of: found.inode, at: place) }
+        if number == nil, let request {
+            let mayRename = Caller(of: request.raw, .untilKilled).mayBeRenaming
+            number = nodes.withLock {
+                $0.number(of: found.inode, at: place)
+                    ?? $0.number(
+                        ofMoved: found.inode, callerMayRename: mayRename, now: BootClock.now())
+            }
+        }
+        if let number { nodes.withLock { $0.add(number, at: place) } }
+        return number
+    }
+
+    func forget(_ number: fuse_ino_t, count: UInt64) {
+        if nodes.withLock({ $0.forget(number, count: count) }) { return }
+        fileSystem.forget(inode(number), count: count)
+    }
+
+    /// Runs a reply about a node with the time for which the kernel may cache it, if any.
+    func telling<Value>(_ number: fuse_ino_t, _ tell: (Interval?) -> Value) -> Value {
+        let inode = inode(number)
+        return nodes.withLock { $0.hasAlias(inode) } ? tell(nil) : fileSystem.telling(inode, tell)
+    }
+
+    /// The stored size for `stat`. Archivers skip a file without blocks, so a file that may have
+    /// dirty mapped pages has at least one.
+    func storedBytes(of file: Attributes, _ cancellation: Cancellation) -> UInt64 {
+        let stored = fileSystem.storedBytes(of: file, cancellation)
+        return stored == 0 && file.size > 0 && fileSystem.mayBeMapped(file.inode) ? 1 : stored
+    }
+
+    /// Like `inDirectory`, for a call during which the kernel locks the directory.
+    func changing<Value>(
+        _ parent: fuse_ino_t, _ cancellation: Cancellation,
+        _ body: (InodeID) throws(FileError) -> Value
+    ) throws(FileError) -> Value {
+        nodes.withLock { $0.noteChange(in: parent, now: BootClock.now()) }
+        return try inDirectory(parent, cancellation, body)
     }
 
     /// Does something with names in a directory. In one that is gone there are none; but where
