@@ -1,0 +1,62 @@
+// File operations for the scenario "promises", as a shell user would issue them.
+
+import Base
+import Client
+
+final class PromisesProgram: SimProgram, @unchecked Sendable {
+    private static let access = OpenOptions(read: true, write: true)
+
+    /// Incompressible content without zeros that depends only on `number`.
+    static func content(_ number: Int, length: Int? = nil) -> [UInt8] {
+        var random = SeededRandom(seed: UInt64(number))
+        let drawn = 1 + random.below(number % 8 == 7 ? 100_000 : 9_000)
+        return (0..<(length ?? drawn)).map { _ in UInt8(truncatingIfNeeded: random.next()) | 1 }
+    }
+
+    static func name(_ number: Int) -> [UInt8] { Array("file-\(number)".utf8) }
+
+    func sleep(_ interval: Interval) {
+        process.threads.sleep(for: nil, until: process.threads.now + interval)
+    }
+
+    func open(_ number: Int, in directory: InodeID) throws(FileError) -> OpenFile {
+        try files.create(
+            directory, Self.name(number), mode: 0o644, user: 0, group: 0, exclusive: false,
+            options: Self.access
+        ).0
+    }
+
+    func write(_ bytes: [UInt8], to file: OpenFile, at offset: Int = 0) throws {
+        try bytes.withUnsafeBytes { try files.write(file, at: UInt64(offset), $0) }
+    }
+
+    func resize(_ inode: InodeID, to size: Int) throws(FileError) {
+        _ = try files.setAttributes(inode, AttributeChanges(), size: UInt64(size))
+    }
+
+    /// Writes and closes a file without syncing it.
+    func put(_ number: Int, _ bytes: [UInt8]? = nil, in directory: InodeID) throws {
+        let file = try open(number, in: directory)
+        defer { files.release(file) }
+        try write(bytes ?? Self.content(number), to: file)
+        try files.close(file, by: 0)
+    }
+
+    func read(_ file: OpenFile) throws -> [UInt8] {
+        var bytes = [UInt8](repeating: 0, count: 1 << 19)
+        let count = try bytes.withUnsafeMutableBytes { try files.read(file, at: 0, into: $0) }
+        return Array(bytes[..<count])
+    }
+
+    /// The content of a file; nil if the name does not exist.
+    func get(_ number: Int, in directory: InodeID) throws -> [UInt8]? {
+        do {
+            let inode = try files.lookup(directory, Self.name(number)).inode
+            let file = try files.open(inode, options: OpenOptions(read: true)).0
+            defer { files.release(file) }
+            return try read(file)
+        } catch FileError.notFound {
+            return nil
+        }
+    }
+}

@@ -1,0 +1,432 @@
+// Scenario "promises": two real clients check the guarantees of docs/GUARANTEES.md. Each seed runs
+// one story with random timing. Only the story `faults` disturbs the servers, because the time
+// bounds assume a working cell.
+//
+//  check          guarantee
+//  silent-loss    a closed file is intact, or the next sync fails (K6)
+//  false-loss     no loss is reported for synced files
+//  no-space       a full cell fails `write` or `close`, and never drops a closed file (K18)
+//  crash-order    after a client crash, the old content or its replacement exists (K19)
+//  crash-age      a client crash loses no file that was closed more than a second earlier
+//  stale-tail     a gap in a file reads as zeros, even after a writer crashed (K21)
+//  cache-age      an open file shows another client's write within a second (K2)
+//  write-order    buffered writes do not overwrite what a later open or truncation wrote (K20)
+//  replaced       opening a file that is being replaced gives one whole version (K13)
+//  errors         no other call fails
+//  liveness       writes finish although the client cannot reach one chunk server (C22)
+
+import Base
+import Client
+import Node
+import Store
+import Wire
+
+final class PromisesScenario: Scenario, WorldObserver, @unchecked Sendable {
+    private enum Story: String, CaseIterable {
+        case fullCell, lostSession, crash, staleTail, openFile, twoWriters, replace, brokenLink
+        case faults
+    }
+    private typealias Program = PromisesProgram
+
+    private static let second = Interval.seconds(1)
+    private static let servers = 3
+
+    let world: World
+    private let story: Story
+    private let masters: Int
+    private let writer: Program
+    private let observer: Program
+    private var random: SeededRandom
+    private var chaos: Chaos?
+    private var handles: [OpenFile] = []
+    private var directory = InodeID.root
+    /// When `close` succeeded for each file that must still exist.
+    private var closed: [Int: Instant] = [:]
+    /// The first file of a chain in which each file replaces the one before.
+    private let chainStart = 1_000_000
+    private var chainLength = 0
+    private var reached: Set<String> = []
+
+    init(random: inout SeededRandom) {
+        story = Story.allCases[random.below(Story.allCases.count)]
+        masters = random.chance(1, of: 2) ? 1 : 3
+        var sizes = ReplicasScenario.Sizes(isFull: false, random: &random)
+        (sizes.drift, sizes.segment, sizes.checkpoint) = (0, 512 << 10, 1 << 20)
+        sizes.scrub = ScrubConfiguration(
+            period: Limits.scrubPeriod, bytesPerSecond: Limits.scrubRate)
+        if story == .fullCell { (sizes.capacity, sizes.spaceHeadroom) = (10 << 20, 1 << 20) }
+        var nodes = ReplicasScenario.masterNodes(masters, goal: 3, sizes, &random)
+        for number in 0..<Self.servers {
+            nodes.append(
+                ReplicasScenario.chunkServer(
+                    number, place: nodes.count, masters: masters, sizes, &random
+                ).0)
+        }
+        let world = World(nodes: nodes, clients: 2, random: &random)
+        let addresses = ReplicasScenario.addresses(masters)
+        let options = ClientOptions(
+            label: "program", cacheBytes: 1 << 20, writeBufferBytes: 4 << 20, usesJournal: true)
+        let programs = (0..<2).map { number in
+            let process = SimProcess(
+                number: number, world: world, masters: addresses, options: options, random: &random)
+            return Program(process, random: &random)
+        }
+        (self.world, writer, observer) = (world, programs[0], programs[1])
+        self.random = random.fork()
+        world.observer = self
+        world.describeFrame = ReplicasScenario.describe
+    }
+
+    var probes: [String] { (reached + [story.rawValue]).sorted() }
+
+    func run() {
+        defer { for program in [writer, observer] { program.process.end() } }
+        for node in world.nodes { world.start(node) }
+        for program in [writer, observer] { start(program) { $0.connect() } }
+        wait(.seconds(4))
+        perform(writer) { [self] in
+            guard story == .fullCell || random.chance(3, of: 4) else { return }
+            directory = try $0.files.makeNode(
+                .root, Array("d".utf8), kind: .directory, mode: 0o755, user: 0, group: 0, device: 0
+            ).inode
+        }
+        switch story {
+        case .fullCell: fillCell()
+        case .lostSession: loseSession()
+        case .crash: crashWriter()
+        case .faults: writeUnderFaults()
+        case .staleTail: lengthenAfterCrash()
+        case .openFile: watchOpenFile()
+        case .twoWriters: overwriteBufferedWrite()
+        case .replace: openWhileReplaced()
+        case .brokenLink: writeAroundBrokenLink()
+        }
+    }
+
+    // MARK: Running programs
+
+    private func start(_ program: Program, _ body: @escaping @Sendable (Program) throws -> Void) {
+        program.run { [self] in
+            do { try body(program) } catch { expect(false, "errors", "\(error)") }
+        }
+    }
+
+    private func perform(_ program: Program, _ body: @escaping @Sendable (Program) throws -> Void) {
+        guard world.failure == nil else { return }
+        start(program, body)
+        finish(program)
+    }
+
+    private func finish(_ program: Program) {
+        let deadline = world.now + .seconds(90)
+        while !program.isIdle, world.failure == nil {
+            expect(world.now < deadline, "liveness", "\(program.state) does not finish")
+            wait(.milliseconds(5))
+        }
+    }
+
+    private func wait(_ interval: Interval) { world.run(until: world.now + interval) }
+    private func waitRandomly(upTo milliseconds: Int) {
+        wait(.milliseconds(Int64(random.below(milliseconds))))
+    }
+
+    private func expect(_ holds: Bool, _ check: String, _ detail: @autoclosure () -> String) {
+        if !holds { world.fail(check, "\(story): \(detail())") }
+    }
+
+    private func disconnectWriter(from nodes: some Sequence<Int>) {
+        for node in nodes {
+            world.block(world.nodes.count, node, true)
+            world.block(node, world.nodes.count, true)
+        }
+    }
+
+    private func put(_ number: Int) throws {
+        try writer.put(number, in: directory)
+        closed[number] = world.now
+    }
+
+    /// Checks through the other client that the files closed before `time` are intact.
+    private func audit(_ check: String, closedBefore time: Instant) {
+        perform(observer) { [self] program in
+            for number in closed.filter({ $0.value <= time }).keys.sorted() {
+                let found = try program.get(number, in: directory)
+                expect(
+                    found == Program.content(number), check,
+                    "file \(number) has \(found?.count ?? -1) bytes")
+            }
+        }
+    }
+
+    // MARK: Durability
+
+    private func fillCell() {
+        perform(writer) { [self] program in
+            var refusals = 0
+            for number in 0..<2_000 where refusals < 10 {
+                do { try put(number) } catch FileError.noSpace { refusals += 1 }
+                program.pause(5_000)
+            }
+            expect(refusals > 0, "no-space", "no call reported the full cell")
+        }
+        audit("no-space", closedBefore: world.now)
+    }
+
+    private func loseSession() {
+        let isSynced = random.chance(1, of: 3)
+        start(writer) { [self] program in
+            for number in 0..<40 {
+                if isSynced {
+                    let file = try program.open(number, in: directory)
+                    try program.write(Program.content(number), to: file)
+                    try program.files.sync(file)
+                    program.files.release(file)
+                    closed[number] = world.now
+                } else {
+                    // A call that fails has reported the loss of its own file.
+                    try? put(number)
+                }
+                program.pause(20_000)
+            }
+        }
+        if isSynced { finish(writer) }
+        waitRandomly(upTo: isSynced ? 500 : 1_500)
+        disconnectWriter(from: world.nodes.indices)
+        wait(Limits.sessionTerm + .seconds(5))
+        world.healNetwork()
+        finish(writer)
+        wait(.seconds(5))
+        auditAfterSync(isSynced: isSynced)
+    }
+
+    private func auditAfterSync(isSynced: Bool) {
+        perform(writer) { [self] program in
+            guard (try? program.files.syncAll()) == nil else { return }
+            reached.insert("loss-reported")
+            closed = [:]
+            expect(!isSynced, "false-loss", program.files.lossSummary ?? "sync failed")
+            expect(
+                program.files.lossSummary?.contains("file-") == true, "silent-loss",
+                "no path is named")
+            try program.files.syncAll()
+        }
+        audit("silent-loss", closedBefore: world.now)
+    }
+
+    private func writeUnderFaults() {
+        beginChain()
+        start(writer) { [self] program in
+            var isChainIntact = true
+            for number in 0..<100 {
+                // A call that fails has reported the loss of its own file.
+                try? put(number)
+                if isChainIntact, random.chance(1, of: 8) {
+                    isChainIntact = (try? extendChain()) != nil
+                }
+                program.pause(30_000)
+            }
+        }
+        chaos = Chaos(
+            world: world, swarm: Swarm(random: &random, allowed: FaultKind.allCases),
+            random: &random)
+        chaos?.begin(until: world.now + .seconds(3))
+        waitRandomly(upTo: 3_000)
+        if random.chance(1, of: 2) { writer.process.die() }
+        chaos?.calm()
+        finish(writer)
+        if !writer.process.isDead { auditAfterSync(isSynced: false) }
+        auditChain()
+    }
+
+    private func beginChain() {
+        perform(writer) { [self] in
+            try $0.put(chainStart, in: directory)
+            try $0.files.syncAll()
+        }
+    }
+
+    private func crashWriter() {
+        beginChain()
+        // A destructive change flushes all closed files, which would hide a late write-back.
+        let replaces = random.chance(2, of: 3)
+        start(writer) { [self] program in
+            for number in 0... {
+                if replaces, random.chance(1, of: 3) { try extendChain() } else { try put(number) }
+                program.pause(40_000)
+            }
+        }
+        wait(Self.second)
+        waitRandomly(upTo: 2_000)
+        writer.process.die()
+        audit("crash-age", closedBefore: world.now + Self.second * -1)
+        auditChain()
+    }
+
+    private func auditChain() {
+        perform(observer) { [self] program in
+            let survives = try (chainStart...chainStart + chainLength).contains {
+                try program.get($0, in: directory) == Program.content($0)
+            }
+            expect(survives, "crash-order", "none of \(chainLength + 1) versions is intact")
+        }
+    }
+
+    /// Writes a new version under a new name and then destroys the old one, as gzip does.
+    private func extendChain() throws {
+        let old = chainStart + chainLength
+        chainLength += 1
+        try writer.put(old + 1, in: directory)
+        switch random.below(4) {
+        case 0: try writer.files.unlink(directory, Program.name(old))
+        case 1: try writer.resize(writer.files.lookup(directory, Program.name(old)).inode, to: 0)
+        case 2: try writer.put(old, [UInt8](repeating: 0, count: Limits.block), in: directory)
+        default:
+            try writer.put(-old, [], in: directory)
+            try writer.files.rename(
+                directory, Program.name(-old), directory, Program.name(old), flags: [])
+        }
+    }
+
+    private func lengthenAfterCrash() {
+        perform(writer) { [self] program in
+            let file = try program.open(0, in: directory)
+            try program.write(Program.content(0, length: random.below(2) * 1_000), to: file)
+            try program.files.syncAll()
+            try program.write(Program.content(0, length: 4 * Limits.block), to: file)
+        }
+        waitRandomly(upTo: 250)
+        writer.process.die()
+        if random.chance(1, of: 2) { wait(Limits.sessionTerm + .seconds(3)) }
+        perform(observer) { [self] program in
+            let before = try program.files.lookup(directory, Program.name(0))
+            let end = 5 * Limits.block
+            let way = random.below(4)
+            if way == 0 { try program.resize(before.inode, to: end) }
+            let file = try program.open(0, in: directory)
+            if way == 1 { try program.resize(file.inode, to: end) }
+            if way == 2 { try program.write([0], to: file, at: end - 1) }
+            if way == 3 {
+                try program.files.allocate(file, 0..<UInt64(end), isZeroed: false, keepsSize: false)
+            }
+            let size = Int(before.size)
+            let expected =
+                Program.content(0, length: size) + [UInt8](repeating: 0, count: end - size)
+            expect(try program.read(file) == expected, "stale-tail", "way \(way), \(size) bytes")
+        }
+    }
+
+    // MARK: Coherence
+
+    private func openOnBoth() {
+        for program in [writer, observer] {
+            perform(program) { [self] in handles.append(try $0.open(0, in: directory)) }
+        }
+    }
+
+    private func watchOpenFile() {
+        let length = 2 * Limits.block
+        perform(writer) { [self] in try $0.put(0, Program.content(0, length: length), in: directory)
+        }
+        openOnBoth()
+        perform(observer) { [self] in _ = try $0.read(handles[1]) }
+        for round in 1...4 {
+            let size = length + (round - 1) * 100
+            perform(writer) { [self] program in
+                try program.write(Program.content(round, length: size), to: handles[0])
+                if random.chance(2, of: 3) { try program.files.sync(handles[0]) }
+            }
+            perform(observer) { [self] program in
+                // An own change must not hide the other client's.
+                if random.chance(1, of: 2) {
+                    try program.write([0], to: handles[1], at: length - 1)
+                    try program.files.sync(handles[1])
+                }
+                program.sleep(Self.second)
+                if random.chance(1, of: 2) {
+                    let end = try program.files.seek(handles[1], from: 0, toHole: true)
+                    expect(end == size, "cache-age", "the file ends at \(end), not \(size)")
+                }
+                let found = try program.read(handles[1])
+                expect(
+                    found.count == size
+                        && found.starts(with: Program.content(round, length: length - 1)),
+                    "cache-age", "round \(round) is not visible")
+            }
+        }
+    }
+
+    private func overwriteBufferedWrite() {
+        openOnBoth()
+        if random.chance(1, of: 3) {
+            for node in world.nodes[..<masters] { world.crash(node, power: false) }
+            for node in world.nodes[..<masters] { world.start(node) }
+            wait(.seconds(3))
+        }
+        for round in 1...4 {
+            let truncates = random.chance(1, of: 2)
+            let new = Program.content(round, length: truncates ? 10 : 100)
+            perform(writer) { [self] in
+                try $0.write(Program.content(0, length: 100), to: handles[0])
+            }
+            perform(observer) { [self] program in
+                guard truncates else { return try program.put(0, new, in: directory) }
+                try program.resize(handles[1].inode, to: 0)
+                try program.write(new, to: handles[1])
+                try program.files.sync(handles[1])
+            }
+            perform(writer) { [self] program in
+                try program.files.close(handles[0], by: 0)
+                expect(try program.get(0, in: directory) == new, "write-order", "round \(round)")
+            }
+        }
+    }
+
+    private func openWhileReplaced() {
+        // In the root, no directory lease or delegation hides the race.
+        directory = .root
+        perform(writer) { [self] _ in try put(0) }
+        for thread in 1...2 {
+            start(writer) { program in
+                while !program.isStopping {
+                    try program.put(thread, Program.content(0), in: .root)
+                    try program.files.rename(
+                        .root, Program.name(thread), .root, Program.name(0), flags: [])
+                }
+            }
+        }
+        perform(observer) { [self] program in
+            // A lookup from a lease can be stale once; the kernel then repeats the path walk.
+            var retries = 0
+            for _ in 0..<100 {
+                do {
+                    expect(
+                        try program.get(0, in: .root) == Program.content(0), "replaced",
+                        "a partial version")
+                } catch FileError.stale { retries += 1 }
+            }
+            expect(retries <= 1, "replaced", "\(retries) opens were stale")
+        }
+    }
+
+    private func writeAroundBrokenLink() {
+        perform(writer) { [self] _ in try put(0) }
+        disconnectWriter(from: [masters + random.below(Self.servers)])
+        perform(writer) { [self] program in
+            for number in 0..<60 {
+                try put(number)
+                try program.files.syncAll()
+            }
+        }
+        audit("silent-loss", closedBefore: world.now)
+    }
+
+    func stepped(_ node: SimNode) {}
+    func sends(_ node: SimNode, _ frame: Frame, to peer: Peer) {}
+    func fault(_ number: Int) { chaos?.perform(number) }
+    func halted(_ node: SimNode, _ reason: String) {
+        guard let chaos, reason.contains("disk(") else {
+            return world.fail("halt", "\(node.name): \(reason)")
+        }
+        chaos.restart(node)
+    }
+}
