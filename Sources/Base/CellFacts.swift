@@ -90,7 +90,9 @@ package struct CellFacts: Hashable, Listed {
         self.time = time
     }
     /// What this release writes.
-    package static let newestFormat: UInt16 = 2
+    package static let newestFormat: UInt16 = 3
+    /// The format that introduced `CellPolicy`.
+    package static let policyFormat: UInt16 = 3
     /// Servers in maintenance, and codes that are muted.
     package static let bound = 4_096
 
@@ -147,9 +149,41 @@ package struct CellEvent: Hashable, Listed {
         case keyRevoked = 26
         /// A host got the key of the cell by a token.
         case joined = 27
+        /// The subject of these four is a master. The name of the first two is its address.
+        case masterDown = 28
+        case masterUp = 29
+        case masterMaintenance = 30
+        case masterMaintenanceEnded = 31
+        /// The cell had no leader for `subject` seconds before the event.
+        case noQuorum = 32
+        /// As `noQuorum`, but `subject` is an upper bound: the time since the last log entry.
+        case quorumRestored = 33
+        /// The clock of the named leader was `subject` seconds ahead.
+        case clockJump = 34
+        /// The name is a token's name, a space, and the address of the host that used it.
+        case joinedFrom = 35
+        case rotationStarted = 36
+        case rotationFinished = 37
+        /// The named key is valid for `subject` seconds; 0 means that it never expires.
+        case keyRenewed = 38
+        case keyExpired = 39
+        /// The subject is a session.
+        case clientEvicted = 40
+        /// Sets dropped a surplus replica on the server.
+        case replicasRemoved = 41
+        /// A copy to the server made no progress.
+        case copyAbandoned = 42
+
+        /// The log format that introduced this kind.
+        package var format: UInt16 {
+            switch rawValue {
+            case ..<Self.keyMade.rawValue: 1
+            case ..<Self.masterDown.rawValue: 2
+            default: CellFacts.policyFormat
+            }
+        }
     }
-    /// The format of the log that its kind came with.
-    package var format: UInt16 { kind.rawValue < Kind.keyMade.rawValue ? 1 : 2 }
+    package var format: UInt16 { kind.format }
     /// Ascending without gaps.
     package var number: UInt64
     package var time: Timestamp

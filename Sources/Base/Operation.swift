@@ -47,6 +47,13 @@ package enum Operation: Hashable, Sendable {
     case allow(ClientKey)
     /// The key of this name opens nothing any more, and the sessions with it are over.
     case revoke(String)
+    /// Sets the number of replicas per chunk, for existing data too.
+    case setGoal(UInt8)
+    case setTrashHours(UInt32)
+    /// The master may be down for so long without a health warning; 0 ends the maintenance.
+    case maintainMaster(MasterID, seconds: UInt32)
+    /// Makes a live or expired client key valid for so long from now; 0 removes its expiry.
+    case renewKey(String, seconds: UInt32)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -91,6 +98,13 @@ package enum Operation: Hashable, Sendable {
         case .evict(let session):
             writer.write(12 as UInt8)
             writer.write(session)
+        case .configure, .rest, .mute, .allow, .revoke, .setGoal, .setTrashHours, .maintainMaster,
+            .renewKey:
+            encodeSetting(into: &writer)
+        }
+    }
+    private func encodeSetting(into writer: inout ByteWriter) {
+        switch self {
         case .configure(let settings):
             writer.write(13 as UInt8)
             settings.encode(into: &writer)
@@ -108,6 +122,21 @@ package enum Operation: Hashable, Sendable {
         case .revoke(let name):
             writer.write(17 as UInt8)
             writer.write(name)
+        case .setGoal(let goal):
+            writer.write(18 as UInt8)
+            writer.write(goal)
+        case .setTrashHours(let hours):
+            writer.write(19 as UInt8)
+            writer.write(hours)
+        case .maintainMaster(let master, let seconds):
+            writer.write(20 as UInt8)
+            writer.write(master)
+            writer.write(seconds)
+        case .renewKey(let name, let seconds):
+            writer.write(21 as UInt8)
+            writer.write(name)
+            writer.write(seconds)
+        default: preconditionFailure("not a setting")
         }
     }
     package init(from reader: inout ByteReader) throws(DecodeError) {
@@ -149,6 +178,12 @@ package enum Operation: Hashable, Sendable {
                 try reader.readString(bound: Mute.codeLength), seconds: try reader.read())
         case 16: self = .allow(try ClientKey(from: &reader))
         case 17: self = .revoke(try reader.readString(bound: ClientKey.nameLength))
+        case 18: self = .setGoal(try reader.read())
+        case 19: self = .setTrashHours(try reader.read())
+        case 20: self = .maintainMaster(try reader.read(), seconds: try reader.read())
+        case 21:
+            self = .renewKey(
+                try reader.readString(bound: ClientKey.nameLength), seconds: try reader.read())
         default: throw .invalid(field: "operation", value: UInt64(tag))
         }
     }
@@ -160,6 +195,7 @@ extension Operation {
         switch self {
         case .configure, .rest, .mute: 1
         case .allow, .revoke: 2
+        case .setGoal, .setTrashHours, .maintainMaster, .renewKey: CellFacts.policyFormat
         case .together(let operations, _): operations.map(\.format).max() ?? 0
         default: 0
         }

@@ -36,7 +36,7 @@ package struct MasterConfiguration: Sendable {
     package var masters: [MasterAddress]
     /// It is none of these: its place is in the log, or will be (M17).
     package var isJoining: Bool
-    /// Wanted copies, 1 to `Limits.members`.
+    /// Seeds the goal, 1 to `Limits.members`. `MasterCore.goal` is the value in force.
     package var goal: Int
     /// The name of its disk if that is new (S8).
     package var disk: DiskID
@@ -64,6 +64,10 @@ package struct MasterConfiguration: Sendable {
     /// As a leader it calls for a snapshot after so many entries, or bytes of them (M15).
     package var snapshotEntries: UInt64
     package var snapshotBytes: UInt64
+    /// Space grants leave at least this much of each disk to other writers (K18).
+    package var spaceHeadroom: UInt64
+    /// Options that the operator gave explicitly. The master warns if the policy overrides them.
+    package var explicitOptions: [SeedOption] = []
 
     /// Segments of production size and a root directory of root, unless given.
     package init(
@@ -75,7 +79,7 @@ package struct MasterConfiguration: Sendable {
         grayPause: Interval = Limits.grayPause, aloneTime: Interval = .seconds(60),
         balancePause: Interval = Limits.balancePause, balanceBytes: UInt64 = Limits.balanceBytes,
         snapshotEntries: UInt64 = Limits.snapshotEntries,
-        snapshotBytes: UInt64 = Limits.snapshotBytes
+        snapshotBytes: UInt64 = Limits.snapshotBytes, spaceHeadroom: UInt64 = 1 << 30
     ) {
         precondition((1...Limits.members).contains(goal), "goal out of range")
         self.cell = cell
@@ -98,6 +102,7 @@ package struct MasterConfiguration: Sendable {
         self.balanceBytes = balanceBytes
         self.snapshotEntries = snapshotEntries
         self.snapshotBytes = snapshotBytes
+        self.spaceHeadroom = spaceHeadroom
     }
 }
 
@@ -121,6 +126,11 @@ package struct MasterCore: NodeCore, Sendable {
     var place = MasterPlace.member
     /// What was last said and told of the others.
     var circle = MasterCircle()
+    var witness = LogTimeWitness()
+    /// The log's time before the latest election advanced it.
+    var timeBeforeElection = Timestamp.zero
+    /// Explicit options that have not caused a warning yet.
+    var uncheckedOptions: [SeedOption]
     var flush = FlushWatch()
     var space = SpaceWatch()
     /// Of disks that are down, as far as this master saw it in the log.
@@ -149,8 +159,10 @@ package struct MasterCore: NodeCore, Sendable {
     private var lastTag: UInt64 = 0
     private(set) var isHalted = false
     private var hasAlarmedIdentity = false
+    /// The latest report of the event loop.
+    private(set) var surroundings = NodeSurroundings(space: DiskSpace(), connections: .init())
     /// Since this process began.
-    private(set) var connections = ConnectionCounts()
+    var connections: ConnectionCounts { surroundings.connections }
     var clientUse = ClientUse()
     /// Copies that nobody knew when their set was adopted, and of which an alarm was raised.
     var alarmedCopies: Set<ReplicaKey> = []
@@ -159,6 +171,7 @@ package struct MasterCore: NodeCore, Sendable {
     package init(_ configuration: MasterConfiguration) {
         self.configuration = configuration
         masters = KnownMasters(configuration)
+        uncheckedOptions = configuration.explicitOptions
         log = SegmentLog(
             LogConfiguration(
                 cell: configuration.cell, owner: .master(configuration.id),
@@ -235,7 +248,7 @@ package struct MasterCore: NodeCore, Sendable {
         case .guest(let connection, let grant): guests[connection] = grant
         case .measure: effects.append(.measured(measures))
         case .surroundings(let seen):
-            connections = seen.connections
+            surroundings = seen
             space.free = seen.space.free
             log.learn(free: seen.space.free, limit: space.limit, percent: SpaceWatch.percent)
         }
@@ -250,7 +263,9 @@ package struct MasterCore: NodeCore, Sendable {
         notePlace()
         if let lead, time.now >= lead.nextRound || lead.isDirty {
             self.lead?.nextRound = time.now + Self.rounds
+            seedPolicy()
             makeRound()
+            recordTransitions()
             freeOwedLocks()
         }
         goOverLocks()
@@ -462,6 +477,9 @@ package struct MasterCore: NodeCore, Sendable {
             servers: namespace.serverRecords, sets: namespace.setRecords)
         lead?.secret = Digest(hmacOf: Array("\(ballot.mark)".utf8), key: configuration.secret).bytes
         for index in lead?.sets.states.indices ?? 0..<0 { _ = hold(at: index) }
+        lead?.transitions = TransitionWatch(after: namespace.events)
+        inferGoal()
+        recordElection()
         let held = namespace.heldCount
         if held > 0 {
             report(

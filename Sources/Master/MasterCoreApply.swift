@@ -10,6 +10,7 @@ extension MasterCore {
     mutating func apply(_ entry: ChosenEntry) {
         switch entry.body {
         case .begin(let wall):
+            timeBeforeElection = namespace.time
             let action = Command.Action.begin(
                 round: entry.ballot.round, leader: entry.ballot.node)
             _ = namespace.apply(Command(time: wall, action: action), slot: entry.slot)
@@ -31,6 +32,9 @@ extension MasterCore {
                     let command = try Command(from: &reader)
                     departures.note(command, namespace)
                     let outcome = namespace.apply(command, slot: entry.slot)
+                    if case .postponeDeadlines(let jump) = command.action {
+                        witness.account(for: jump)
+                    }
                     if command.action == .snapshot { isSnapshot = true }
                     if index < submitted.count {
                         finish(submitted[index], command.action, outcome)
@@ -41,6 +45,7 @@ extension MasterCore {
                 // Another release wrote it: going on would make this master differ.
                 halt("slot \(entry.slot) can't be read: \(error)")
             }
+            if circle.lastLed != nil { witness.observe(namespace.time, now: time.now) }
             noteApplied(entry.slot, bytes: bytes.count, isSnapshot: isSnapshot)
         }
     }
@@ -73,7 +78,8 @@ extension MasterCore {
         case .confirm:
             lead?.confirmingDrops = [:]
             lead?.confirmingCuts = [:]
-        case .client, .tick: break
+        case .seed: lead?.isSeeding = false
+        case .client, .tick, .event: break
         }
     }
 
@@ -86,7 +92,11 @@ extension MasterCore {
             if case .created(let attributes, _) = outcome, let opener {
                 lead?.files.open(attributes.inode, by: opener)
             }
+            trackWriters(action, outcome, from: address.peer)
             switch action {
+            case .openSession:
+                if case .session(let session, _) = outcome { noteHost(of: session, address) }
+            case .client(let session, _, _, .renewSession): noteHost(of: session, address)
             case .client(let session, _, _, .closeSession): lead?.end(session)
             case .client(let session, _, _, .lock(let wish, _)):
                 var isHeld = false
@@ -94,7 +104,8 @@ extension MasterCore {
                 endTurn(of: wish, session, isGranted: !isHeld)
             case .client(let session, _, _, .truncate(let inode, _)):
                 truncated(inode, by: session, outcome)
-            case .client(_, _, _, .operate(.allow)), .client(_, _, _, .operate(.revoke)):
+            case .client(_, _, _, .operate(.allow)), .client(_, _, _, .operate(.revoke)),
+                .client(_, _, _, .operate(.renewKey)):
                 for server in lead?.servers ?? [] where server.isUp { lead?.owe(server.id) }
             default: break
             }
@@ -116,9 +127,11 @@ extension MasterCore {
             }
         case .createSet, .changeEpoch, .fillSet: setChanged(command.purpose, outcome)
         case .tick:
-            let known = (lead?.files.sessions ?? []) + (lead?.shared.sessions ?? [])
+            let known = lead?.trackedSessions ?? []
             for session in known where !namespace.hasSession(session) { lead?.end(session) }
             oweFences()
+        // After a conflict the next regular round tries again.
+        case .seed, .event: return
         case .confirm, .snapshot, .operate, .fence: break
         }
         if case .client = command.purpose { return }

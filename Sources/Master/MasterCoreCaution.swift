@@ -51,6 +51,8 @@ extension MasterCore {
     func caution(against change: Change) -> Outcome? {
         guard case .operate(let operation) = change else { return nil }
         if let refusal = refusal(ofFormat: operation) { return refusal }
+        // The leader seeds the policy right after it has raised the format.
+        if operation.format >= CellFacts.policyFormat, !namespace.policy.isSeeded { return .retry }
         let gone: [ServerID] =
             switch operation {
             case .removeServer(let server): [server]
@@ -80,7 +82,7 @@ extension MasterCore {
                 !disks.contains { $0.id == member } && isUsable(member)
                     && replica(state.id, member).map { !$0.hasRot } ?? false
             }
-            guard there < configuration.goal else { return false }
+            guard there < goal else { return false }
             return !isHeard
                 || disks.contains { disk in
                     current.members.contains(disk.id)
@@ -96,7 +98,7 @@ extension MasterCore {
         let records = namespace.serverRecords
         let lost = records.first { old in
             guard let state = lead.server(old.id), !state.isUp,
-                silence(of: old.id).length >= configuration.repairDelay,
+                silence(of: old.id).length >= initialRepairDelay,
                 records.contains(where: { isUp($0.id) && $0.hasPlace(of: old) }),
                 !holdsCopy(old.id)
             else { return false }

@@ -34,6 +34,8 @@ enum Purpose: Hashable, Sendable {
     case snapshot
     case operate
     case fence
+    case seed
+    case event
 }
 
 /// A name in a directory.
@@ -110,6 +112,11 @@ struct Leadership: Sendable {
     var isOperating = false
     /// A `confirmFences` command is on its way.
     var isFencing = false
+    /// A command that seeds the policy is in flight.
+    var isSeeding = false
+    /// The lowest goal that keeps all replicas of existing data; see `inferGoal`.
+    var inferredGoal = 1
+    var transitions = TransitionWatch()
 
     // Clients
     var changes: [QueuedChange] = []
@@ -125,7 +132,13 @@ struct Leadership: Sendable {
     var queries: [QueuedQuery] = []
     var reads: [Reads] = []
     var files: OpenFiles
+    /// The remote host of each session that was opened or renewed under this leader.
+    var sessionHosts: [SessionID: String] = [:]
     var locks = LockQueue()
+    var reports = ClientReports()
+    var writers = FileWriters()
+    var lookups = RecentLookups()
+    var writes: RecentWrites
     var uses = DirectoryUses()
     var shared: SharedDirectories
     /// How many commands are on their way that make a name.
@@ -162,6 +175,7 @@ struct Leadership: Sendable {
         clock = LeaderClock(time: time, at: now)
         files = OpenFiles(older: sessions, now: now)
         self.shared = shared
+        writes = RecentWrites(since: time)
         nextRound = now
         lastTick = now
         nextBalance = now
@@ -188,10 +202,19 @@ struct Leadership: Sendable {
         locks.forget(connection)
     }
 
+    /// Sessions for which the leader keeps soft state; may contain duplicates.
+    var trackedSessions: [SessionID] {
+        let lists = [files.sessions, shared.sessions, reports.sessions, writers.sessions]
+        return Array(lists.joined()) + sessionHosts.keys.sorted()
+    }
+
     /// The session ended.
     mutating func end(_ session: SessionID) {
         files.end(session)
         shared.end(session)
+        reports.remove(session)
+        writers.end(session)
+        sessionHosts[session] = nil
     }
 
     /// A server whose connection broke counts as down until it reports again, so that no new file

@@ -69,6 +69,8 @@ struct MasterCircle: Sendable {
     var told = Membership.none
     /// Since when nobody leads, as far as is known.
     var leaderless: Instant?
+    /// When this process last knew of a leader that served.
+    var lastLed: Instant?
     /// For whom it was said to wait.
     var awaited: String?
 }
@@ -154,6 +156,8 @@ extension MasterCore {
         guard let paxos, place == .member else { return }
         guard paxos.leaderHint(now: time.now) == nil else {
             circle.leaderless = nil
+            circle.lastLed = time.now
+            warnAboutIgnoredOptions()
             if circle.awaited != nil { report("a master leads") }
             circle.awaited = nil
             return

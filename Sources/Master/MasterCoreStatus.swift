@@ -22,7 +22,7 @@ extension MasterCore {
             capacity += disk.capacity
             free += disk.capacity > disk.used ? disk.capacity - disk.used : 0
         }
-        let copies = UInt64(configuration.goal)
+        let copies = UInt64(goal)
         let counts = namespace.counts
         return CellStatistics(
             capacity: capacity / copies, free: free / copies,
@@ -33,7 +33,7 @@ extension MasterCore {
     var status: CellStatus {
         let counts = namespace.counts
         return CellStatus(
-            cell: configuration.cell, goal: UInt8(configuration.goal),
+            cell: configuration.cell, goal: UInt8(goal),
             configuration: masters.membership.number, round: paxos?.promised.round ?? 0,
             chosen: paxos?.chosen ?? .none,
             applied: paxos?.delivered ?? .none, masters: masterStatus, servers: serverStatus,
@@ -87,7 +87,7 @@ extension MasterCore {
     private var setCounts: SetCounts {
         var counts = SetCounts(total: 0, healthy: 0, waiting: 0, underReplicated: 0)
         for state in lead?.sets.states ?? [] {
-            let isShort = state.record.configuration.members.count < configuration.goal
+            let isShort = state.record.configuration.members.count < goal
             counts.total += 1
             counts.waiting += state.isWaiting ? 1 : 0
             counts.healthy += state.isWaiting || isShort ? 0 : 1

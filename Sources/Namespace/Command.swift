@@ -70,6 +70,16 @@ package struct Command: Hashable, Sendable {
         /// A plan of the cell's own begins, if none is open; nil: the open one ends. -> done or
         /// refused
         case balance(Rebalance?)
+        /// Seeds the goal and the times of the policy, or raises its goal. -> done or conflict
+        case seedPolicy(CellPolicy)
+        /// Sets the root's owner once, if its ctime is still `changed`. -> done or conflict
+        case recordRootOwner(user: UInt32, group: UInt32, changed: Timestamp)
+        /// Postpones the expiry of keys, maintenance and mutes after a clock jump. -> done
+        case postponeDeadlines(Interval)
+        /// Appends an event that the leader observed. -> done
+        case record(CellEvent.Kind, subject: UInt64, name: String)
+        /// Abandons the set's move in the open plan. -> done
+        case skipMove(plan: UInt64, SetID)
     }
 }
 

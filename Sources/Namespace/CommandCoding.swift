@@ -90,7 +90,33 @@ extension Command {
         case .balance(let plan):
             writer.write(17 as UInt8)
             writer.writeOptional(plan) { $1.encode(into: &$0) }
-        default: preconditionFailure("not a server's action")
+        default: encodeFormat3Action(into: &writer)
+        }
+    }
+
+    private func encodeFormat3Action(into writer: inout ByteWriter) {
+        switch action {
+        case .seedPolicy(let policy):
+            writer.write(19 as UInt8)
+            policy.encode(into: &writer)
+        case .recordRootOwner(let user, let group, let changed):
+            writer.write(20 as UInt8)
+            writer.write(user)
+            writer.write(group)
+            writer.write(changed)
+        case .postponeDeadlines(let jump):
+            writer.write(21 as UInt8)
+            writer.write(jump.nanoseconds)
+        case .record(let kind, let subject, let name):
+            writer.write(22 as UInt8)
+            writer.write(kind.rawValue)
+            writer.write(subject)
+            writer.write(name)
+        case .skipMove(let plan, let set):
+            writer.write(23 as UInt8)
+            writer.write(plan)
+            writer.write(set)
+        default: preconditionFailure("not an action of format 3")
         }
     }
 
@@ -167,6 +193,17 @@ extension Command {
                 try reader.readOptional { (reader) throws(DecodeError) in
                     try Rebalance(from: &reader)
                 })
+        case 19: .seedPolicy(try CellPolicy(from: &reader))
+        case 20:
+            .recordRootOwner(
+                user: try reader.read(), group: try reader.read(),
+                changed: try reader.readTimestamp())
+        case 21: .postponeDeadlines(Interval(nanoseconds: try reader.read()))
+        case 22:
+            .record(
+                try reader.readEventKind(), subject: try reader.read(),
+                name: try reader.readString(bound: Bound.text))
+        case 23: .skipMove(plan: try reader.read(), try reader.read())
         default: throw .invalid(field: "command", value: UInt64(tag))
         }
     }
@@ -210,6 +247,13 @@ extension ByteReader {
             throw .version("format of the log", found: UInt64(format))
         }
         return format
+    }
+    fileprivate mutating func readEventKind() throws(DecodeError) -> CellEvent.Kind {
+        let value = try read(UInt8.self)
+        guard let kind = CellEvent.Kind(rawValue: value) else {
+            throw .invalid(field: "event kind", value: UInt64(value))
+        }
+        return kind
     }
     fileprivate mutating func readField() throws(DecodeError) -> [UInt8] {
         Array(try readBytes(bound: Bound.bytes))

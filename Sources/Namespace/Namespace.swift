@@ -86,10 +86,13 @@ package struct Namespace: Sendable {
 
     // The cell itself
     var facts = CellFacts()
+    package internal(set) var policy = CellPolicy()
     /// The last ones, ascending.
-    var events: [CellEvent] = []
+    package internal(set) var events: [CellEvent] = []
     /// Of clients, and tokens.
     var keys = OrderedTable<ClientKey>()
+    /// Client keys that an operator can still renew, oldest first.
+    package internal(set) var expiredKeys: [ClientKey] = []
     var guests = OrderedTable<Guest>()
 
     /// Of a state that was loaded from a dump.
@@ -105,7 +108,7 @@ package struct Namespace: Sendable {
     package internal(set) var heldCount = 0
 
     /// An empty namespace: a root directory, and nothing else. Every master of a cell must be
-    /// given the same values, which are the cell's from its making.
+    /// given the same mode. The owner applies until the log records the leader's.
     package init(rootMode: UInt16 = 0o755, rootUser: UInt32 = 0, rootGroup: UInt32 = 0) {
         var root = InodeRecord(generation: 0, kind: .directory)
         root.mode = rootMode & 0o7777
@@ -151,6 +154,7 @@ package struct Namespace: Sendable {
             expireSessions()
             sealDrops()
             endRests()
+            retainExpiredKeys()
             endKeys()
             return .done
         case .begin(let round, let master):
@@ -184,6 +188,16 @@ package struct Namespace: Sendable {
             return .done
         case .confirmEnds(let ends):
             for end in ends { confirmEnd(end) }
+            return .done
+        case .skipMove(let plan, let set): return skipMove(of: set, in: plan)
+        case .seedPolicy(let policy): return seed(policy)
+        case .recordRootOwner(let user, let group, let changed):
+            return recordRootOwner(user, group, changed)
+        case .postponeDeadlines(let jump):
+            postponeDeadlines(by: jump)
+            return .done
+        case .record(let kind, let subject, let name):
+            note(kind, subject, name, merges: kind == .copyAbandoned)
             return .done
         }
     }

@@ -116,6 +116,8 @@ extension Namespace {
         for event in events { sum.add { event.encode(into: &$0) } }
         for key in keys { sum.add { key.encode(into: &$0) } }
         for guest in guests { sum.add { guest.encode(into: &$0) } }
+        if policy.isSeeded { sum.add { policy.encode(into: &$0) } }
+        for key in expiredKeys { sum.add { key.encode(into: &$0) } }
     }
 
     private func addSets(to sum: inout DigestSum) {

@@ -2,8 +2,7 @@
 //
 // Invariants:
 //  1. Nothing of it is in a state of format 0: masters of the release before have to read that.
-//  2. Events are made of commands as these are applied, so every master has the same ones, and they
-//     cost the log nothing.
+//  2. Events are derived from commands as they are applied, so every master has the same ones.
 
 package import Base
 
@@ -38,8 +37,11 @@ extension Namespace {
         return Array(events[skipped...].prefix(CellEvent.page))
     }
 
-    mutating func note(_ kind: CellEvent.Kind, _ subject: UInt64, _ name: String = "") {
-        guard facts.format >= 1 else { return }
+    /// `merges`: a repetition within a minute only increments the count of the earlier event.
+    mutating func note(
+        _ kind: CellEvent.Kind, _ subject: UInt64, _ name: String = "", merges: Bool = true
+    ) {
+        guard facts.format >= kind.format else { return }
         let bytes = Array(name.utf8)
         let isLong = bytes.count > CellEvent.nameLength
         // A character that was cut takes up to three bytes more.
@@ -50,7 +52,7 @@ extension Namespace {
             events[index].kind == kind && events[index].subject == subject
                 && events[index].name == name && time - events[index].time < together
         }
-        if let known {
+        if merges, let known {
             events[known].count = UInt32(clamping: UInt64(events[known].count) + 1)
             return
         }
@@ -126,10 +128,15 @@ extension Namespace {
         for rest in facts.resting where rest.until <= time { note(.restEnded, of: rest.server) }
         facts.resting.removeAll { $0.until <= time }
         facts.muted.removeAll { $0.until <= time }
+        for entry in policy.maintenance where entry.until <= time {
+            note(.masterMaintenanceEnded, UInt64(entry.master.rawValue))
+        }
+        policy.maintenance.removeAll { [time] in $0.until <= time }
     }
     /// Whether time has to pass for it.
     package var awaitsEnds: Bool {
-        !facts.resting.isEmpty || !facts.muted.isEmpty || keys.contains { $0.until > .zero }
+        !facts.resting.isEmpty || !facts.muted.isEmpty || !policy.maintenance.isEmpty
+            || keys.contains { $0.until > .zero }
     }
 
     /// Begins a plan of the cell's own, or ends the open one. It gives way to an operator's.

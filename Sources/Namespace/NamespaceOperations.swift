@@ -50,12 +50,24 @@ extension Namespace {
                 guard hasSession(session) else {
                     throw Refusal(.unknownClient, session.rawValue)
                 }
+                note(.clientEvicted, session.rawValue)
                 expire(session)
             case .configure(let settings): try configure(settings)
             case .rest(let server, let seconds): try rest(server, seconds)
             case .mute(let code, let seconds): try mute(code, seconds)
-            case .allow(let key): try allow(key)
-            case .revoke(let name): try revoke(name)
+            case .allow(let key):
+                try allow(key)
+                _ = forgetExpiredKey(key.name)
+            case .revoke(let name):
+                if forgetExpiredKey(name) {
+                    note(.keyRevoked, 0, name, merges: false)
+                } else {
+                    try revoke(name)
+                }
+            case .setGoal(let goal): try setGoal(goal)
+            case .setTrashHours(let hours): try setTrashHours(hours)
+            case .maintainMaster(let master, let seconds): try setMaintenance(of: master, seconds)
+            case .renewKey(let name, let seconds): try renewKey(name, seconds)
             }
             return .done
         } catch {
@@ -234,6 +246,11 @@ extension Namespace {
             default: return .skipped
             }
         }
+    }
+
+    mutating func skipMove(of set: SetID, in plan: UInt64) -> Outcome {
+        if rebalance?.id == plan { endMoves { $0.set == set ? .skipped : nil } }
+        return .done
     }
 
     private mutating func endMoves(_ end: (ReplicaMove) -> ReplicaMove.State?) {

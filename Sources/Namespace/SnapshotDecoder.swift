@@ -130,7 +130,8 @@ package struct SnapshotDecoder: Sendable {
             guard state.sessions.contains(holding.session),
                 state.inodes.isUnused(holding.inode), state.reserved.append(holding)
             else { throw Self.wrong("reservation", holding.inode.rawValue) }
-        case .settings, .facts, .event, .key, .guest: try read(ofCell: item, &reader, &state)
+        case .settings, .facts, .event, .key, .guest, .policy, .expiredKey:
+            try read(ofCell: item, &reader, &state)
         }
     }
     /// What operators set, and what happened.
@@ -161,6 +162,15 @@ package struct SnapshotDecoder: Sendable {
             guard state.sessions.contains(guest.session), state.keys.contains(guest.grant),
                 state.guests.append(guest)
             else { throw Self.wrong("session of a key", guest.session.rawValue) }
+        case .policy:
+            let policy = try CellPolicy(from: &reader)
+            guard !state.policy.isSeeded, policy.isValid else { throw Self.wrong("policy") }
+            state.policy = policy
+        case .expiredKey:
+            guard state.expiredKeys.count < ClientKey.bound else {
+                throw Self.wrong("expired keys")
+            }
+            state.expiredKeys.append(try ClientKey(from: &reader))
         default: preconditionFailure("read above")
         }
     }

@@ -29,7 +29,7 @@ enum SnapshotItem: UInt8, Comparable {
     case head = 1
     case inode, directory, name, target, attributes, place, cuts, session, reply, holding
     case server, disk, set, operations, loose, drop, load, loadedSet, lock, reservation, settings
-    case facts, event, key, guest
+    case facts, event, key, guest, policy, expiredKey
 
     static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 }
@@ -53,8 +53,7 @@ package struct SnapshotEncoder: Sendable {
     /// The directory whose names, or the session whose replies, are being written.
     private var directory: Directory?
     private var replies: ArraySlice<Session.Reply> = []
-    private var looseIndex = 0
-    private var eventIndex = 0
+    private var arrayIndex = 0
     private var writer = ByteWriter()
 
     /// Of a state that nobody else has to keep.
@@ -134,7 +133,11 @@ package struct SnapshotEncoder: Sendable {
                 writer.write(set.memberLeft)
             }
         case .operations: encodeOperations()
-        case .loose: encodeLoose()
+        case .loose:
+            walk(state.loose) {
+                $0.write($1.set)
+                $0.write($1.chunk)
+            }
         case .drop:
             walk(state.dropOrders) { writer, drop in
                 writer.write(drop.order)
@@ -148,19 +151,27 @@ package struct SnapshotEncoder: Sendable {
                 $0.write($1.session)
                 $1.lock.encode(into: &$0)
             }
-        case .settings: encodeOnce(state.usesJournals) { $0.write($1) }
-        case .facts: encodeFacts()
-        case .event: encodeEvent()
-        case .key: walk(state.keys) { $1.encode(into: &$0) }
-        case .guest: walk(state.guests) { $1.encode(into: &$0) }
+        case .settings, .facts, .event, .key, .guest, .policy, .expiredKey: encodeCellItem(stage)
         }
     }
-    private mutating func encodeFacts() {
-        encodeOnce(state.facts == CellFacts() ? nil : state.facts) { $1.encode(into: &$0) }
+    private mutating func encodeCellItem(_ item: SnapshotItem) {
+        switch item {
+        case .settings: encodeOnce(state.usesJournals) { $0.write($1) }
+        case .facts:
+            encodeOnce(state.facts == CellFacts() ? nil : state.facts) { $1.encode(into: &$0) }
+        case .event: walk(state.events) { $1.encode(into: &$0) }
+        case .key: walk(state.keys) { $1.encode(into: &$0) }
+        case .guest: walk(state.guests) { $1.encode(into: &$0) }
+        case .policy:
+            encodeOnce(state.policy.isSeeded ? state.policy : nil) { $1.encode(into: &$0) }
+        case .expiredKey: walk(state.expiredKeys) { $1.encode(into: &$0) }
+        default: preconditionFailure("not an item of the cell")
+        }
     }
 
     private mutating func begin(_ item: SnapshotItem) { writer.write(item.rawValue) }
     private mutating func leave(_ item: SnapshotItem) {
+        arrayIndex = 0
         cursor = TableCursor()
         stage = SnapshotItem(rawValue: item.rawValue + 1)
     }
@@ -284,18 +295,14 @@ package struct SnapshotEncoder: Sendable {
         leave(stage)
     }
 
-    private mutating func encodeEvent() {
-        guard eventIndex < state.events.count else { return leave(.event) }
-        begin(.event)
-        state.events[eventIndex].encode(into: &writer)
-        eventIndex += 1
-    }
-
-    private mutating func encodeLoose() {
-        guard looseIndex < state.loose.count else { return leave(.loose) }
-        begin(.loose)
-        writer.write(state.loose[looseIndex].set)
-        writer.write(state.loose[looseIndex].chunk)
-        looseIndex += 1
+    /// Writes the next element of an array.
+    private mutating func walk<Element>(
+        _ array: [Element], _ encode: (inout ByteWriter, Element) -> Void
+    ) {
+        guard let stage else { return }
+        guard arrayIndex < array.count else { return leave(stage) }
+        begin(stage)
+        encode(&writer, array[arrayIndex])
+        arrayIndex += 1
     }
 }

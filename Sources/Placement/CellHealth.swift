@@ -67,6 +67,9 @@ package struct HealthFacts: Sendable {
     /// Servers that are down for maintenance, and sets that lack nothing but their copies.
     package var resting: [ServerID] = []
     package var restingSets: [SetID] = []
+    package var mastersInMaintenance: [MasterID] = []
+    /// Findings that the leader has diagnosed: network faults, stalls, clients and keys.
+    package var diagnosed: [HealthFinding] = []
 
     /// For so many seconds what stops is no more than a warning: restarts, new epochs and changes
     /// of leader take some.
@@ -115,6 +118,8 @@ package struct HealthFinding: Hashable, Sendable {
         case masterDiskNearlyFull = "MASTER_DISK_NEARLY_FULL"
         case serverDown = "SERVER_DOWN"
         case serverRefused = "SERVER_REFUSED"
+        case serverUnreachable = "SERVER_UNREACHABLE"
+        case linkBroken = "LINK_BROKEN"
         case diskFailed = "DISK_FAILED"
         case diskLost = "DISK_LOST"
         case diskWorn = "DISK_WORN"
@@ -125,8 +130,14 @@ package struct HealthFinding: Hashable, Sendable {
         case copyIncomplete = "COPY_INCOMPLETE"
         case copiesMisplaced = "COPIES_MISPLACED"
         case copyingBlocked = "COPYING_BLOCKED"
+        case copyStalled = "COPY_STALLED"
+        case planStalled = "PLAN_STALLED"
         case damagedRecords = "DAMAGED_RECORDS"
         case copiesDisputed = "COPIES_DISPUTED"
+        case clientCannotReach = "CLIENT_CANNOT_REACH"
+        case clientLostWrites = "CLIENT_LOST_WRITES"
+        case keyRotationUnfinished = "KEY_ROTATION_UNFINISHED"
+        case keyExpiring = "KEY_EXPIRING"
 
         /// Of a finding that lasts.
         package var severity: Severity {
@@ -153,19 +164,25 @@ package struct HealthFinding: Hashable, Sendable {
     package var severity: Severity { isPassing ? .warning : code.severity }
 }
 
+extension HealthFinding {
+    /// A finding whose subjects the caller describes itself.
+    package static func diagnosed(_ code: Code) -> HealthFinding { HealthFinding(code: code) }
+}
+
 /// See the head of this file.
 package enum CellHealth {
     /// Everything that is found, by code: at most one finding of each.
     package static func findings(_ facts: HealthFacts) -> [HealthFinding] {
         let all = masters(facts) + servers(facts) + space(facts) + sets(facts) + scrub(facts)
         let ranks = HealthFinding.Code.allCases
-        return all.sorted {
+        return (all + facts.diagnosed).sorted {
             ranks.firstIndex(of: $0.code) ?? 0 < ranks.firstIndex(of: $1.code) ?? 0
         }
     }
 
     private static func masters(_ facts: HealthFacts) -> [HealthFinding] {
-        let down = facts.masters.filter { !$0.isUp }.map(\.id)
+        let down = facts.masters.filter { !$0.isUp && !facts.mastersInMaintenance.contains($0.id) }
+            .map(\.id)
         let damaged = facts.masters.filter { $0.isUp && $0.hasRot }.map(\.id)
         var found: [HealthFinding] = []
         if !down.isEmpty { found.append(HealthFinding(code: .masterDown, masters: down)) }

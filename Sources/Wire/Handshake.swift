@@ -57,14 +57,17 @@ package struct Hello: Message {
     ///
     ///   4   what operators set, events, measures
     ///   5   TLS, keys of clients; a hello says which keys the caller has
-    package static let versions: ClosedRange<UInt16> = 3...5
+    ///   6   the cell policy, diagnostics of networks, keys and clients
+    package static let versions: ClosedRange<UInt16> = 3...6
     /// The one with what operators set, events and measures.
     package static let withFacts: UInt16 = 4
     /// The one with TLS and keys of clients.
     package static let withKeys: UInt16 = 5
+    /// The version with the cell policy and diagnostics.
+    package static let withDiagnostics: UInt16 = 6
     /// The one with which a format of the masters' log came.
     package static func version(ofFormat format: UInt16) -> UInt16 {
-        [versions.lowerBound, withFacts, withKeys][Int(format)]
+        [versions.lowerBound, withFacts, withKeys, withDiagnostics][Int(format)]
     }
     /// Keys of one process: the new and the old one, while the cell's key changes.
     package static let mostKeys = 2

@@ -12,13 +12,21 @@ struct CellPicture {
     let sets: [SetStatus]
     let operations: CellOperations
     let facts: CellFacts
+    /// Empty if the leader is of an older release.
+    let diagnostics: CellDiagnostics
+    private let indices: [ServerID: Int]
     private let homes: [DiskID: Int]
     /// Of disks that their server has no more.
     private let formerHomes: [DiskID: Int]
     /// Stored bytes of copies that are no members, and not being made.
     private let strays: [ServerID: UInt64]
 
-    init(status: CellStatus, sets: [SetStatus], operations: CellOperations, facts: CellFacts) {
+    init(
+        status: CellStatus, sets: [SetStatus], operations: CellOperations, facts: CellFacts,
+        diagnostics: CellDiagnostics
+    ) {
+        self.diagnostics = diagnostics
+        indices = Dictionary(zip(status.servers.map(\.id), 0...)) { first, _ in first }
         self.facts = facts
         self.status = status
         self.sets = sets
@@ -49,7 +57,7 @@ struct CellPicture {
             sets: try attempt("map") { () throws(FileError) in try fileSystem.map() },
             operations: try attempt("operations") { () throws(FileError) in
                 try fileSystem.operations()
-            }, facts: try Self.facts(of: fileSystem))
+            }, facts: try Self.facts(of: fileSystem), diagnostics: try fileSystem.diagnostics())
     }
 
     /// Masters of an older release have none; `isNeeded`: then that is an error.
@@ -66,6 +74,11 @@ struct CellPicture {
     }
 
     var servers: [ServerStatus] { Self.sorted(status.servers) }
+
+    var repair: RepairDiagnostics { diagnostics.repair }
+
+    func server(_ id: ServerID) -> ServerStatus? { indices[id].map { status.servers[$0] } }
+    func name(of id: ServerID) -> String { server(id).map { name(of: $0) } ?? "server \(id)" }
 
     /// By name, `chunkserver-2` before `chunkserver-10`.
     static func sorted(_ servers: [ServerStatus]) -> [ServerStatus] {
@@ -173,5 +186,35 @@ struct CellPicture {
             })
         view.rest(facts.resting.map(\.server), goal: Int(status.goal))
         return view
+    }
+}
+
+extension FileSystem {
+    /// Nil if the leader is of an older release.
+    func reply(to query: CellQuery) throws(CommandFailure) -> CellReply? {
+        do throws(FileError) {
+            return try self.query(query)
+        } catch {
+            guard error == .notSupported else { throw CommandFailure(file: error, "diagnostics") }
+            return nil
+        }
+    }
+
+    func diagnostics() throws(CommandFailure) -> CellDiagnostics {
+        guard case .diagnostics(let diagnostics) = try reply(to: .diagnostics) else {
+            return CellDiagnostics()
+        }
+        return diagnostics
+    }
+
+    /// Every client's key, address and faults; empty if the leader is of an older release.
+    func clientDetails() throws(CommandFailure) -> [ClientDetail] {
+        var all: [ClientDetail] = []
+        while case .clients(let page) = try reply(to: .clients(after: all.last?.session ?? .none)),
+            !page.isEmpty
+        {
+            all += page
+        }
+        return all
     }
 }

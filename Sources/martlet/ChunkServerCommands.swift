@@ -31,6 +31,11 @@ struct ChunkServerList: ParsableCommand {
         return picture.sets(on: server).isEmpty ? "drained" : "draining"
     }
 
+    private static func remarks(_ server: ServerStatus, _ picture: CellPicture) -> String {
+        (picture.repair.unreachable.contains(server.id) ? ", unreachable" : "")
+            + (picture.rest(of: server) == nil ? "" : ", maintenance")
+    }
+
     private static func text(_ picture: CellPicture) -> String {
         var rows = [
             ["CHUNK SERVER", "ID", "RACK", "STATE", "SETS", "USED", "CAPACITY", "USE", "TRASH"]
@@ -41,7 +46,8 @@ struct ChunkServerList: ParsableCommand {
             let percent = capacity == 0 ? 0 : Double(used) * 100 / Double(capacity)
             rows.append([
                 server.name, "\(server.id)", server.rack.isEmpty ? "-" : server.rack,
-                state(server, picture), "\(picture.sets(on: server).count)",
+                state(server, picture) + remarks(server, picture),
+                "\(picture.sets(on: server).count)",
                 Amounts.human(used), Amounts.human(capacity),
                 Amounts.decimal(percent, places: 1) + " %",
                 Amounts.human(picture.trash(on: server)),
@@ -66,6 +72,8 @@ struct ChunkServerList: ParsableCommand {
                 ("used", .unsigned(server.disks.reduce(0) { $0 + $1.used })),
                 ("capacity", .unsigned(server.disks.reduce(0) { $0 + $1.capacity })),
                 ("trash", .unsigned(picture.trash(on: server))),
+                ("maintenance_seconds_left", picture.rest(of: server).map(JSON.unsigned) ?? .null),
+                ("unreachable", .bool(picture.repair.unreachable.contains(server.id))),
                 (
                     "lost_disks",
                     .array(

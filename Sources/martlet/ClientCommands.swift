@@ -3,6 +3,7 @@
 import ArgumentParser
 import Base
 import Client
+import Wire
 
 struct ClientCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -12,11 +13,12 @@ struct ClientCommand: ParsableCommand {
 
 struct ClientList: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "list", abstract: "Show clients, and what they have for themselves.",
+        commandName: "list", abstract: "Show clients with their keys, addresses, locks and faults.",
         discussion: """
-            What others need of it is given back when they ask. Who is silent for 30 s has nothing \
-            any more. Changes of names and attributes that a mount made by itself are unsent for a \
-            moment; those that ended with a session are lost, and the mount's log tells of them.
+            DIRECTORIES counts the directories delegated to a client. A session expires after 30 s \
+            of silence. UNSENT counts metadata changes that the masters do not have yet, and LOST \
+            those that an expired session discarded. The mount's log names the LOST FILES. \
+            UNREACHABLE lists the chunk servers that the client cannot connect to.
             """)
 
     @OptionGroup var cell: CellOptions
@@ -29,32 +31,57 @@ struct ClientList: ParsableCommand {
         let clients = try attempt("client list") { () throws(FileError) in
             try fileSystem.clients()
         }
-        print(json ? Self.json(clients).encoded(indented: true) : Self.text(clients))
+        let details = Dictionary(try fileSystem.clientDetails().map { ($0.session, $0) }) { $1 }
+        let needsNames = details.values.contains { !$0.unreachable.isEmpty }
+        let picture = needsNames ? try CellPicture(fileSystem) : nil
+        let rows = clients.map { client in
+            let detail = details[client.session]
+            return Row(
+                client: client, detail: detail,
+                unreachable: detail?.unreachable.compactMap { picture?.name(of: $0) } ?? [])
+        }
+        print(
+            json
+                ? JSON.array(rows.map(\.json)).encoded(indented: true)
+                : table([Row.head] + rows.map(\.columns)))
     }
 
-    private static func text(_ clients: [ClientView]) -> String {
-        var rows = [["ID", "CLIENT", "HEARD", "DIRECTORIES", "LOCKS", "UNSENT", "LOST"]]
-        for client in clients {
-            rows.append([
+    private struct Row {
+        var client: ClientView
+        /// Nil if the leader is of an older release.
+        var detail: ClientDetail?
+        var unreachable: [String]
+
+        private var key: String? { detail.flatMap { $0.key.isEmpty ? nil : $0.key } }
+        private var address: String? { detail.flatMap { $0.address.isEmpty ? nil : $0.address } }
+
+        static let head = [
+            "ID", "CLIENT", "HEARD", "DIRECTORIES", "LOCKS", "UNSENT", "LOST", "LOST FILES", "KEY",
+            "ADDRESS", "UNREACHABLE",
+        ]
+        var columns: [String] {
+            let keyText = key?.shown ?? (detail == nil ? "-" : "(cell)")
+            return [
                 "\(client.session)", client.label.shown, "\(client.silence) s ago",
                 "\(client.directories)", "\(client.locks)", "\(client.backlog.unsent)",
-                "\(client.backlog.lost)",
+                "\(client.backlog.lost)", "\(detail?.lostFiles ?? 0)", keyText, address ?? "-",
+                unreachable.isEmpty ? "-" : abridged(unreachable),
+            ]
+        }
+        var json: JSON {
+            .object([
+                ("id", .string("\(client.session)")), ("client", .string(client.label)),
+                ("silent_seconds", .unsigned(UInt64(client.silence))),
+                ("directories", .unsigned(UInt64(client.directories))),
+                ("locks", .unsigned(UInt64(client.locks))),
+                ("unsent_changes", .unsigned(UInt64(client.backlog.unsent))),
+                ("lost_changes", .unsigned(UInt64(client.backlog.lost))),
+                ("lost_files", .unsigned(UInt64(detail?.lostFiles ?? 0))),
+                ("key", key.map(JSON.string) ?? .null),
+                ("address", address.map(JSON.string) ?? .null),
+                ("unreachable", .array(unreachable.map(JSON.string))),
             ])
         }
-        return table(rows)
-    }
-    private static func json(_ clients: [ClientView]) -> JSON {
-        .array(
-            clients.map { client in
-                .object([
-                    ("id", .string("\(client.session)")), ("client", .string(client.label)),
-                    ("silent_seconds", .unsigned(UInt64(client.silence))),
-                    ("directories", .unsigned(UInt64(client.directories))),
-                    ("locks", .unsigned(UInt64(client.locks))),
-                    ("unsent_changes", .unsigned(UInt64(client.backlog.unsent))),
-                    ("lost_changes", .unsigned(UInt64(client.backlog.lost))),
-                ])
-            })
     }
 }
 

@@ -75,7 +75,8 @@ struct CommandFailure: Error, Sendable {
         case .revoked:
             self.init(
                 .denied,
-                "this key was revoked, or its time is over: `martlet key new` makes another")
+                "this key was revoked, or its time is over: see `martlet key renew` and `key new`"
+            )
         case .session(let text):
             self.init(.unreachable, "the masters open no session: \(text)")
         }

@@ -42,45 +42,70 @@ struct EventsCommand: ParsableCommand {
 }
 
 extension CellEvent {
-    /// For people.
+    /// The event as one line of text.
     var text: String {
         let sets = count == 1 ? "1 set" : "\(count) sets"
-        let times = count == 1 ? "" : " (\(count) times)"
-        switch kind {
-        case .leader: return "master \(subject) leads" + times
-        case .newServer: return "\(name) is new"
-        case .serverStarted: return "\(name) started" + times
-        case .copiesLeft: return "\(sets) went on without \(name): it was down, or too slow"
-        case .copiesMade: return "\(sets) got a copy on \(name)"
-        case .clientLost: return "client \(subject) (\(name.shown)) is lost: its session ended"
-        case .drained: return "\(name) is drained"
-        case .undrained: return "\(name) is drained no more"
-        case .removed: return "\(name) was removed"
-        case .diskForgotten: return "disk \(subject) of \(name) was forgotten"
-        case .resting: return "\(name) is in maintenance"
-        case .restEnded: return "the maintenance of \(name) is over"
-        default: return ofCell + times
+        let name = name.shown
+        return switch kind {
+        case .copiesLeft: "\(sets) went on without \(name): it was down, or too slow"
+        case .copiesMade: "\(sets) got a copy on \(name)"
+        case .replicasRemoved: "\(sets) dropped a surplus replica on \(name)"
+        default: sentence(name) + (count == 1 ? "" : " (\(count) times)")
         }
     }
-    private var ofCell: String {
-        switch kind {
+    private func sentence(_ name: String) -> String {
+        let duration = Amounts.duration(subject)
+        return switch kind {
+        case .leader: "master \(subject) leads"
+        case .masterDown: "master \(subject) at \(name) is down"
+        case .masterUp: "master \(subject) at \(name) is back"
+        case .noQuorum: "no quorum from \(outageStart) to \(Amounts.local(time)) (\(duration))"
+        case .quorumRestored:
+            "no quorum from \(outageStart) (last log entry) or later to \(Amounts.local(time))"
+        case .clockJump:
+            "the clock of \(name) is \(duration) ahead; expiry times were postponed by as much"
+        case .newServer: "\(name) is new"
+        case .serverStarted: "\(name) started"
+        case .copyAbandoned: "a copy to \(name) made no progress and was abandoned"
+        case .clientLost: "the session of client \(subject) (\(name)) ended without an unmount"
+        case .clientEvicted: "client \(subject) was evicted"
+        case .drained: "\(name) is drained"
+        case .undrained: "the drain of \(name) was cancelled"
+        case .removed: "\(name) was removed"
+        case .diskForgotten: "disk \(subject) of \(name) was forgotten"
+        case .resting: "\(name) is in maintenance"
+        case .restEnded: "the maintenance of \(name) is over"
+        case .masterMaintenance: "master \(subject) is in maintenance"
+        case .masterMaintenanceEnded: "the maintenance of master \(subject) is over"
         case .planStarted: "plan \(subject) of moves began"
         case .planFinished: "plan \(subject) is done"
         case .planPaused: "plan \(subject) was paused"
-        case .planResumed: "plan \(subject) goes on"
+        case .planResumed: "plan \(subject) was resumed"
         case .planCancelled: "plan \(subject) was cancelled"
-        case .lossAccepted: "set \(subject) goes on without what is lost"
-        case .muted: "health says nothing of \(name) for \(Amounts.duration(subject))"
-        case .unmuted: "health speaks of \(name) again"
+        case .lossAccepted: "an operator accepted the data loss in set \(subject)"
+        case .muted: "health code \(name) was muted for \(duration)"
+        case .unmuted: "health code \(name) was unmuted"
+        case .setting where name == "balance":
+            subject == 0 ? "balance was turned off" : "balance was set to \(subject) %"
+        case .setting where name == "repair-delay": "repair-delay was set to \(duration)"
         case .setting: "\(name) was set to \(subject)"
         case .trashEmptied: "the trash was emptied"
         case .format: "all masters understand format \(subject) of the log"
-        case .adoption: "the sets of a dump were to go on"
+        case .adoption: "martlet meta adopt was run to bring the restored sets online"
         case .keyMade: "key \(name) was made"
-        case .keyRevoked: "key \(name) opens nothing any more"
+        case .keyRenewed:
+            "key \(name) was renewed " + (subject == 0 ? "without expiry" : "for \(duration)")
+        case .keyExpired: "key \(name) expired"
+        case .keyRevoked: "key \(name) was disabled and the sessions that used it were ended"
         case .joined: "a host joined by \(name)"
-        default: preconditionFailure("described above")
+        case .joinedFrom: "\(name.prefix { $0 != " " }) was used from\(name.drop { $0 != " " })"
+        case .rotationStarted: "key rotation started: servers accept the old and the new cell key"
+        case .rotationFinished: "key rotation finished: every running server accepts one cell key"
+        case .copiesLeft, .copiesMade, .replicasRemoved: preconditionFailure("counts sets")
         }
+    }
+    private var outageStart: String {
+        Amounts.local(time + .seconds(-Int64(UInt32(clamping: subject))))
     }
     var json: JSON {
         .object([

@@ -123,7 +123,7 @@ struct Health: ParsableCommand {
     private func showNoQuorum(_ reason: String) {
         let line = Line(
             code: .noQuorum, severity: .critical, cause: reason,
-            next: "start masters until a majority is up: martlet up DIR, or martlet master serve",
+            next: "start the masters that do not answer: " + HealthWords.startCommand("master"),
             subjects: [])
         print(json ? Self.json(.critical, [line], .null) : Self.text(.critical, [line]))
     }
@@ -229,7 +229,13 @@ extension CellPicture {
             .map(\.disk)
         facts.isLeaderNew = operations.leading < patience
         facts.justDown = status.servers.filter { !$0.isUp && $0.silence < patience }.map(\.id)
-        facts.justIdle = sets.filter { !$0.isServing && $0.idle < patience }.map(\.id)
+        // No program waits for a set without chunks, as long as new files have another one.
+        let hasAlternative = sets.contains { $0.isServing && !$0.isFull }
+        facts.justIdle = sets.filter {
+            !$0.isServing && ($0.idle < patience || $0.chunks == 0 && hasAlternative)
+        }.map(\.id)
+        facts.mastersInMaintenance = status.masters.filter { rest(of: $0) != nil }.map(\.id)
+        facts.diagnosed = diagnostics.findings
         let away = status.servers.filter { !$0.isUp && rest(of: $0) != nil }
         facts.resting = away.map(\.id)
         let waits = away.compactMap { rest(of: $0) }

@@ -9,26 +9,22 @@ struct HealthWords {
     let files: [DamagedFile]
 
     func subjects(_ finding: HealthFinding) -> [String] {
-        finding.masters.map { "master \($0)" } + finding.servers.map(name)
-            + finding.disks.map { picture.name(of: $0) } + finding.sets.map { "set \($0)" }
+        var names = finding.masters.map { "master \($0)" }
+        names += finding.servers.map { picture.name(of: $0) }
+        names += finding.disks.map { picture.name(of: $0) }
+        names += finding.sets.map { "set \($0)" }
+        var seen: Set<String> = []
+        return names
+            + picture.faults(finding.code).flatMap(\.subjects).filter { seen.insert($0).inserted }
     }
-    private func server(_ id: ServerID?) -> ServerStatus? {
-        picture.status.servers.first { $0.id == id }
-    }
-    private func name(_ id: ServerID) -> String {
-        server(id).map { picture.name(of: $0) } ?? "server \(id)"
-    }
+    private func server(_ id: ServerID?) -> ServerStatus? { id.flatMap { picture.server($0) } }
     private func set(_ id: SetID?) -> SetStatus? { picture.sets.first { $0.id == id } }
-    private func some(_ all: [String]) -> String {
-        all.prefix(4).joined(separator: ", ")
-            + (all.count > 4 ? " and \(all.count - 4) more" : "")
-    }
     private func service(of id: SetID?) -> String { set(id).map(picture.service) ?? "" }
 
     // MARK: Causes
 
     func cause(_ finding: HealthFinding) -> String {
-        let who = some(subjects(finding))
+        let who = abridged(subjects(finding))
         switch finding.code {
         case .noQuorum: return "no majority of the masters answers"
         case .masterDown:
@@ -43,9 +39,10 @@ struct HealthWords {
             return "the disk of \(who) has less than \(Amounts.human(2 * UInt64(Limits.segment))) "
                 + "free: without space for its log a master can't lead"
         case .serverDown:
-            return some(
+            return abridged(
                 finding.servers.map { id in
-                    name(id) + (server(id).map { ": " + CellPicture.silence(of: $0) } ?? "")
+                    picture.name(of: id)
+                        + (server(id).map { ": " + CellPicture.silence(of: $0) } ?? "")
                 })
         case .serverRefused:
             return "\(who): its disk is older than the masters remember, or a copy; nothing of it "
@@ -93,11 +90,11 @@ struct HealthWords {
         case .copyingBlocked:
             let reason = first?.task?.waits.map(picture.text) ?? service(of: first?.id)
             return "\(who) waits for \(reason)"
-        case .dataLost: return "no copy that is there has: " + some(lostBlocks)
+        case .dataLost: return "no available replica holds these blocks: " + abridged(lostBlocks)
         case .damagedRecords: return "\(finding.count) records on \(who) are damaged"
         case .copiesDisputed:
             return "\(finding.count) blocks on \(who) differ between copies, and nothing decides"
-        default: preconditionFailure("described elsewhere")
+        default: return abridged(picture.faults(finding.code).map(\.text), separator: "; ")
         }
     }
 
@@ -114,7 +111,7 @@ struct HealthWords {
         let set = finding.sets.first?.description ?? ""
         switch finding.code {
         case .noQuorum, .masterDown:
-            return "start it again: martlet up DIR, or martlet master serve on its host"
+            return "start it again: " + Self.startCommand("master")
         case .masterDamaged:
             return "its vote comes back within seconds; otherwise martlet master replace"
         case .masterDiskNearlyFull: return "make room on that disk, or martlet master replace"
@@ -152,12 +149,29 @@ struct HealthWords {
         case .dataLost: return nextForLost
         case .damagedRecords: return "martlet scrub status; if more come, replace \(disk)"
         case .copiesDisputed: return "martlet scrub status, and martlet verify PATH"
+        case .serverUnreachable:
+            return "open that port in the firewall, or correct the server's --listen address"
+        case .linkBroken, .clientCannotReach:
+            return "check the firewalls and routes between these hosts"
+        case .copyStalled:
+            return "martlet explain \(picture.repair.stalledCopies.first?.set.description ?? "SET")"
+        case .planStalled: return "martlet rebalance status; martlet rebalance cancel ends the plan"
+        case .clientLostWrites:
+            return "write the files again that the mount's log names; a remount clears this warning"
+        case .keyRotationUnfinished:
+            return "run martlet key rotate --finish if it has not been run, then copy the key file "
+                + "to these servers"
+        case .keyExpiring: return "martlet key renew NAME --for TIME, or martlet key revoke NAME"
         }
+    }
+
+    static func startCommand(_ service: String) -> String {
+        "systemctl start martlet-\(service) on the host (martlet up DIR for a local cell)"
     }
 
     /// `remove` is offered only of a server that nothing needs.
     private func nextForDown(_ servers: [ServerID]) -> String {
-        let start = "start it again: martlet up DIR, or martlet chunkserver serve on its host"
+        let start = "start it again: " + Self.startCommand("chunkserver")
         let free = servers.compactMap { server($0) }.first {
             $0.neededBy == nil && picture.sets(on: $0).isEmpty
         }
@@ -170,7 +184,7 @@ struct HealthWords {
         let lost = files.filter(\.isLost)
         let absent = Set(lost.flatMap(\.absent)).sorted().map { picture.name(of: $0) }
         let start =
-            absent.isEmpty ? "" : "start \(some(absent)), which may have it; otherwise "
+            absent.isEmpty ? "" : "start \(abridged(absent)), which may have it; otherwise "
         let sets = Set(lost.compactMap(\.set)).sorted().map(\.description)
         return start + "restore the file from a backup (martlet put --force), or go on without "
             + "the block: martlet set accept-loss \(sets.first ?? "SET")"

@@ -1,4 +1,4 @@
-// `martlet maintenance start|end|status`: chunk servers that may be away for a while.
+// `martlet maintenance start|end|status`: hosts and servers that may be down for a while.
 
 import ArgumentParser
 import Base
@@ -8,13 +8,13 @@ import Wire
 struct MaintenanceCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "maintenance",
-        abstract: "Stop chunk servers for a while without copies being made for them.",
+        abstract: "Stop hosts or servers for a while without repairs or health warnings.",
         subcommands: [MaintenanceStart.self, MaintenanceEnd.self, MaintenanceStatus.self])
 }
 
 struct MaintenanceStart: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "start", abstract: "Say that chunk servers may be away for a while.",
+        commandName: "start", abstract: "Announce that hosts or servers may be down for a while.",
         discussion: """
             No copies are made because of them, health does not complain, and nothing new goes \
             there, if enough others are there. Refused where reads or writes would wait without \
@@ -22,7 +22,7 @@ struct MaintenanceStart: ParsableCommand {
             same.
             """)
 
-    @Argument(help: "Chunk servers, by name or id; NAME/2 is one disk of several.")
+    @Argument(help: "HOST (with its master), master-N, or a chunk server's name or id.")
     var servers: [String]
     @Option(name: .customLong("for"), help: "How long: 45m, 2h.")
     var time = "30m"
@@ -37,33 +37,33 @@ struct MaintenanceStart: ParsableCommand {
         }
         let fileSystem = try cell.connect("maintenance start")
         defer { fileSystem.close() }
-        var (wanted, away): ([ServerStatus], [ServerStatus]) = ([], [])
+        var away: [ServerStatus] = []
         let (picture, problems) = try CellPicture.stopping(fileSystem) {
             (picture) throws(CommandFailure) in
-            wanted = try picture.servers(named: servers)
-            // Whoever is in maintenance already may be away at the same time.
-            away = picture.servers.filter { server in
-                wanted.contains(server) || picture.rest(of: server) != nil
-            }
+            let wanted = try MaintenanceTargets(servers, in: picture).servers
+            // Servers that are already in maintenance may be down at the same time.
+            away = picture.servers.filter { wanted.contains($0) || picture.rest(of: $0) != nil }
             return away
         }
-        if let first = problems.first, !force {
-            throw CommandFailure(.refusedAsUnsafe, picture.text(first, problems.count, away))
-        }
-        try carryOut(wanted, fileSystem) { .rest($0, seconds: seconds) }
+        var targets = try MaintenanceTargets(servers, in: picture)
+        let problem =
+            problems.first.map { picture.text($0, problems.count, away) }
+            ?? targets.quorumProblem(in: picture)
+        if let problem, !force { throw CommandFailure(.refusedAsUnsafe, problem) }
+        targets.restrict(toFormat: picture.facts.format)
+        try carryOut(targets.operation(seconds: seconds), targets.names, fileSystem)
         print(
-            "\(wanted.map(\.name).joined(separator: ", ")): in maintenance for "
-                + "\(Amounts.duration(UInt64(seconds))); "
-                + (problems.isEmpty ? "reads and writes go on without" : "reads or writes may wait")
-        )
+            "\(targets.names): in maintenance for \(Amounts.duration(UInt64(seconds))); "
+                + (problem == nil
+                    ? "reads and writes go on during the downtime" : "reads or writes may wait"))
     }
 }
 
 struct MaintenanceEnd: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "end", abstract: "Say that chunk servers are back, or stay away.")
+        commandName: "end", abstract: "End the maintenance of hosts or servers.")
 
-    @Argument(help: "Chunk servers, by name or id; all that are in maintenance if none is named.")
+    @Argument(help: "As for `maintenance start`; by default, everything in maintenance.")
     var servers: [String] = []
     @OptionGroup var cell: CellOptions
 
@@ -71,19 +71,19 @@ struct MaintenanceEnd: ParsableCommand {
         let fileSystem = try cell.connect("maintenance end")
         defer { fileSystem.close() }
         let picture = try CellPicture(fileSystem)
-        let wanted =
+        var targets =
             servers.isEmpty
-            ? picture.servers.filter { picture.rest(of: $0) != nil }
-            : try picture.servers(named: servers)
-        guard !wanted.isEmpty else { return print("no chunk server is in maintenance") }
-        try carryOut(wanted, fileSystem) { .rest($0, seconds: 0) }
-        print("\(wanted.map(\.name).joined(separator: ", ")): no maintenance")
+            ? MaintenanceTargets(current: picture) : try MaintenanceTargets(servers, in: picture)
+        guard !targets.isEmpty else { return print("no chunk server is in maintenance") }
+        targets.restrict(toFormat: picture.facts.format)
+        try carryOut(targets.operation(seconds: 0), targets.names, fileSystem)
+        print("\(targets.names): no maintenance")
     }
 }
 
 struct MaintenanceStatus: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "status", abstract: "Show which chunk servers are in maintenance.")
+        commandName: "status", abstract: "Show which servers are in maintenance.")
 
     @OptionGroup var cell: CellOptions
     @Flag(help: "Print JSON.")
@@ -93,45 +93,74 @@ struct MaintenanceStatus: ParsableCommand {
         let fileSystem = try cell.connect("maintenance status")
         defer { fileSystem.close() }
         let picture = try CellPicture(fileSystem)
-        let resting = picture.servers.compactMap { server in
-            picture.rest(of: server).map { (server, $0) }
-        }
+        let (servers, masters) = (picture.serverMaintenance, picture.masterMaintenance)
         guard !json else {
-            let list = resting.map { server, seconds in
-                JSON.object([
-                    ("id", .string("\(server.id)")), ("name", .string(server.name)),
-                    ("up", .bool(server.isUp)), ("seconds_left", .unsigned(seconds)),
-                ])
-            }
             return print(
-                JSON.object([("schema", .integer(1)), ("maintenance", .array(list))])
-                    .encoded(indented: true))
+                JSON.object([
+                    ("schema", .integer(1)), ("maintenance", .array(servers.map(\.json))),
+                    ("masters", .array(masters.map(\.json))),
+                ]).encoded(indented: true))
         }
-        guard !resting.isEmpty else { return print("no chunk server is in maintenance") }
-        print(
-            table(
-                [["CHUNK SERVER", "STATE", "LEFT"]]
-                    + resting.map { server, seconds in
-                        [
-                            picture.name(of: server), server.isUp ? "up" : "down",
-                            Amounts.duration(seconds),
-                        ]
-                    }))
+        let rows = (servers + masters).map {
+            [$0.shownName, $0.isUp ? "up" : "down", Amounts.duration($0.secondsLeft)]
+        }
+        guard !rows.isEmpty else { return print("no chunk server is in maintenance") }
+        print(table([["SERVER", "STATE", "LEFT"]] + rows))
+    }
+}
+
+/// A chunk server or master in maintenance.
+private struct MaintenanceRow {
+    var id: String
+    var name: String
+    /// Includes the id if the name is ambiguous.
+    var shownName: String
+    var isUp: Bool
+    var secondsLeft: UInt64
+
+    var json: JSON {
+        .object([
+            ("id", .string(id)), ("name", .string(name)), ("up", .bool(isUp)),
+            ("seconds_left", .unsigned(secondsLeft)),
+        ])
     }
 }
 
 extension CellPicture {
-    /// For how many seconds more a server is in maintenance; nil: it is not.
+    /// The seconds left of a server's maintenance; nil if it is not in maintenance.
     func rest(of server: ServerStatus) -> UInt64? {
-        guard let rest = facts.resting.first(where: { $0.server == server.id }),
-            rest.until > facts.time
-        else { return nil }
-        return UInt64((rest.until - facts.time).wholeSeconds)
+        secondsLeft(facts.resting.first { $0.server == server.id }?.until)
     }
-    /// For people who wonder why nothing is repaired.
+    func rest(of master: MasterStatus) -> UInt64? {
+        secondsLeft(diagnostics.policy.maintenance.first { $0.master == master.id }?.until)
+    }
+    private func secondsLeft(_ end: Timestamp?) -> UInt64? {
+        guard let end, end > facts.time else { return nil }
+        return UInt64((end - facts.time).wholeSeconds)
+    }
+
+    fileprivate var serverMaintenance: [MaintenanceRow] {
+        servers.compactMap { server in
+            rest(of: server).map {
+                MaintenanceRow(
+                    id: "\(server.id)", name: server.name, shownName: name(of: server),
+                    isUp: server.isUp, secondsLeft: $0)
+            }
+        }
+    }
+    fileprivate var masterMaintenance: [MaintenanceRow] {
+        status.masters.compactMap { master in
+            rest(of: master).map {
+                MaintenanceRow(
+                    id: "\(master.id)", name: master.name, shownName: master.name,
+                    isUp: master.isUp, secondsLeft: $0)
+            }
+        }
+    }
+    /// The line of `status` and `health` that lists everything in maintenance.
     var restingServers: String? {
-        let names = servers.compactMap { server in
-            rest(of: server).map { "\(name(of: server)) for \(Amounts.duration($0)) more" }
+        let names = (serverMaintenance + masterMaintenance).map {
+            "\($0.shownName) for \(Amounts.duration($0.secondsLeft)) more"
         }
         return names.isEmpty ? nil : "maintenance   " + names.joined(separator: ", ")
     }

@@ -91,6 +91,9 @@ extension CommandFailure {
         self.init(error)
         guard status == .unreachable else { return }
         let masters = MasterAnswers(target)
+        if case .unreachable(let reason) = error, !masters.up.isEmpty {
+            message = "the cell has no leader: \(reason)"
+        }
         message = ([message, masters.summary] + masters.lines).joined(separator: "\n")
     }
 }

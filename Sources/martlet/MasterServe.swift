@@ -26,17 +26,17 @@ struct MasterServe: ParsableCommand {
     var id: UInt16
     @Option(help: "All masters, this one too: ID=HOST:PORT[@SOCKET],…")
     var peers: String
-    @Flag(help: "It comes to a cell that is there: `martlet master add` names it next.")
+    @Flag(help: "Join an existing cell. Run `martlet master add` afterwards.")
     var join = false
-    @Option(help: "Copies of all data.")
-    var goal = 3
+    @Option(help: "Replicas per chunk in a new cell (default: 3). See `martlet settings goal`.")
+    var goal: Int?
     @Option(help: "Owner of the root directory of a new cell: USER:GROUP, as numbers.")
     var owner = "0:0"
-    @Option(help: "Hours until what a disk kept of sets that it left by a failure is emptied.")
-    var trashHours = 24
+    @Option(help: "Hours that a new cell keeps stray replicas after a failure (default: 24).")
+    var trashHours: Int?
     @Option(
         help: ArgumentHelp("Seconds without a member before it is replaced.", visibility: .hidden))
-    var repairDelay = Limits.repairDelay.nanoseconds / 1_000_000_000
+    var repairDelay: Int64?
     @Option(help: ArgumentHelp("Entries of the log between snapshots.", visibility: .hidden))
     var snapshotEntries = Limits.snapshotEntries
     @Flag(
@@ -46,13 +46,13 @@ struct MasterServe: ParsableCommand {
     @OptionGroup var server: ServeOptions
 
     func validate() throws {
-        if !(1...Limits.members).contains(goal) {
+        if let goal, !(1...Limits.members).contains(goal) {
             throw ValidationError("--goal must be from 1 to \(Limits.members)")
         }
-        if !(0...8_760).contains(trashHours) {
+        if let trashHours, !(0...Int(CellPolicy.maximumTrashHours)).contains(trashHours) {
             throw ValidationError("--trash-hours is a number of hours, 0 to 8760")
         }
-        if !(0...86_400).contains(repairDelay) {
+        if let repairDelay, !(0...86_400).contains(repairDelay) {
             throw ValidationError("--repair-delay is a number of seconds, 0 to 86400")
         }
         if snapshotEntries == 0 { throw ValidationError("--snapshot-entries is at least 1") }
@@ -69,8 +69,10 @@ struct MasterServe: ParsableCommand {
         try DiskFolder.check(disk, isOf: .master(id), in: cell)
         let logger = Logger(label: "master-\(id)")
         noteDoubts(masters.first { $0.id == id }?.address.network, logger)
-        let owner = owner.split(separator: ":").compactMap { UInt32($0) }
-        guard owner.count == 2 else { throw CommandFailure(.usage, "--owner must be USER:GROUP") }
+        let owner = owner.split(separator: ":", omittingEmptySubsequences: false).map { UInt32($0) }
+        guard owner.count == 2, let user = owner[0], let group = owner[1] else {
+            throw CommandFailure(.usage, "--owner must be USER:GROUP, as numbers")
+        }
         var random = SystemRandomNumberGenerator()
         try LocalFile.makeDirectories(disk)
         var configuration = server.configuration(
@@ -78,15 +80,19 @@ struct MasterServe: ParsableCommand {
             disk: disk)
         let pages = WebPages(
             masters: masters.map(\.address.network),
-            keyPath: LocalFile.absolute(CellOptions.keyPath(server.key) ?? ""), keys: keys)
+            keyPath: keyPath, keys: keys)
         configuration.pages = { pages.answer($0, $1) }
-        let master = MasterConfiguration(
-            cell: cell, id: id, masters: masters, isJoining: join, goal: goal,
+        var master = MasterConfiguration(
+            cell: cell, id: id, masters: masters, isJoining: join, goal: goal ?? 3,
             disk: DiskID(rawValue: random.next()), seed: random.next(),
             secret: randomBytes(32),
-            segmentSize: server.segmentBytes, rootUser: owner[0], rootGroup: owner[1],
-            repairDelay: .seconds(repairDelay), trashTime: .seconds(Int64(trashHours) * 3_600),
+            segmentSize: server.segmentBytes, rootUser: user, rootGroup: group,
+            repairDelay: repairDelay.map(Interval.seconds) ?? Limits.repairDelay,
+            trashTime: trashHours.map { .seconds(Int64($0) * 3_600) } ?? Limits.trashTime,
             snapshotEntries: snapshotEntries)
+        if goal != nil { master.explicitOptions.append(.goal) }
+        if trashHours != nil { master.explicitOptions.append(.trashHours) }
+        if repairDelay != nil { master.explicitOptions.append(.repairDelay) }
         do throws(NodeError) {
             let running = try MasterServer.start(
                 configuration, master, logger: logger,
@@ -98,6 +104,13 @@ struct MasterServe: ParsableCommand {
             logger.critical("\(error)")
             throw CommandFailure(.failed, "master \(id): \(error)")
         }
+    }
+
+    /// The absolute path of the key file. Its symbolic links stay unresolved, because an update of
+    /// a Kubernetes Secret redirects them and deletes their old target.
+    private var keyPath: String {
+        let path = CellOptions.keyPath(server.key) ?? ""
+        return path.hasPrefix("/") ? path : LocalFile.absolute(".") + "/" + path
     }
 
     /// Where the others look for this master and where it listens may differ on purpose.

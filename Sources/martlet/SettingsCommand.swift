@@ -9,6 +9,9 @@ struct SettingsCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "settings", abstract: "Show or change what holds for the whole cell.",
         discussion: """
+            goal N: replicas per chunk, 1 to \(Limits.members), for existing data too. The command \
+            waits until all sets have them. Lowering the goal asks for confirmation.
+            trash-hours N: how long a disk keeps a replica that left its set after a failure.
             journal on|off: mounts change new directories by themselves. With it, which is how new \
             cells begin, a change that nobody else sees is on disk within a second, and at once \
             with fsync; without it, each is on disk when its call returns.
@@ -22,11 +25,16 @@ struct SettingsCommand: ParsableCommand {
         case journal
         case repairDelay = "repair-delay"
         case balance
+        case goal
+        case trashHours = "trash-hours"
     }
-    @Argument(help: "journal, repair-delay or balance.")
+    @Argument(help: "goal, trash-hours, journal, repair-delay or balance.")
     var name: Name?
     @Argument(help: "The new value.")
     var value: String?
+    @Flag(help: "Lower the goal without asking.")
+    var yes = false
+    @OptionGroup var wait: WaitOptions
     @OptionGroup var cell: CellOptions
     @Flag(help: "Print JSON.")
     var json = false
@@ -37,26 +45,49 @@ struct SettingsCommand: ParsableCommand {
         }
         let fileSystem = try cell.connect("settings")
         defer { fileSystem.close() }
-        if let change, let name { try carryOut(change, name.rawValue, fileSystem) }
-        let operations = try attempt("settings") { () throws(FileError) in
-            try fileSystem.operations()
+        if case .setGoal(let goal) = change {
+            let change = GoalChange(goal: goal, fileSystem: fileSystem)
+            if !yes { try change.confirm() }
+            try carryOut(.setGoal(goal), "goal", fileSystem)
+            // `martlet up` passes the folder's goal to the masters that it starts.
+            if let folder = try cell.folder() {
+                var description = try folder.description()
+                description.goal = Int(goal)
+                try folder.write(description)
+            }
+            try change.awaitCompletion(wait)
+        } else if let change, let name {
+            try carryOut(change, name.rawValue, fileSystem)
         }
-        let settings = try CellPicture.facts(of: fileSystem).settings
-        let delay =
-            settings.repairDelay.map { UInt64($0) }
-            ?? UInt64(Limits.repairDelay.wholeSeconds)
+        show(try CellPicture(fileSystem))
+    }
+
+    private func show(_ picture: CellPicture) {
+        let (settings, goal) = (picture.facts.settings, picture.status.goal)
+        // A leader of an older release does not report its policy.
+        let policy = picture.diagnostics.policy.isSeeded ? picture.diagnostics.policy : nil
+        let delay = UInt64(
+            settings.repairDelay ?? (policy?.initialRepairDelay ?? Limits.repairDelay).wholeSeconds)
+        let trashHours = policy.map { UInt64($0.trashTime.wholeSeconds / 3_600) }
         let balance = settings.balance ?? Limits.balancePercent
+        let pending = picture.sets.count { $0.configuration.members.count != Int(goal) }
         guard !json else {
             return print(
                 JSON.object([
-                    ("schema", .integer(1)), ("journal", .bool(operations.usesJournals)),
+                    ("schema", .integer(1)), ("journal", .bool(picture.operations.usesJournals)),
                     ("repair_delay", .unsigned(delay)), ("balance", .unsigned(UInt64(balance))),
+                    ("goal", .unsigned(UInt64(goal))),
+                    ("sets_not_at_goal", .unsigned(UInt64(pending))),
+                    ("trash_hours", trashHours.map(JSON.unsigned) ?? .null),
                 ]).encoded(indented: true))
         }
+        let progress = " (\(picture.sets.count - pending) of \(picture.sets.count) sets are at it)"
         let values: [(Name, String)] = [
-            (.journal, operations.usesJournals ? "on" : "off"),
+            (.journal, picture.operations.usesJournals ? "on" : "off"),
             (.repairDelay, Amounts.duration(delay)),
             (.balance, balance == 0 ? "off" : "\(balance) %"),
+            (.goal, "\(goal)" + (pending > 0 && name == nil ? progress : "")),
+            (.trashHours, trashHours?.description ?? "unknown"),
         ]
         if let name {
             print(values.first { $0.0 == name }?.1 ?? "")
@@ -69,6 +100,19 @@ struct SettingsCommand: ParsableCommand {
         _ name: Name, _ value: String
     ) throws(CommandFailure) -> Operation {
         switch name {
+        case .goal:
+            guard let goal = UInt8(value), (1...Limits.members).contains(Int(goal)) else {
+                throw CommandFailure(
+                    .usage, "goal must be from 1 to \(Limits.members), not '\(value)'")
+            }
+            return .setGoal(goal)
+        case .trashHours:
+            let most = CellPolicy.maximumTrashHours
+            guard let hours = UInt32(value), hours <= most else {
+                throw CommandFailure(
+                    .usage, "trash-hours must be from 0 to \(most), not '\(value)'")
+            }
+            return .setTrashHours(hours)
         case .journal:
             guard ["on", "off"].contains(value) else {
                 throw CommandFailure(.usage, "journal is on or off, not '\(value)'")

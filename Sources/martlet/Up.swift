@@ -32,7 +32,7 @@ struct Up: ParsableCommand {
     var chunkservers: Int?
     @Option(help: "Disks of each chunk server, for a new cell: folders below DIR (1).")
     var disks: Int?
-    @Option(help: "Copies of all data, 1 to 9 (3 by default).")
+    @Option(help: "Replicas per chunk in a new cell, 1 to 9 (3 by default).")
     var goal: Int?
     @Option(help: "Mount the cell there.")
     var mount: String?
@@ -215,7 +215,12 @@ struct Sizing {
                 "the cell has \(old.masters.count) masters; martlet master add and remove change "
                     + "that")
         }
-        try same(goal, old.goal, "--goal")
+        if let goal, goal != old.goal {
+            throw CommandFailure(
+                .usage,
+                "--goal applies to a new cell only, and this cell has goal \(old.goal): change it "
+                    + "with martlet settings goal \(goal)")
+        }
         try same(disks, old.disks, "--disks")
         try same(segmentSize, old.segmentSize ?? 0, "--segment-size")
         try same(capacity, old.capacity ?? 0, "--capacity")

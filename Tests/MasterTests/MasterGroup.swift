@@ -118,6 +118,9 @@ final class MasterGroup {
     /// Answers by request id.
     private(set) var replies: [UInt64: MetadataReply] = [:]
     private(set) var alarms: [String] = []
+    private(set) var logLines: [String] = []
+    /// Changes the options of the masters that start from now on.
+    var adjust: (inout MasterConfiguration) -> Void = { _ in }
     private(set) var halts: [String] = []
     var servers: [FakeServer] = []
     /// The number of the key with which clients come.
@@ -167,15 +170,16 @@ final class MasterGroup {
                 address: PeerAddress(network: "127.0.0.1:\(9_000 + index)", socket: "", machine: "")
             )
         }
-        cores[index] = MasterCore(
-            MasterConfiguration(
-                cell: CellID(high: 1, low: 2), id: MasterID(rawValue: UInt16(index + 1)),
-                masters: addresses, goal: goal,
-                disk: DiskID(rawValue: UInt64(index + 100) + 1_000 * wipes),
-                seed: UInt64(now.nanoseconds) + UInt64(index), segmentSize: segmentSize,
-                rootMode: rootModes[index], repairDelay: repairDelay, trashTime: trashTime,
-                balancePause: .seconds(1), balanceBytes: balanceBytes,
-                snapshotEntries: snapshotEntries))
+        var configuration = MasterConfiguration(
+            cell: CellID(high: 1, low: 2), id: MasterID(rawValue: UInt16(index + 1)),
+            masters: addresses, goal: goal,
+            disk: DiskID(rawValue: UInt64(index + 100) + 1_000 * wipes),
+            seed: UInt64(now.nanoseconds) + UInt64(index), segmentSize: segmentSize,
+            rootMode: rootModes[index], repairDelay: repairDelay, trashTime: trashTime,
+            balancePause: .seconds(1), balanceBytes: balanceBytes,
+            snapshotEntries: snapshotEntries)
+        adjust(&configuration)
+        cores[index] = MasterCore(configuration)
         mail[index] = [.start(disks[index].inventory)]
         // An older program as leader would not know of newer formats.
         connect(index, index)
@@ -303,7 +307,9 @@ final class MasterGroup {
         case .halt(let reason):
             halts.append(reason)
             cores[index] = nil
-        case .report(let text, let isAlarm): if isAlarm { alarms.append(text) }
+        case .report(let text, let isAlarm):
+            logLines.append(text)
+            if isAlarm { alarms.append(text) }
         case .address, .measured: break
         }
     }
@@ -350,6 +356,7 @@ final class MasterGroup {
     func deliver(_ frame: Frame, from: Peer, to index: Int) {
         mail[index].append(.frame(from: from, frame))
     }
+    func deliver(_ event: NodeEvent, to index: Int) { mail[index].append(event) }
     /// Delivers all that was held, at once and in order.
     func release() {
         for (from, to, frame) in held { deliver(frame, from: from, to: to) }

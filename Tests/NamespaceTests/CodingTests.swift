@@ -62,12 +62,18 @@ private let samples: [Command.Action] = {
             configuration, base: Epoch(rawValue: 5),
             incarnations: [disk.incarnation, disk.incarnation]),
         .operate(.drain(server.id, isDraining: true)), .confirmFences(9),
+        .seedPolicy(CellPolicy(goal: 2, trashTime: .seconds(3), initialRepairDelay: .seconds(4))),
+        .recordRootOwner(user: 1, group: 2, changed: Timestamp(nanoseconds: 3)),
+        .postponeDeadlines(.seconds(9)), .record(.masterDown, subject: 2, name: "a:1"),
+        .skipMove(plan: 7, configuration.set),
     ]
 }()
 
 private let operations: [Operation] = [
     .drain(ServerID(rawValue: 3), isDraining: true), .removeServer(ServerID(rawValue: 4)),
     .removeDisk(DiskID(rawValue: 5)),
+    .setGoal(2), .setTrashHours(3), .maintainMaster(MasterID(rawValue: 2), seconds: 4),
+    .renewKey("key", seconds: 5),
     .acceptLoss(
         SetID(rawValue: 6), Epoch(rawValue: 7), members: [DiskID(rawValue: 8)],
         primary: DiskID(rawValue: 8)),

@@ -39,6 +39,36 @@ extension Cell {
         cell.expectEqualTwins()
     }
 
+    @Test("Recording the root's owner does not undo a concurrent chown")
+    func rootOwnerRace() throws {
+        var cell = Cell.new()
+        cell.expect(.done, .seedPolicy(CellPolicy(goal: 3)))
+        let outdated = try #require(cell.namespace.rootOwnerCommand)
+        var changes = AttributeChanges()
+        changes.user = 77
+        cell.succeeds(.setAttributes(.root, changes))
+        cell.expect(.conflict, outdated)
+        let current = try #require(cell.namespace.rootOwnerCommand)
+        cell.expect(.done, current)
+        #expect(cell.attributes(.root)?.user == 77 && cell.namespace.rootOwnerCommand == nil)
+    }
+
+    @Test("A seed raises an inferred goal, and never changes a goal that an operator set")
+    func seeds() {
+        var cell = Cell.new()
+        cell.expect(.done, .seedPolicy(CellPolicy(goal: 2, trashTime: .seconds(1))))
+        cell.expect(.conflict, .seedPolicy(CellPolicy(goal: 1)))
+        cell.expect(.done, .seedPolicy(CellPolicy(goal: 3)))
+        #expect(cell.namespace.policy == CellPolicy(goal: 3, trashTime: .seconds(1)))
+        #expect(cell.operate(.setGoal(2)) == .done)
+        cell.expect(.conflict, .seedPolicy(CellPolicy(goal: 3)))
+        #expect(cell.operate(.maintainMaster(MasterID(rawValue: 1), seconds: 5)) == .done)
+        #expect(cell.namespace.awaitsEnds)
+        cell.pass(seconds: 6)
+        #expect(cell.namespace.policy.maintenance.isEmpty)
+        cell.expectEqualTwins()
+    }
+
     @Test("Maintenance and muted codes end by themselves, or when it is said")
     func rests() throws {
         var cell = Cell.new()

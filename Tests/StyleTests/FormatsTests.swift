@@ -11,7 +11,7 @@ func formatRows() throws {
         ServerReport.fields.shape, ServerOrders.fields.shape, CellStatus.fields.shape,
         SetMap.fields.shape, CellOperations.fields.shape, CellFacts.fields.shape,
         CellEvent.fields.shape, Measures.fields.shape, ClientKey.fields.shape,
-        PermitSecret.fields.shape,
+        PermitSecret.fields.shape, CellDiagnostics.fields.shape, ClientReport.fields.shape,
     ]
     while let shape = waiting.popLast() {
         switch shape {

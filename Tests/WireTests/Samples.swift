@@ -256,6 +256,9 @@ extension Samples {
             .unshare(list { $0.name() }, through: number()), .clients(after: name()),
             .content(name(), after: number()), .facts, .events(after: number()),
             .keys, .permits(list { $0.chunk() }),
+            .cell(.diagnostics), .cell(.clients(after: name())), .cell(.expiredKeys),
+            .cell(.status(after: flag() ? name() : nil)), .report(listed(ClientReport.self)),
+            .openForWriting(name()), .writing(list { $0.name() }), .flushed(list { $0.name() }),
             .awaitLock(lock(), atMost: Interval(nanoseconds: Int64(random.below(9)))),
         ]
     }
@@ -323,7 +326,7 @@ extension Samples {
         ]
     }
     mutating func replies() -> [MetadataReply] {
-        outcomes().map(MetadataReply.outcome) + [
+        outcomes().map(MetadataReply.outcome) + version6Replies() + [
             .notLeader(flag() ? name() : nil, membership()), .bytes(bytes()),
             .names(list { $0.bytes() }), .directory(list { $0.entry() }, atEnd: flag()),
             .sets(list { $0.view() }),
@@ -345,6 +348,18 @@ extension Samples {
                 }), .facts(listed(CellFacts.self)), .events(list { $0.listed(CellEvent.self) }),
             .keys(list { $0.listed(ClientKey.self) }), .permits(list { $0.permit() }),
             .permitted(list { $0.permit() }, .outcome(.done)),
+        ]
+    }
+    private mutating func version6Replies() -> [MetadataReply] {
+        [
+            .cell(.diagnostics(listed(CellDiagnostics.self))),
+            .cell(.clients(list { $0.listed(ClientDetail.self) })),
+            .cell(.expiredKeys(list { $0.listed(ClientKey.self) })),
+            .cell(.status(listed(CellStatus.self), isLast: flag())),
+            .grant(
+                SpaceGrant(
+                    bytes: number(), excludedDisks: list { $0.name() }, sets: list { $0.view() })),
+            .flush(list { $0.name() }), .delegated(attributes()),
         ]
     }
     mutating func mark() -> SnapshotMark {

@@ -1,0 +1,75 @@
+// The leader's answers to `CellQuery`.
+
+import Base
+import Namespace
+import Node
+import Wire
+
+extension MasterCore {
+    /// Health warns this long before a client key expires.
+    private static let expiryWarning = Interval.seconds(7 * 86_400)
+
+    func answer(_ query: CellQuery) -> CellReply {
+        switch query {
+        case .diagnostics: .diagnostics(diagnostics)
+        case .clients(let last):
+            .clients(namespace.clients(after: last).map { detail(of: $0.session, $0.label) })
+        case .expiredKeys: .expiredKeys(namespace.expiredKeys)
+        case .status(let last): .page(of: status, after: last)
+        }
+    }
+
+    /// Remembers where a session connects from. The use of a join token becomes an event.
+    mutating func noteHost(of session: SessionID, _ address: ReplyAddress) {
+        guard case .client(let connection) = address.peer,
+            let host = surroundings.clientHosts[connection],
+            namespace.hasSession(session), namespace.grant(of: session) == address.grant,
+            lead?.sessionHosts.updateValue(host, forKey: session) == nil,
+            let key = namespace.key(of: session), key.isToken
+        else { return }
+        record(.joinedFrom, name: "\(key.name) \(host)")
+    }
+
+    /// The running servers that accept two cell keys.
+    var keyRotation: KeyRotation {
+        var masters = surroundings.keys.count > 1 ? [configuration.id] : []
+        var servers: [ServerID] = []
+        for peer in surroundings.rotatingPeers {
+            if case .master(let master) = peer { masters.append(master) }
+            if case .server(let server) = peer { servers.append(server) }
+        }
+        return KeyRotation(masters: masters.sorted(), servers: servers.sorted())
+    }
+
+    private var diagnostics: CellDiagnostics {
+        let clients = namespace.sessionViews.map { detail(of: $0.id, $0.label) }
+        // If the list is truncated, both kinds of fault must remain in it.
+        let lost = clients.filter { $0.lostFiles > 0 }.prefix(CellDiagnostics.clientLimit / 2)
+        let blocked = clients.filter { !$0.unreachable.isEmpty && !lost.contains($0) }
+        return CellDiagnostics(
+            policy: effectivePolicy, rotation: keyRotation,
+            expiringKeys: expiringKeys(usedBy: clients), clients: lost + blocked)
+    }
+
+    private func detail(of session: SessionID, _ label: String) -> ClientDetail {
+        let report = lead?.reports[session] ?? ClientReport()
+        return ClientDetail(
+            session: session, label: label, key: namespace.key(of: session)?.name ?? "",
+            address: lead?.sessionHosts[session] ?? "", keyFingerprints: report.keyFingerprints,
+            unreachable: report.unreachable, lostFiles: report.lostFiles,
+            lostPaths: report.lostPaths)
+    }
+
+    /// The most urgent key comes first.
+    private func expiringKeys(usedBy clients: [ClientDetail]) -> [ExpiringKey] {
+        let sessions = Dictionary(clients.map { ($0.key, 1 as UInt32) }, uniquingKeysWith: +)
+        let keys = namespace.clientKeys.filter {
+            !$0.isToken && $0.hasEnded(at: logTime + Self.expiryWarning)
+        }
+        return keys.sorted { $0.until < $1.until }.map { key in
+            ExpiringKey(
+                name: key.name, seconds: (key.until - logTime).wholeSeconds,
+                sessions: sessions[key.name] ?? 0)
+        }
+    }
+}

@@ -1,0 +1,95 @@
+// The replicated cell policy as a master uses and seeds it (decision 0037).
+//
+// Invariant: until an operator confirms the goal, it is at least the number of replicas that the
+// existing data had. An upgrade or a restore therefore never removes a replica.
+
+import Base
+import Namespace
+import Node
+import Wire
+
+/// A master option that only seeds the cell policy.
+package enum SeedOption: Hashable, Sendable {
+    case goal, trashHours, repairDelay
+}
+
+extension MasterCore {
+    /// Replicas per chunk.
+    var goal: Int {
+        let policy = namespace.policy
+        if policy.isGoalConfirmed { return Int(policy.goal) }
+        return max(policy.isSeeded ? Int(policy.goal) : configuration.goal, lead?.inferredGoal ?? 1)
+    }
+    var trashTime: Interval {
+        namespace.policy.isSeeded ? namespace.policy.trashTime : configuration.trashTime
+    }
+    var initialRepairDelay: Interval {
+        namespace.policy.isSeeded ? namespace.policy.initialRepairDelay : configuration.repairDelay
+    }
+    /// The policy in force, which follows the leader's options until it is seeded.
+    var effectivePolicy: CellPolicy {
+        var policy = namespace.policy
+        policy.goal = UInt8(goal)
+        policy.trashTime = trashTime
+        policy.initialRepairDelay = initialRepairDelay
+        return policy
+    }
+
+    /// Runs before every round, so that repair never acts on a goal that is too low.
+    mutating func seedPolicy() {
+        inferGoal()
+        guard namespace.format >= CellFacts.policyFormat, lead?.isSeeding == false else { return }
+        let seed = goal > namespace.policy.goal ? Command.Action.seedPolicy(effectivePolicy) : nil
+        for action in [seed, namespace.rootOwnerCommand].compactMap({ $0 }) {
+            lead?.isSeeding = true
+            submit(action, for: .seed)
+        }
+    }
+
+    /// Finds the largest number of members that a set is known to have had. Replica reports count
+    /// too: if a host is down during the upgrade, only its disks remember the full membership.
+    mutating func inferGoal() {
+        guard !namespace.policy.isGoalConfirmed, var widest = lead?.inferredGoal else { return }
+        // With goal 1, a set has two members for a moment while its replica moves.
+        for report in (lead?.replicas ?? [:]).values where report.report.members.count > widest {
+            let count = report.report.members.count
+            if count > 2 || namespace.isHeld(report.report.set) { widest = count }
+        }
+        if !namespace.policy.isSeeded {
+            let moving = Set(namespace.lastRebalance?.moves.map(\.set) ?? [])
+            for set in namespace.setRecords.map(\.configuration) {
+                let isMoving =
+                    set.members.count == 2
+                    && (moving.contains(set.set)
+                        || set.members.contains(where: namespace.isDraining))
+                widest = max(widest, Int(set.minMembers), isMoving ? 1 : set.members.count)
+            }
+        }
+        lead?.inferredGoal = min(widest, Limits.members)
+    }
+
+    /// Warns once about each option of this master that the policy overrides.
+    mutating func warnAboutIgnoredOptions() {
+        for option in uncheckedOptions where namespace.policy.isSeeded {
+            let (name, given, actual): (String, UInt32, UInt32) =
+                switch option {
+                case .goal: ("goal", UInt32(configuration.goal), UInt32(goal))
+                case .trashHours:
+                    (
+                        "trash-hours", configuration.trashTime.wholeSeconds / 3_600,
+                        trashTime.wholeSeconds / 3_600
+                    )
+                case .repairDelay:
+                    (
+                        "repair-delay", configuration.repairDelay.wholeSeconds,
+                        repairDelay.wholeSeconds
+                    )
+                }
+            guard given != actual else { continue }
+            uncheckedOptions.removeAll { $0 == option }
+            report(
+                "warning: --\(name) \(given) is ignored because the cell's setting is \(actual); "
+                    + "change it with martlet settings \(name) \(given)")
+        }
+    }
+}

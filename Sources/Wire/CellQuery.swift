@@ -1,0 +1,94 @@
+// Operator queries of protocol version 6. They require the cell key.
+
+package import Base
+
+/// A read request about the cell as a whole. The `CellReply` case of the same name answers it.
+package enum CellQuery: Hashable, Coded {
+    case diagnostics
+    /// One page of clients; an empty page is the last.
+    case clients(after: SessionID)
+    /// Client keys that have expired and can be renewed.
+    case expiredKeys
+    /// The status with one page of chunk servers, for cells whose status exceeds a frame.
+    case status(after: ServerID?)
+
+    package func encode(into writer: inout ByteWriter) {
+        switch self {
+        case .diagnostics: writer.write(1 as UInt8)
+        case .clients(let last):
+            writer.write(2 as UInt8)
+            writer.write(last)
+        case .expiredKeys: writer.write(3 as UInt8)
+        case .status(let last):
+            writer.write(4 as UInt8)
+            writer.writeOptional(last) { $0.write($1) }
+        }
+    }
+
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        let tag = try reader.read(UInt8.self)
+        switch tag {
+        case 1: self = .diagnostics
+        case 2: self = .clients(after: try reader.read())
+        case 3: self = .expiredKeys
+        case 4:
+            self = .status(
+                after: try reader.readOptional { (reader) throws(DecodeError) in
+                    try reader.read(ServerID.self)
+                })
+        default: throw .invalid(field: "cell query", value: UInt64(tag))
+        }
+    }
+}
+
+/// The leader's answer to a `CellQuery`. Every case fits into one frame.
+package enum CellReply: Hashable, Coded {
+    indirect case diagnostics(CellDiagnostics)
+    case clients([ClientDetail])
+    case expiredKeys([ClientKey])
+    indirect case status(CellStatus, isLast: Bool)
+
+    /// The page of `status` that starts after a server. Its servers must be in ascending order.
+    package static func page(of status: CellStatus, after last: ServerID?) -> CellReply {
+        let remaining = status.servers.drop { server in last.map { server.id <= $0 } ?? false }
+        var page = status
+        page.servers = []
+        var writer = ByteWriter()
+        for server in remaining where writer.count < Limits.frameHead / 2 {
+            server.encode(into: &writer)
+            page.servers.append(server)
+        }
+        return .status(page, isLast: page.servers.count == remaining.count)
+    }
+
+    package func encode(into writer: inout ByteWriter) {
+        switch self {
+        case .diagnostics(let diagnostics):
+            writer.write(1 as UInt8)
+            diagnostics.encode(into: &writer)
+        case .clients(let clients):
+            writer.write(2 as UInt8)
+            writer.writeList(clients) { $1.encode(into: &$0) }
+        case .expiredKeys(let keys):
+            writer.write(3 as UInt8)
+            writer.writeList(keys) { $1.encode(into: &$0) }
+        case .status(let status, let isLast):
+            writer.write(4 as UInt8)
+            status.encode(into: &writer)
+            writer.write(isLast)
+        }
+    }
+
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        let tag = try reader.read(UInt8.self)
+        switch tag {
+        case 1: self = .diagnostics(try CellDiagnostics(from: &reader))
+        case 2:
+            self = .clients(try reader.readList(bound: Limits.clientPage, ClientDetail.init(from:)))
+        case 3:
+            self = .expiredKeys(try reader.readList(bound: ClientKey.bound, ClientKey.init(from:)))
+        case 4: self = .status(try CellStatus(from: &reader), isLast: try reader.readBool())
+        default: throw .invalid(field: "cell reply", value: UInt64(tag))
+        }
+    }
+}
