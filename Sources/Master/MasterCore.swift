@@ -214,7 +214,7 @@ package struct MasterCore: NodeCore, Sendable {
         var wake = log.wakeTime
         if let paxos, !isFrozen { wake = min(wake, paxos.wakeTime) }
         if let lead {
-            wake = min(wake, lead.nextRound, lead.locks.wake)
+            wake = min(wake, lead.nextRound, lead.locks.wake, lead.audit.wakeTime ?? wake)
             if !lead.early.isEmpty { wake = min(wake, lead.shared.silentUntil) }
         }
         // Timers of hosts may not reach to the end of time.
@@ -274,6 +274,7 @@ package struct MasterCore: NodeCore, Sendable {
         endWaiting()
         propose()
         sendOrders()
+        advanceAudit()
         makeSnapshot()
         fetchSnapshot()
         forgetEntries()
@@ -306,6 +307,8 @@ package struct MasterCore: NodeCore, Sendable {
         case (.snapshot, .master(let master)): receiveSnapshot(frame, from: master)
         case (.metadataRequest, _): receiveRequest(frame, from: peer)
         case (.report, .server(let server)): receiveReport(frame, from: server)
+        case (.linkProbe, .server(let server)): receiveProbe(frame, from: server)
+        case (.auditReply, .server(let server)): receiveAuditReply(frame, from: server)
         default: report("unexpected frame \(frame.kind) from \(peer)")
         }
     }

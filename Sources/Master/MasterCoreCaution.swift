@@ -19,6 +19,8 @@ struct Departures: Sendable {
     /// Disks that are remembered.
     private static let bound = 4_096
     private var times: [DiskID: Timestamp] = [:]
+    /// The most members that a set had before one of them left.
+    private(set) var widestMembership = 0
 
     /// Looks at a command before it is applied.
     mutating func note(_ command: Command, _ state: Namespace) {
@@ -27,6 +29,7 @@ struct Departures: Sendable {
         else { return }
         for disk in next.members { times[disk] = nil }
         guard next.members.count < old.members.count else { return }
+        widestMembership = max(widestMembership, old.members.count)
         if times.count > Self.bound { times = [:] }
         for disk in old.members where !next.members.contains(disk) && times[disk] == nil {
             times[disk] = command.time

@@ -1,4 +1,4 @@
-// The leader's answers to `CellQuery`.
+// The leader's answers to `CellQuery`, and the observations behind them.
 
 import Base
 import Namespace
@@ -16,6 +16,23 @@ extension MasterCore {
             .clients(namespace.clients(after: last).map { detail(of: $0.session, $0.label) })
         case .expiredKeys: .expiredKeys(namespace.expiredKeys)
         case .status(let last): .page(of: status, after: last)
+        case .restoreLosses(let cursor):
+            .restoreLosses(lead?.audit.losses(after: cursor, in: namespace) ?? RestoreLosses())
+        }
+    }
+
+    mutating func advanceAudit() {
+        guard namespace.restoredBelow > 0 else { return }
+        let requests = lead?.audit.step(namespace, versions: versions, now: time.now)
+        for (peer, frame) in requests ?? [] { send(peer, frame) }
+    }
+
+    mutating func receiveAuditReply(_ frame: Frame, from server: ServerID) {
+        do throws(DecodeError) {
+            let reply = try AuditReply(frame)
+            lead?.audit.receive(reply)
+        } catch {
+            report("invalid audit reply from \(name(of: server)): \(error)")
         }
     }
 
@@ -47,7 +64,7 @@ extension MasterCore {
         let lost = clients.filter { $0.lostFiles > 0 }.prefix(CellDiagnostics.clientLimit / 2)
         let blocked = clients.filter { !$0.unreachable.isEmpty && !lost.contains($0) }
         return CellDiagnostics(
-            policy: effectivePolicy, rotation: keyRotation,
+            policy: effectivePolicy, repair: repairDiagnostics, rotation: keyRotation,
             expiringKeys: expiringKeys(usedBy: clients), clients: lost + blocked)
     }
 

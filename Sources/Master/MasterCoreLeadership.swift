@@ -156,6 +156,7 @@ struct Leadership: Sendable {
     var downSince: [DiskID: Instant] = [:]
     var gray: [GrayDisk] = []
     var pace = CopyPace()
+    var audit = RestoreAudit()
     /// As of the last round.
     var shares = FileSystemShares()
     /// As of the last round.

@@ -47,25 +47,31 @@ extension MasterCore {
     }
 
     /// Finds the largest number of members that a set is known to have had. Replica reports count
-    /// too: if a host is down during the upgrade, only its disks remember the full membership.
+    /// too: if a host is down during the upgrade, its disks may be the only record of the full
+    /// membership.
     mutating func inferGoal() {
         guard !namespace.policy.isGoalConfirmed, var widest = lead?.inferredGoal else { return }
-        // With goal 1, a set has two members for a moment while its replica moves.
-        for report in (lead?.replicas ?? [:]).values where report.report.members.count > widest {
-            let count = report.report.members.count
-            if count > 2 || namespace.isHeld(report.report.set) { widest = count }
+        for replica in (lead?.replicas ?? [:]).values where replica.report.members.count > widest {
+            if reflectsGoal(replica.report) { widest = replica.report.members.count }
         }
         if !namespace.policy.isSeeded {
-            let moving = Set(namespace.lastRebalance?.moves.map(\.set) ?? [])
+            widest = max(widest, departures.widestMembership)
             for set in namespace.setRecords.map(\.configuration) {
-                let isMoving =
-                    set.members.count == 2
-                    && (moving.contains(set.set)
-                        || set.members.contains(where: namespace.isDraining))
-                widest = max(widest, Int(set.minMembers), isMoving ? 1 : set.members.count)
+                widest = max(widest, Int(set.minMembers), set.members.count)
             }
         }
         lead?.inferredGoal = min(widest, Limits.members)
+    }
+
+    /// Whether the membership in a report is evidence of the goal.
+    private func reflectsGoal(_ report: SetReport) -> Bool {
+        // An empty stray replica may date from before an operator lowered the goal.
+        guard let set = namespace.set(report.set),
+            report.epoch >= set.configuration.epoch || report.prepared > .none
+        else { return false }
+        if report.members.count > 2 || namespace.isHeld(report.set) { return true }
+        // A move at goal 1 has two members for one epoch, and does not set `memberLeft`.
+        return set.memberLeft > .zero && !set.configuration.members.contains(report.disk)
     }
 
     /// Warns once about each option of this master that the policy overrides.

@@ -11,6 +11,8 @@ package enum CellQuery: Hashable, Coded {
     case expiredKeys
     /// The status with one page of chunk servers, for cells whose status exceeds a frame.
     case status(after: ServerID?)
+    /// One page of the files that lack data after a metadata restore.
+    case restoreLosses(after: UInt64)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -22,6 +24,9 @@ package enum CellQuery: Hashable, Coded {
         case .status(let last):
             writer.write(4 as UInt8)
             writer.writeOptional(last) { $0.write($1) }
+        case .restoreLosses(let cursor):
+            writer.write(5 as UInt8)
+            writer.write(cursor)
         }
     }
 
@@ -36,6 +41,7 @@ package enum CellQuery: Hashable, Coded {
                 after: try reader.readOptional { (reader) throws(DecodeError) in
                     try reader.read(ServerID.self)
                 })
+        case 5: self = .restoreLosses(after: try reader.read())
         default: throw .invalid(field: "cell query", value: UInt64(tag))
         }
     }
@@ -47,6 +53,7 @@ package enum CellReply: Hashable, Coded {
     case clients([ClientDetail])
     case expiredKeys([ClientKey])
     indirect case status(CellStatus, isLast: Bool)
+    case restoreLosses(RestoreLosses)
 
     /// The page of `status` that starts after a server. Its servers must be in ascending order.
     package static func page(of status: CellStatus, after last: ServerID?) -> CellReply {
@@ -76,6 +83,9 @@ package enum CellReply: Hashable, Coded {
             writer.write(4 as UInt8)
             status.encode(into: &writer)
             writer.write(isLast)
+        case .restoreLosses(let losses):
+            writer.write(5 as UInt8)
+            losses.encode(into: &writer)
         }
     }
 
@@ -88,6 +98,7 @@ package enum CellReply: Hashable, Coded {
         case 3:
             self = .expiredKeys(try reader.readList(bound: ClientKey.bound, ClientKey.init(from:)))
         case 4: self = .status(try CellStatus(from: &reader), isLast: try reader.readBool())
+        case 5: self = .restoreLosses(try RestoreLosses(from: &reader))
         default: throw .invalid(field: "cell reply", value: UInt64(tag))
         }
     }

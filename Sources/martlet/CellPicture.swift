@@ -184,6 +184,7 @@ struct CellPicture {
                     set: set.id, members: set.configuration.members,
                     primary: set.configuration.primary, stored: set.stored, recentBytes: 0)
             })
+        view.links = LinkMap(broken: repair.brokenLinks.map { ($0.from, $0.to) })
         view.rest(facts.resting.map(\.server), goal: Int(status.goal))
         return view
     }

@@ -45,15 +45,14 @@ extension CellEvent {
     /// The event as one line of text.
     var text: String {
         let sets = count == 1 ? "1 set" : "\(count) sets"
-        let name = name.shown
         return switch kind {
         case .copiesLeft: "\(sets) went on without \(name): it was down, or too slow"
         case .copiesMade: "\(sets) got a copy on \(name)"
         case .replicasRemoved: "\(sets) dropped a surplus replica on \(name)"
-        default: sentence(name) + (count == 1 ? "" : " (\(count) times)")
+        default: sentence + (count == 1 ? "" : " (\(count) times)")
         }
     }
-    private func sentence(_ name: String) -> String {
+    private var sentence: String {
         let duration = Amounts.duration(subject)
         return switch kind {
         case .leader: "master \(subject) leads"
@@ -67,7 +66,8 @@ extension CellEvent {
         case .newServer: "\(name) is new"
         case .serverStarted: "\(name) started"
         case .copyAbandoned: "a copy to \(name) made no progress and was abandoned"
-        case .clientLost: "the session of client \(subject) (\(name)) ended without an unmount"
+        case .clientLost:
+            "the session of client \(subject) (\(name.shown)) was ended by the masters"
         case .clientEvicted: "client \(subject) was evicted"
         case .drained: "\(name) is drained"
         case .undrained: "the drain of \(name) was cancelled"
@@ -96,7 +96,7 @@ extension CellEvent {
         case .keyRenewed:
             "key \(name) was renewed " + (subject == 0 ? "without expiry" : "for \(duration)")
         case .keyExpired: "key \(name) expired"
-        case .keyRevoked: "key \(name) was disabled and the sessions that used it were ended"
+        case .keyRevoked: "key \(name) was revoked or expired, which ended its sessions"
         case .joined: "a host joined by \(name)"
         case .joinedFrom: "\(name.prefix { $0 != " " }) was used from\(name.drop { $0 != " " })"
         case .rotationStarted: "key rotation started: servers accept the old and the new cell key"

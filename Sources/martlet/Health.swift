@@ -34,9 +34,10 @@ struct Health: ParsableCommand {
             let fileSystem = try cell.connect("health")
             let picture = try CellPicture(fileSystem)
             let files = try DamagedFile.all(picture, fileSystem)
+            let restore = try DamagedByRestore(fileSystem)
             fileSystem.close()
             let short = try Self.shortMasters(picture.status, cell.target())
-            Glibc.exit(show(picture, files, short).rawValue)
+            Glibc.exit(show(picture, files, restore, short).rawValue)
         } catch {
             switch error.status {
             case .unreachable, .timedOut: showNoQuorum(error.message)
@@ -65,7 +66,7 @@ struct Health: ParsableCommand {
         var cause: String
         var next: String
         var subjects: [String]
-        var files: [DamagedFile] = []
+        var files: [JSON] = []
 
         var text: String {
             "\(severity.rawValue) \(code.rawValue): \(cause)\n  next: \(next)"
@@ -75,30 +76,33 @@ struct Health: ParsableCommand {
                 ("id", .string(code.rawValue)), ("severity", .string(severity.rawValue)),
                 ("cause", .string(cause)), ("next", .string(next)),
                 ("subjects", .array(subjects.map { .string($0) })),
-                ("files", .array(files.map(\.json))),
+                ("files", .array(files)),
             ])
         }
     }
 
     private func show(
-        _ picture: CellPicture, _ files: [DamagedFile], _ shortMasters: [MasterID]
+        _ picture: CellPicture, _ files: [DamagedFile], _ restore: DamagedByRestore,
+        _ shortMasters: [MasterID]
     ) -> Exit {
-        let words = HealthWords(picture: picture, files: files)
+        let words = HealthWords(picture: picture, files: files, restore: restore)
         var facts = picture.healthFacts
         facts.shortMasters = shortMasters
         let lost = files.filter(\.isLost)
-        facts.lostBlocks = Set(lost.map(\.place)).count
+        facts.lostBlocks = Set(lost.map(\.place)).count + restore.count
         facts.lostOn = Array(Set(lost.map(\.disk)))
         let muted = picture.facts.muted.filter { $0.until > picture.facts.time }
         let findings = CellHealth.findings(facts)
+        let affected: [HealthFinding.Code: [JSON]] = [
+            .dataLost: lost.map(\.json) + restore.json, .damagedRecords: files.map(\.json),
+        ]
         let lines = findings.filter { finding in
             !muted.contains { $0.code == finding.code.rawValue }
         }.map { finding in
             Line(
                 code: finding.code, severity: finding.severity, cause: words.cause(finding),
                 next: words.next(finding), subjects: words.subjects(finding),
-                files: finding.code == .dataLost
-                    ? lost : finding.code == .damagedRecords ? files : [])
+                files: affected[finding.code] ?? [])
         }
         let exit = Self.exit(lines)
         let redundancy = Redundancy(picture.status, picture.operations)
@@ -114,7 +118,8 @@ struct Health: ParsableCommand {
             }
             print(
                 ([Self.text(exit, lines), "redundancy: \(redundancy.text)"]
-                    + [picture.operations.pausedPlan, picture.restingServers].compactMap { $0 }
+                    + [picture.operations.pausedPlan, picture.restingServers, restore.note]
+                    .compactMap { $0 }
                     + notes).joined(separator: "\n"))
         }
         return exit

@@ -86,7 +86,7 @@ extension CellPicture {
                 HealthFault(
                     subjects: ["key \(key.name)"],
                     text:
-                        "key \(key.name.shown) expires in "
+                        "key \(printable(key.name)) expires in "
                         + Amounts.duration(UInt64(key.seconds))
                         + " and is used by \(counted(key.sessions, "client"))")
             }
@@ -96,7 +96,8 @@ extension CellPicture {
 
     private var rotationFault: HealthFault {
         let rotation = diagnostics.rotation
-        let names = rotation.masters.map { "master \($0)" } + rotation.servers.map { name(of: $0) }
+        let names =
+            rotation.masters.map { "master \($0)" } + rotation.servers.map { name(of: $0) }.sorted()
         return HealthFault(
             subjects: names,
             text: "these servers still accept the old cell key: \(abridged(names, to: 16))")
@@ -121,12 +122,18 @@ extension CellPicture {
 extension ClientDetail {
     fileprivate var lostExamples: String {
         guard !lostPaths.isEmpty else { return "" }
-        return ": " + lostPaths.map(\.shown).joined(separator: ", ")
+        return ": " + lostPaths.map(printable).joined(separator: ", ")
             + (lostFiles > lostPaths.count ? " and others" : "")
     }
     fileprivate var name: String {
-        "client \(session) (\(label.shown)" + (address.isEmpty ? ")" : ", \(address))")
+        "client \(session) (\(printable(label))" + (address.isEmpty ? ")" : ", \(address))")
     }
+}
+
+/// Quotes a client's text if it has control characters, which could forge a line of output.
+private func printable(_ text: String) -> String {
+    text.unicodeScalars.contains { $0.properties.generalCategory == .control }
+        ? text.shellQuoted : text
 }
 
 /// The first items of a list, and the number of the others.

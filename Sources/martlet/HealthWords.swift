@@ -7,6 +7,7 @@ import Wire
 struct HealthWords {
     let picture: CellPicture
     let files: [DamagedFile]
+    let restore: DamagedByRestore
 
     func subjects(_ finding: HealthFinding) -> [String] {
         var names = finding.masters.map { "master \($0)" }
@@ -90,12 +91,21 @@ struct HealthWords {
         case .copyingBlocked:
             let reason = first?.task?.waits.map(picture.text) ?? service(of: first?.id)
             return "\(who) waits for \(reason)"
-        case .dataLost: return "no available replica holds these blocks: " + abridged(lostBlocks)
+        case .dataLost:
+            return losses(
+                byDamage: "no available replica holds these blocks: " + abridged(lostBlocks),
+                byRestore: restore.cause)
         case .damagedRecords: return "\(finding.count) records on \(who) are damaged"
         case .copiesDisputed:
             return "\(finding.count) blocks on \(who) differ between copies, and nothing decides"
         default: return abridged(picture.faults(finding.code).map(\.text), separator: "; ")
         }
+    }
+
+    /// The texts for those sources of DATA_LOST that are present.
+    private func losses(byDamage: String, byRestore: String) -> String {
+        guard restore.count > 0 else { return byDamage }
+        return lostBlocks.isEmpty ? byRestore : byDamage + "; " + byRestore
     }
 
     /// Each once, whatever servers tell of it.
@@ -146,7 +156,7 @@ struct HealthWords {
         case .setUnderReplicated, .copyIncomplete, .copyingBlocked:
             return "martlet explain \(set)"
         case .copiesMisplaced: return "martlet fsck --repair"
-        case .dataLost: return nextForLost
+        case .dataLost: return losses(byDamage: nextForLost, byRestore: restore.next)
         case .damagedRecords: return "martlet scrub status; if more come, replace \(disk)"
         case .copiesDisputed: return "martlet scrub status, and martlet verify PATH"
         case .serverUnreachable:

@@ -64,11 +64,13 @@ struct MasterServe: ParsableCommand {
         guard join || masters.contains(where: { $0.id == id }) else {
             throw CommandFailure(.usage, "--peers does not name master \(id) itself")
         }
+        let own = masters.first { $0.id == id }?.address.network
+        if let own { try server.checkReachable(by: masters, advertised: own) }
         let disk = server.dir + "/disk"
         let (keys, cell) = try server.prepare(mark: "disk/superblock")
         try DiskFolder.check(disk, isOf: .master(id), in: cell)
         let logger = Logger(label: "master-\(id)")
-        noteDoubts(masters.first { $0.id == id }?.address.network, logger)
+        noteDoubts(own, logger)
         let owner = owner.split(separator: ":", omittingEmptySubsequences: false).map { UInt32($0) }
         guard owner.count == 2, let user = owner[0], let group = owner[1] else {
             throw CommandFailure(.usage, "--owner must be USER:GROUP, as numbers")

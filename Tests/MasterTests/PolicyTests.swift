@@ -72,22 +72,43 @@ extension MasterGroup {
         "An upgrade with a low --goal keeps every replica, even if a host is down meanwhile",
         arguments: [(1, false), (2, false), (3, false), (3, true)])
     func upgrade(goal: Int, isHostDown: Bool) throws {
-        let group = MasterGroup(masters: 3, servers: 3, goal: goal, versions: [5, 5, 5])
+        let group = MasterGroup(
+            masters: 3, servers: 3, goal: goal, snapshotEntries: 2, versions: [5, 5, 5])
         try #require(group.run { $0.memberCounts == [goal] })
         group.run(milliseconds: 1_000)
         if isHostDown {
+            for set in group.servers[2].sets.keys.sorted() {
+                group.servers[2].sets[set]?.prepared = RecordNumber(rawValue: 5)
+            }
             group.servers[2].isUp = false
             try #require(group.run { $0.memberCounts == [2] })
-            group.run(milliseconds: 500)
+            // A session makes the log advance, so that snapshots replace the earlier entries.
+            try #require(group.openSession(1) != nil)
+            group.run(milliseconds: 5_000)
         }
         group.adjust = { $0.goal = 1 }
         for index in 0..<3 { group.upgrade(index) }
         try #require(group.run { !$0.events(.setting).isEmpty })
+        #expect(group.status()?.goal == UInt8(isHostDown ? 2 : goal))
         group.servers[2].isUp = true
         group.run(milliseconds: 3_000)
-        #expect(group.status()?.goal == UInt8(goal))
+        #expect(group.status()?.goal == UInt8(goal) && group.memberCounts == [goal])
         #expect(group.events(.setting).last?.subject == UInt64(goal))
         #expect(group.servers.allSatisfy { $0.discards.isEmpty })
+    }
+
+    @Test("An upgrade recovers the goal from the log if the missing host never returns")
+    func upgradeWithoutHost() throws {
+        let group = MasterGroup(masters: 3, servers: 3, versions: [5, 5, 5])
+        try #require(group.run { $0.memberCounts == [3] })
+        group.run(milliseconds: 1_000)
+        group.servers[2].isUp = false
+        try #require(group.run { $0.memberCounts == [2] })
+        group.run(milliseconds: 500)
+        group.adjust = { $0.goal = 1 }
+        for index in 0..<3 { group.upgrade(index) }
+        try #require(group.run { !$0.events(.setting).isEmpty })
+        #expect(group.status()?.goal == 3)
     }
 
     @Test("A master with another --owner has the same root directory as the others")

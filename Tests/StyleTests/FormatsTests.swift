@@ -12,6 +12,8 @@ func formatRows() throws {
         SetMap.fields.shape, CellOperations.fields.shape, CellFacts.fields.shape,
         CellEvent.fields.shape, Measures.fields.shape, ClientKey.fields.shape,
         PermitSecret.fields.shape, CellDiagnostics.fields.shape, ClientReport.fields.shape,
+        LinkProbe.fields.shape, AuditRequest.fields.shape, AuditReply.fields.shape,
+        RestoreLosses.fields.shape,
     ]
     while let shape = waiting.popLast() {
         switch shape {

@@ -79,7 +79,9 @@ extension Samples {
     private mutating func serverMessages() -> [Sample] {
         [
             Sample(listed(ServerReport.self)), Sample(listed(ServerOrders.self)),
-            Sample(listed(PermitSecret.self)),
+            Sample(listed(PermitSecret.self)), Sample(listed(LinkProbe.self)),
+            Sample(listed(AuditRequest.self)), Sample(listed(AuditReply.self)),
+            Sample(KeyReport(fingerprints: [number(), number()])),
         ]
     }
 }

@@ -73,6 +73,12 @@ struct Samples {
     private mutating func part(_ name: String) -> any Coded {
         switch name {
         case "address": address()
+        case "chunk probe":
+            ChunkProbe(set: self.name(), chunk: chunk(), length: number(), lostTruncations: 1..<5)
+        case "restore loss":
+            RestoreLoss(
+                inode: self.name(), path: bytes(), set: self.name(), offset: number(),
+                length: number(), isCertain: flag())
         case "configuration": configuration()
         case "cleaning": cleaning()
         case "cut order":
@@ -257,6 +263,7 @@ extension Samples {
             .content(name(), after: number()), .facts, .events(after: number()),
             .keys, .permits(list { $0.chunk() }),
             .cell(.diagnostics), .cell(.clients(after: name())), .cell(.expiredKeys),
+            .cell(.restoreLosses(after: number())),
             .cell(.status(after: flag() ? name() : nil)), .report(listed(ClientReport.self)),
             .openForWriting(name()), .writing(list { $0.name() }), .flushed(list { $0.name() }),
             .awaitLock(lock(), atMost: Interval(nanoseconds: Int64(random.below(9)))),
@@ -352,6 +359,7 @@ extension Samples {
     }
     private mutating func version6Replies() -> [MetadataReply] {
         [
+            .cell(.restoreLosses(listed(RestoreLosses.self))),
             .cell(.diagnostics(listed(CellDiagnostics.self))),
             .cell(.clients(list { $0.listed(ClientDetail.self) })),
             .cell(.expiredKeys(list { $0.listed(ClientKey.self) })),
