@@ -56,7 +56,7 @@ package final class ChunkServer: Sendable {
                     address: address, masters: server.masters.map(\.id),
                     segmentSize: options.segmentSize, scrub: options.scrub,
                     index: options.index))
-            return { core.turn($0, $1) }
+            return HostedCore(step: { core.turn($0, $1) }, validKeys: { core.permits.validKeys })
         }
     }
 

@@ -23,6 +23,8 @@ struct PermitBook: Sendable {
     }
     /// No leader was heard since the start.
     var isEmpty: Bool { secrets.isEmpty }
+    /// The client keys that the leader listed last.
+    var validKeys: ValidKeys { ValidKeys(ids: secrets.last?.keys ?? []) }
 
     func holds(_ permit: Permit, for holder: Permit.Holder, now: Instant) -> Bool {
         guard let last = secrets.last, last.keys.contains(holder.grant),

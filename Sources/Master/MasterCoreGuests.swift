@@ -14,7 +14,7 @@
 import Base
 import Consensus
 import Namespace
-import Node
+package import Node
 import Wire
 
 extension Purpose {
@@ -25,6 +25,20 @@ extension Purpose {
 extension MasterCore {
     /// More than a set writes between two reports.
     private static let unreported: UInt64 = 1 << 20
+
+    /// The client keys with which connections are accepted.
+    package var validKeys: ValidKeys {
+        ValidKeys(ids: namespace.clientKeys.map(\.id), isCurrent: lead != nil || hasCaughtUp)
+    }
+    /// Whether this follower has applied everything that its leader reported as chosen.
+    private var hasCaughtUp: Bool {
+        guard let paxos, !isFrozen, let leader = paxos.leaderHint(now: time.now) else {
+            return false
+        }
+        let peers = paxos.peers(now: time.now).filter(\.isUp)
+        return peers.contains { $0.id == leader }
+            && peers.allSatisfy { $0.chosen <= paxos.delivered }
+    }
 
     /// Ends a request of which nothing may be done, or noted, before its answer; false: it goes on.
     mutating func turnsAway(_ request: inout MetadataRequest, _ address: ReplyAddress) -> Bool {

@@ -20,11 +20,11 @@ package final class MasterServer: Sendable {
     ) throws(NodeError) -> MasterServer {
         let loop = try NodeLoop.start(server, logger: logger, halted: halted) { _ in
             var core = MasterCore(master)
-            guard let wallError else { return { core.turn($0, $1) } }
-            return { events, time in
-                let wall = time.wall + wallError()
-                return core.turn(events, NodeTime(now: time.now, wall: wall))
-            }
+            return HostedCore(
+                step: { events, time in
+                    let wall = time.wall + (wallError?() ?? .zero)
+                    return core.turn(events, NodeTime(now: time.now, wall: wall))
+                }, validKeys: { core.validKeys })
         }
         return MasterServer(loop)
     }

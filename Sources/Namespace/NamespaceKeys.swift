@@ -36,15 +36,6 @@ extension Namespace {
         note(.keyMade, 0, key.name)
     }
 
-    /// Changes when a client key expires; zero means never.
-    mutating func setExpiry(ofKey name: String, to until: Timestamp) throws(Refusal) {
-        guard let key = keys.first(where: { $0.name == name }), !key.isToken,
-            !key.hasEnded(at: time)
-        else { throw Refusal(.unknownKey, 0) }
-        guard until == .zero || until > time else { throw Refusal(.badSetting, 0) }
-        keys.update(key.id) { $0.until = until }
-    }
-
     mutating func revoke(_ name: String) throws(Refusal) {
         guard let key = keys.first(where: { $0.name == name }) else {
             throw Refusal(.unknownKey, 0)

@@ -28,7 +28,7 @@ struct LoopMeter {
         let sync = slowSyncs.filter { $0.end > request.since }.map { $0.end - $0.since }.max()
         let disk = sync.map { "a write to this disk took \($0.nanoseconds / 1_000_000) ms" }
         return "slow: \(name) took \(time.nanoseconds / 1_000_000) ms: "
-            + (disk ?? "not for this disk, but for other copies or a queue")
+            + (disk ?? "it waited for other replicas or in a queue; this disk was not slow")
     }
     mutating func began(_ effect: DiskEffect, at now: Instant) {
         switch effect {

@@ -94,6 +94,18 @@ package struct NodeTime: Hashable, Sendable {
 /// cores would copy the core, and look its type up, in each turn.
 package typealias CoreStep = ([NodeEvent], NodeTime) -> (effects: [NodeEffect], wakeTime: Instant)
 
+/// A core as its loop uses it.
+package struct HostedCore {
+    let step: CoreStep
+    let validKeys: () -> ValidKeys
+
+    /// Both closures refer to the same core.
+    package init(step: @escaping CoreStep, validKeys: @escaping () -> ValidKeys) {
+        self.step = step
+        self.validKeys = validKeys
+    }
+}
+
 /// A server without its sockets, disk and clock.
 package protocol NodeCore {
     /// Takes everything that happened since the last step; `events` may be empty: a tick.

@@ -7,6 +7,7 @@
 //  1. The core and the connections are touched on the event loop only.
 //  2. The core is stepped at its wake time at the latest, and never after it halted.
 //  3. No two live processes are connected here under one identity (S8).
+//  4. Connections with a retired cell key or an invalid client key end within about a second.
 
 package import Base
 package import Logging
@@ -73,11 +74,13 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private let logger: Logger
     private let halted: @Sendable (String) -> Void
     private let mailbox: Mailbox
+    /// Virtual machines under one `--host` may use the same number for different file systems.
+    private let fileSystemSalt: UInt64
     /// Set once, as `address`, before `start` returns.
     private var listener: Listener?
 
     // On the loop only.
-    private var core: CoreStep?
+    private var core: HostedCore?
     private var wakeTime = Instant(nanoseconds: .max)
     private var inbox: [NodeEvent] = []
     private var isTurnScheduled = false
@@ -92,7 +95,13 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private var unflushed: [Link] = []
     private var isHolding = false
     private var admission: Admission
-    private var surroundings: NodeSurroundings?
+    private var gate = KeyGate()
+    /// The core gets it at the start of the next turn when it has changed.
+    private var surroundings = NodeSurroundings(space: DiskSpace(), connections: ConnectionCounts())
+    private var hasNewSurroundings = true
+    /// Failed handshakes that may still be logged; grows by one each second.
+    private var refusalLogQuota = NodeLoop.refusalLogBurst
+    private static let refusalLogBurst = 100
     private var nextLook = Instant.zero
 
     /// Opens the disk's folder, listens, makes the core (on the loop, told where it listens) and
@@ -101,7 +110,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     package static func start(
         _ configuration: ServerConfiguration, logger: Logger,
         halted: @escaping @Sendable (String) -> Void,
-        makeCore: @escaping @Sendable (PeerAddress) -> sending CoreStep
+        makeCore: @escaping @Sendable (PeerAddress) -> sending HostedCore
     ) throws(NodeError) -> NodeLoop {
         Memory.keepFreed()
         let mailbox = Mailbox()
@@ -121,8 +130,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
                 on: node.eventLoop, names: configuration.names,
                 pages: { [pages = configuration.pages] in node.answer($0, pages, $1) })
             node.listener = listener
-            node.address = listener.address
-            if !configuration.told.isEmpty { node.address.network = configuration.told }
+            node.address = configuration.advertisedAddress(of: listener)
         } catch {
             node.stop()
             throw .transport(error)
@@ -149,11 +157,15 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
         self.halted = halted
         admission = Admission(masters: configuration.masters.map(\.id))
         identity = configuration.identity
+        fileSystemSalt =
+            configuration.host == nil
+            ? 0 : UInt64(Checksum(of: Array(Machine.bootID.utf8)).value) << 32
         group = MultiThreadedEventLoopGroup(numberOfThreads: 1)
         eventLoop = group.next()
         dialer = Dialer(
             credentials: Credentials(identity: configuration.identity, keys: configuration.keys),
             on: eventLoop, counters: counters)
+        HostResolver.system.prefetch(configuration.masters.map(\.address))
         let own = Self.peer(configuration.identity)
         for master in configuration.masters where Peer.master(master.id) != own {
             route(.master(master.id)).move(to: master.address)
@@ -168,8 +180,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
             self.isStopped = true
             self.wake?.task.cancel()
             listener?.close()
-            for (_, route) in self.routes { route.closeAll() }
-            for (_, link) in self.clients { link.close() }
+            for link in self.links { link.close() }
         }
         // They fail only when `stop` is called twice.
         try? closing.wait()
@@ -199,9 +210,15 @@ extension NodeLoop {
             inbox.append(contentsOf: fromDisk)
         }
         lookAround(time.now)
+        if hasNewSurroundings {
+            hasNewSurroundings = false
+            // Before the frames of new clients, but after `start`.
+            let position = if case .start? = inbox.first { 1 } else { 0 }
+            inbox.insert(.surroundings(surroundings), at: position)
+        }
         let events = inbox
         inbox = []
-        let (effects, wakeTime) = core(events, time)
+        let (effects, wakeTime) = core.step(events, time)
         self.wakeTime = wakeTime
         for effect in effects where !isStopped { carryOut(effect, time.now) }
         for link in unflushed { link.flush() }
@@ -215,14 +232,20 @@ extension NodeLoop {
     private func lookAround(_ now: Instant) {
         guard now >= nextLook else { return }
         nextLook = now + .seconds(1)
+        refusalLogQuota = min(refusalLogQuota + 1, Self.refusalLogBurst)
         let (counts, space) = (counters.statistics, disk.space)
-        let seen = NodeSurroundings(
-            space: DiskSpace(fileSystem: space.fileSystem, free: space.free),
-            connections: ConnectionCounts(
-                badFrames: counts.badFrames, refused: counts.refusedHandshakes))
-        guard seen != surroundings else { return }
-        surroundings = seen
-        inbox.append(.surroundings(seen))
+        let previous = surroundings
+        surroundings.space = DiskSpace(
+            fileSystem: space.fileSystem == 0 ? 0 : space.fileSystem ^ fileSystemSalt,
+            free: space.free)
+        surroundings.connections = ConnectionCounts(
+            badFrames: counts.badFrames, refused: counts.refusedHandshakes)
+        surroundings.keys = dialer.credentials.keys.fingerprints
+        if surroundings != previous { hasNewSurroundings = true }
+        if surroundings.keys != previous.keys {
+            for link in links where !link.closeIfKeyRetired() { reportKeys(on: link) }
+        }
+        closeInvalidClients(now)
     }
 
     private func carryOut(_ effect: NodeEffect, _ now: Instant) {
@@ -263,6 +286,57 @@ extension NodeLoop {
             }
         }
         wake = (task, time)
+    }
+}
+
+// Keys.
+extension NodeLoop {
+    private var links: [Link] { routes.values.flatMap(\.links) + clients.values }
+
+    private func admit(client: ProvenPeer) -> Refused? {
+        guard client.grant != 0 else { return nil }
+        let now = NodeTime.current.now
+        gate.update(core?.validKeys() ?? ValidKeys(), now: now)
+        return gate.refusal(of: client.grant, from: client.host, now: now)
+    }
+
+    private func closeInvalidClients(_ now: Instant) {
+        gate.update(core?.validKeys() ?? ValidKeys(), now: now)
+        for link in clients.values where link.isOpen {
+            guard let key = link.peer?.grant, key != 0,
+                let refusal = gate.refusal(of: key, now: now)
+            else { continue }
+            logger.info("closing the connection from \(link.name): its client key is not valid")
+            link.refuse(refusal)
+        }
+    }
+
+    private func reportKeys(on link: Link) {
+        guard let peer = link.peer, peer.identity.role == .master,
+            peer.version >= Hello.withDiagnostics
+        else { return }
+        link.send(KeyReport(fingerprints: dialer.credentials.keys.fingerprints).frame())
+        link.flush()
+    }
+
+    private func receiveKeyReport(_ frame: Frame, from peer: Peer, on link: Link) {
+        do throws(DecodeError) {
+            setRotating(peer, try KeyReport(frame).fingerprints.count > 1)
+        } catch {
+            link.refuse(Refused(reason: .badFrame, text: "\(error)"))
+        }
+    }
+
+    private func setRotating(_ peer: Peer, _ isRotating: Bool) {
+        guard surroundings.rotatingPeers.contains(peer) != isRotating else { return }
+        surroundings.rotatingPeers.formSymmetricDifference([peer])
+        hasNewSurroundings = true
+    }
+
+    private func setHost(_ host: String?, of connection: ConnectionID) {
+        guard identity.role == .master else { return }
+        surroundings.clientHosts[connection] = host
+        hasNewSurroundings = true
     }
 }
 
@@ -336,10 +410,13 @@ extension NodeLoop {
     ) {
         guard request.path != "/metrics" else {
             return measure { measures in
-                reply(
-                    WebReply(
-                        type: "text/plain; version=0.0.4; charset=utf-8",
-                        body: Array(Measures(measures).text.utf8)))
+                let own = Array(Measures(measures).text.utf8)
+                let type = "text/plain; version=0.0.4; charset=utf-8"
+                guard let pages else { return reply(WebReply(type: type, body: own)) }
+                // The pages of a master add the health metrics.
+                pages(request) {
+                    reply(WebReply(type: type, body: own + ($0.status == 200 ? $0.body : [])))
+                }
             }
         }
         if let pages { pages(request, reply) } else { reply(.notFound) }
@@ -377,9 +454,12 @@ extension NodeLoop {
             }
         }
     }
-    /// Whether a frame of a client that is held back was answered with "busy".
+    /// Whether a frame was answered with "busy" or dropped, and must not reach the core.
     private func isTurnedAway(_ frame: Frame, on link: Link) -> Bool {
-        guard link.heldSince != nil, !link.isPaused, let busy = frame.busy else { return false }
+        let isOverShare = budget.isOver(key: link.peer?.grant ?? 0)
+        guard isOverShare || link.heldSince != nil && !link.isPaused else { return false }
+        if isOverShare { hold(link) }
+        guard let busy = frame.busy else { return isOverShare }
         link.send(busy)
         if !unflushed.contains(where: { $0 === link }) { unflushed.append(link) }
         return true
@@ -392,9 +472,9 @@ extension NodeLoop {
     /// with its identity: its own may have lost its power.
     private static var silence: TimeAmount { .seconds(3) }
 
-    /// Refuses a second process with one identity, and this process's own.
+    /// Refuses invalid client keys, a second process with one identity, and this process's own.
     package func admit(_ caller: ProvenPeer) -> Refused? {
-        guard caller.identity.role != .client else { return nil }
+        guard caller.identity.role != .client else { return admit(client: caller) }
         let name = "\(caller.identity.role.words) \(caller.identity.node)"
         if caller.identity == identity, caller.instance == dialer.credentials.instance {
             // In a container the path of a peer's socket may be that of its own.
@@ -434,8 +514,13 @@ extension NodeLoop {
             if proven.version < Hello.versions.upperBound {
                 add(.connected(.client(connection), version: proven.version))
             }
-            if proven.grant != 0 { add(.guest(connection, grant: proven.grant)) }
+            setHost(proven.host, of: connection)
+            if proven.grant != 0 {
+                gate.opened(proven.grant, from: proven.host)
+                add(.guest(connection, grant: proven.grant))
+            }
         }
+        reportKeys(on: link)
     }
 
     /// An event for the next turn.
@@ -446,9 +531,12 @@ extension NodeLoop {
             if frame.kind == .measures, link.peer?.grant == 0 {
                 return tellMeasures(frame.request, link)
             }
-            budget.add(frame, from: connection, at: NodeTime.current.now)
+            budget.add(
+                frame, from: connection, key: link.peer?.grant ?? 0, at: NodeTime.current.now)
             if budget.isOver(connection) || budget.isOver { hold(link) }
             add(.frame(from: .client(connection), frame))
+        case .node(let route, _) where frame.kind == .keyReport:
+            receiveKeyReport(frame, from: route.peer, on: link)
         case .node(let route, _):
             add(.frame(from: route.peer, frame))
         case nil:
@@ -475,6 +563,8 @@ extension NodeLoop {
         case .client(let connection):
             clients[connection] = nil
             budget.remove(connection)
+            setHost(nil, of: connection)
+            if let peer = link.peer, peer.grant != 0 { gate.closed(peer.grant, from: peer.host) }
             add(.disconnected(.client(connection)))
         case .node(let route, let lane):
             if let lane, !isStopped, route.triesAnotherWay(than: link, lane: lane, error) {
@@ -484,9 +574,14 @@ extension NodeLoop {
             if let lane, route.isFirstFailure(of: lane) {
                 logger.info("\(lane) connection to \(route.peer) at \(link.name): \(error)")
             }
-            if route.closed(link, lane: lane) { add(.disconnected(route.peer)) }
+            if route.closed(link, lane: lane) {
+                setRotating(route.peer, false)
+                add(.disconnected(route.peer))
+            }
         case nil:
-            // A caller that never got through the handshake.
+            // A caller that never got through the handshake. Refused clients may try in a loop.
+            guard refusalLogQuota > 0 else { return }
+            refusalLogQuota -= 1
             logger.info("connection from \(link.name): \(error)")
         }
     }

@@ -137,8 +137,6 @@ final class PeerRoute {
     func isFirstFailure(of name: LaneName) -> Bool {
         lanes[name.rawValue].wait == Limits.retryFirst
     }
-    func closeAll() {
-        for lane in lanes { lane.link?.close() }
-        for link in inbound { link.close() }
-    }
+    /// All connections in both directions, open or not.
+    var links: [Link] { lanes.compactMap(\.link) + inbound }
 }

@@ -36,6 +36,27 @@ package struct ServerConfiguration: Sendable {
     package var masters: [MasterAddress]
     /// What browsers get beside /metrics; nil: nothing.
     package var pages: WebPages?
+    /// The physical machine, for replica placement; nil: the kernel's boot id identifies it.
+    package var host: String?
+
+    /// The address that other processes are given for this server.
+    func advertisedAddress(of listener: Listener) -> PeerAddress {
+        var address = listener.address
+        if let host { address.machine = "host:\(host)" }
+        let bound = listener.publicAddresses.compactMap { NetworkName($0) }
+        if !told.isEmpty {
+            address.network = told
+        } else if bound.count > 1, var name = NetworkName(network) {
+            // Hosts that reach the masters by name can try each address of this name. Hosts that
+            // reach them by IP address are only known to have that address family.
+            name.port = bound[0].port
+            let master = masters.compactMap { NetworkName($0.address.network) }.first(
+                where: \.isLiteral)
+            let match = bound.first { $0.host.contains(":") == master?.host.contains(":") }
+            address.network = "\(master == nil ? name : match ?? bound[0])"
+        }
+        return address
+    }
 
     /// `host:port`s by which others know it.
     var names: [String] {

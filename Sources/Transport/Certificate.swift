@@ -2,6 +2,7 @@
 // cell's key: each server knows it without being told, and makes a certificate for itself when it
 // needs one.
 
+import Base
 import CCrypto
 import Glibc
 package import Wire
@@ -66,6 +67,8 @@ final class KeyPair {
 
     /// The public half.
     var point: [UInt8] { Array(coded { i2d_PUBKEY(raw, $0) }.suffix(65)) }
+    /// The key identifier of RFC 7093, method 1: 20 bytes, in hexadecimal.
+    fileprivate var identifier: String { Digest(sha256: point).bytes.prefix(20).hexadecimal }
     /// Both halves.
     var secret: [UInt8] {
         [0x30, 0x77] + Self.head + number + Self.curve + Self.pointHead + point
@@ -89,6 +92,8 @@ enum Certificate {
     /// Seconds that one is valid: before now, for clocks that are behind, and from now on.
     private static let (before, after) = (2 * 86_400, 30 * 86_400)
     private static let authorityAfter = 3_650 * 86_400
+    /// The name that every server answers to.
+    static let commonHostName = "martlet"
 
     /// What the authority is called: by its key, so that a new one has another name.
     private static func name(of authority: KeyPair) -> String {
@@ -98,49 +103,48 @@ enum Certificate {
     /// That of an authority of which maybe only the public half is known here: whoever trusts it
     /// does so for its key, so anybody may have signed it. `by`: for those who trust another one.
     static func ofAuthority(
-        _ authority: KeyPair, signedBy signer: KeyPair, by other: KeyPair? = nil, now: Int
+        _ authority: KeyPair, signedBy signer: KeyPair, by other: KeyPair? = nil,
+        constraints: NameConstraints? = nil, now: Int
     ) -> [UInt8] {
-        make(
-            authority, name(of: authority), issuer: name(of: other ?? authority), signer,
-            [
-                // Of two, while the cell's key changes.
-                (NID_basic_constraints, "critical,CA:TRUE,pathlen:1"),
-                (NID_key_usage, "critical,keyCertSign"),
-            ], valid: now - before...now + (other == nil ? authorityAfter : after))
-    }
-    /// That of a server, which may be called by these names and addresses.
-    static func ofServer(
-        _ server: KeyPair, names: [String], authority: KeyPair, now: Int
-    ) -> [UInt8] {
-        let known = names.filter { name in
-            !name.isEmpty && name.utf8.allSatisfy { isPlain($0) }
-        }.map { name in
-            var address = in6_addr()
-            let isAddress =
-                inet_pton(AF_INET, name, &address) == 1 || inet_pton(AF_INET6, name, &address) == 1
-            return (isAddress ? "IP:" : "DNS:") + name
-        }
+        var extensions = [
+            // Of two, while the cell's key changes.
+            (NID_basic_constraints, "critical,CA:TRUE,pathlen:1"),
+            (NID_key_usage, "critical,keyCertSign"),
+        ]
+        if let constraints { extensions.append((NID_name_constraints, constraints.configuration)) }
         return make(
-            server, "Martlet server", issuer: name(of: authority), authority,
+            authority, name(of: authority), issuer: other ?? authority, signer, extensions,
+            valid: now - before...now + (other == nil ? authorityAfter : after))
+    }
+    /// That of a server, for `martlet` and these host names and IP addresses.
+    static func ofServer(
+        _ server: KeyPair, names: [String] = [], addresses: [String] = [], authority: KeyPair,
+        now: Int
+    ) -> [UInt8] {
+        let known = ([commonHostName] + names).map { "DNS:\($0)" } + addresses.map { "IP:\($0)" }
+        return make(
+            server, "Martlet server", issuer: authority, authority,
             [
+                (NID_basic_constraints, "critical,CA:FALSE"),
+                (NID_key_usage, "critical,digitalSignature"),
                 (NID_subject_alt_name, known.joined(separator: ",")),
-                (NID_ext_key_usage, "serverAuth"),
             ], valid: now - before...now + after)
     }
-    /// Nothing that would say more than a name where names are written.
-    private static func isPlain(_ byte: UInt8) -> Bool {
-        switch byte {
-        case UInt8(ascii: "a")...UInt8(ascii: "z"), UInt8(ascii: "A")...UInt8(ascii: "Z"),
-            UInt8(ascii: "0")...UInt8(ascii: "9"), UInt8(ascii: "-"), UInt8(ascii: "."),
-            UInt8(ascii: ":"):
-            true
-        default: false
+    /// The text as a certificate spells it; nil if it is not a host name.
+    static func hostName(_ text: String) -> String? {
+        let name = (text.hasSuffix(".") ? String(text.dropLast()) : text).lowercased()
+        let labels = name.split(separator: ".", omittingEmptySubsequences: false)
+        let isValid = labels.allSatisfy { label in
+            !label.isEmpty
+                && label.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || $0 == "-") }
         }
+        let isAddress = labels.last?.allSatisfy(\.isNumber) ?? false
+        return isValid && !isAddress && name.count <= 253 ? name : nil
     }
 
     private static func make(
-        _ subject: KeyPair, _ name: String, issuer: String, _ signer: KeyPair,
-        _ extensions: [(kind: Int32, value: String)], valid: ClosedRange<Int>
+        _ subject: KeyPair, _ name: String, issuer: KeyPair, _ signer: KeyPair,
+        _ extensions: [(Int32, String)], valid: ClosedRange<Int>
     ) -> [UInt8] {
         guard let certificate = X509_new() else { preconditionFailure("libcrypto has no memory") }
         defer { X509_free(certificate) }
@@ -151,10 +155,15 @@ enum Certificate {
             && ASN1_TIME_set(X509_getm_notBefore(certificate), valid.lowerBound) != nil
             && ASN1_TIME_set(X509_getm_notAfter(certificate), valid.upperBound) != nil
             && set(X509_get_subject_name(certificate), name)
-            && set(X509_get_issuer_name(certificate), issuer)
+            && set(X509_get_issuer_name(certificate), Self.name(of: issuer))
             && X509_set_pubkey(certificate, subject.raw) == 1
         var context = X509V3_CTX()
-        for (kind, value) in extensions {
+        let common = [
+            (NID_ext_key_usage, "serverAuth"), (NID_subject_key_identifier, subject.identifier),
+            // SEQUENCE { [0] keyIdentifier }: libcrypto would need the issuer's certificate.
+            (NID_authority_key_identifier, "DER:30168014" + issuer.identifier),
+        ]
+        for (kind, value) in extensions + common {
             let made = X509V3_EXT_conf_nid(nil, &context, kind, value)
             isMade = isMade && made != nil && X509_add_ext(certificate, made, -1) == 1
             X509_EXTENSION_free(made)
@@ -179,9 +188,10 @@ extension CellKey {
         granted(Grant(id: id, authority: authorityPoint))
     }
     /// The certificate of the cell's authority as PEM, for browsers and Prometheus.
-    package var authorityCertificate: String {
+    package func authorityCertificate(for constraints: NameConstraints) -> String {
         let authority = KeyPair.authority(of: self)
-        let bytes = Certificate.ofAuthority(authority, signedBy: authority, now: time(nil))
+        let bytes = Certificate.ofAuthority(
+            authority, signedBy: authority, constraints: constraints, now: time(nil))
         let lines = stride(from: 0, to: bytes.count, by: 48).map { start in
             let part = Array(bytes[start...].prefix(48))
             var line = [UInt8](repeating: 0, count: 65)

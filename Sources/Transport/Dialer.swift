@@ -16,17 +16,18 @@ package final class Dialer: Sendable {
     package let eventLoop: any EventLoop
     private let ownGroup: MultiThreadedEventLoopGroup?
     private let secure: SecureSide
+    private let resolver: HostResolver
 
     /// A dialer with an event loop, and a thread for it, of its own; end it with `shutDown`.
     package convenience init(identity: PeerIdentity, keys: KeyRing) {
         self.init(credentials: Credentials(identity: identity, keys: keys))
     }
     /// A dialer with an event loop, and a thread for it, of its own; end it with `shutDown`.
-    package convenience init(credentials: Credentials) {
+    package convenience init(credentials: Credentials, resolver: HostResolver = .system) {
         let group = MultiThreadedEventLoopGroup(numberOfThreads: 1)
         self.init(
             credentials: credentials, on: group.next(), counters: TransportCounters(),
-            ownGroup: group)
+            ownGroup: group, resolver: resolver)
     }
     /// A dialer on somebody's event loop.
     package convenience init(
@@ -36,8 +37,9 @@ package final class Dialer: Sendable {
     }
     private init(
         credentials: Credentials, on eventLoop: any EventLoop, counters: TransportCounters,
-        ownGroup: MultiThreadedEventLoopGroup?
+        ownGroup: MultiThreadedEventLoopGroup?, resolver: HostResolver = .system
     ) {
+        self.resolver = resolver
         self.credentials = credentials
         self.eventLoop = eventLoop
         self.counters = counters
@@ -63,67 +65,50 @@ package final class Dialer: Sendable {
             CallerHandshake(credentials, version: way.version, expects: expects),
             isSecure: isSecure, name: address.display, owner: owner, counters: counters,
             on: eventLoop)
-        let bootstrap = ClientBootstrap(group: eventLoop)
-            .connectTimeout(.nanoseconds(Limits.connectTimeout.nanoseconds))
-            .channelInitializer { [secure] channel in
-                channel.eventLoop.makeCompletedFuture {
-                    let handlers = channel.pipeline.syncOperations
-                    if isSecure { try handlers.addHandler(secure.handler()) }
-                    try handlers.addHandler(link)
+        let addHandlers: @Sendable (any Channel) throws -> Void = { [secure] channel in
+            let handlers = channel.pipeline.syncOperations
+            if isSecure { try handlers.addHandler(secure.handler()) }
+            try handlers.addHandler(link)
+        }
+        // The owner must not hear of a failure before it has the link.
+        let fail: @Sendable (any Error) -> Void = { error in
+            link.eventLoop.execute { link.failed(.init(connecting: link.name, error)) }
+        }
+        if let socket = address.usableSocket {
+            ClientBootstrap(group: eventLoop)
+                .connectTimeout(.nanoseconds(Limits.connectTimeout.nanoseconds))
+                .channelInitializer { channel in
+                    channel.eventLoop.makeCompletedFuture { try addHandlers(channel) }
                 }
-            }
-        let eventLoop = eventLoop
-        start(bootstrap, address).whenFailure { error in
-            let failure = Self.failure(error, address.display)
-            // Never before the caller has its link.
-            eventLoop.execute { link.failed(failure) }
+                .connect(unixDomainSocketPath: socket).whenFailure(fail)
+        } else if let name = NetworkName(address.network) {
+            ConnectionRace(to: name, for: link, resolver: resolver, addHandlers: addHandlers)
+                .start()
+        } else {
+            fail(BadAddress())
         }
         return link
     }
-    private static func failure(_ error: any Error, _ address: String) -> TransportError {
-        let first = (error as? NIOConnectionError)?.connectionErrors.first?.error ?? error
-        if case ChannelError.connectTimeout = first {
-            return .silent(address: address, time: Limits.connectTimeout)
-        }
-        return .unreachable(address: address, reason: describe(error))
-    }
-    private func start(
-        _ bootstrap: ClientBootstrap, _ address: PeerAddress
-    ) -> EventLoopFuture<any Channel> {
-        if let socket = address.usableSocket {
-            return bootstrap.connect(unixDomainSocketPath: socket)
-        }
-        guard let name = NetworkName(address.network) else {
-            return eventLoop.makeFailedFuture(BadAddress())
-        }
-        let network =
-            bootstrap
-            .channelOption(.tcpOption(.tcp_nodelay), value: 1)
-            .channelOption(.socketOption(.so_keepalive), value: 1)
-        // No thread is needed to resolve a plain address.
-        if let plain = try? SocketAddress(ipAddress: name.host, port: name.port) {
-            return network.connect(to: plain)
-        }
-        return network.connect(host: name.host, port: name.port)
-    }
 
-    /// Connects and waits for it, at most `Limits.connectTimeout` for the connection and as much
-    /// for the handshake. Not for event loops. Errors: unreachable, silent, refused, cancelled.
+    /// Connects and waits for it. The lookup, the connection and the handshake each have a timeout.
+    /// Not for event loops. Errors: unreachable, silent, refused, cancelled.
     package func connect(
         to address: PeerAddress, expects: (@Sendable (PeerIdentity) -> Bool)? = nil,
         isCancelled: () -> Bool = { false }
     ) throws(TransportError) -> PeerConnection {
         let waiter = Waiter<Result<PeerConnection, TransportError>>()
         connect(to: address, expects: expects) { waiter.add($0) }
-        // Both parts have a deadline of their own; this one is for a resolver that hangs.
-        let deadline = Waiter<Never>.deadline(in: Limits.connectTimeout * 3)
+        // This limit applies only if the event loop has stopped.
+        let isName = NetworkName(address.network)?.isLiteral == false
+        let limit = Limits.connectTimeout * 3 + (isName ? HostResolver.timeout : .zero)
+        let deadline = Waiter<Never>.deadline(in: limit)
         do throws(TransportError) {
             return try waiter.next(deadline: deadline, isCancelled: isCancelled).get()
         } catch {
             waiter.abandon { late in if case .success(let connection) = late { connection.close() }
             }
             throw error == .timedOut
-                ? .silent(address: address.display, time: Limits.connectTimeout * 3) : error
+                ? .silent(address: address.display, time: limit) : error
         }
     }
     /// Connects, by the first way that leads there, and tells the result on the event loop.

@@ -25,6 +25,8 @@ package struct ProvenPeer: Hashable, Sendable {
     package var version: UInt16
     /// The number of a client's own key; 0: it has the cell's.
     package var grant: UInt64 = 0
+    /// The IP address of a caller, or "unix"; empty for a listener.
+    package var host = ""
 }
 
 /// Who this process is: what it says in handshakes and how it proves it.
@@ -158,12 +160,14 @@ struct ListenerHandshake {
     private let credentials: Credentials
     /// Nobody between the hosts hears it.
     private let isPrivate: Bool
+    private let host: String
     private let nonce: [UInt8]
     private var caller: (hello: Hello, pass: KeyRing.Pass)?
     /// How the caller came in, once he did.
     var pass: KeyRing.Pass? { caller?.pass }
 
-    init(_ credentials: Credentials, isPrivate: Bool, nonce: [UInt8] = freshNonce()) {
+    init(_ credentials: Credentials, host: String, isPrivate: Bool, nonce: [UInt8] = freshNonce()) {
+        self.host = host
         self.credentials = credentials
         self.isPrivate = isPrivate
         self.nonce = nonce
@@ -187,7 +191,7 @@ struct ListenerHandshake {
             }
             let peer = ProvenPeer(
                 identity: hello.identity, instance: hello.instance, version: hello.version,
-                grant: hello.grant)
+                grant: hello.grant, host: host)
             if let refusal = admit(peer) { return .refuse(refusal) }
             return .done(Welcome().frame(), peer)
         default:

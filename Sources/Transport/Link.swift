@@ -5,6 +5,7 @@
 //  handshake    proofs right              open; the owner hears `linkOpened`
 //  handshake    2 s passed                closed
 //  any          bad frame, refusal        leaving: tells the peer, reads nothing any more
+//  any          closed by this side       leaving, until TLS has shut down
 //  leaving      0.5 s passed              closed
 //  any          the socket is gone        closed; the owner hears `linkClosed`, once
 //
@@ -15,6 +16,7 @@
 
 import Base
 import Glibc
+import Logging
 package import NIOCore
 import NIOPosix
 import NIOSSL
@@ -66,6 +68,8 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     package var heldSince: NIODeadline?
     /// Of the owner's own; a number that names the link there.
     package var tag: UInt64 = 0
+    /// Called if the link closes before it was open.
+    var onFailedHandshake: (() -> Void)?
 
     private let counters: TransportCounters
     /// Its bytes come through TLS.
@@ -79,6 +83,7 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     private var error: TransportError?
     /// By which key it was opened.
     private var pass: KeyRing.Pass?
+    private var nextOversizeLog = NIODeadline.distantPast
 
     private init(
         _ opening: Phase, isSecure: Bool, name: String, owner: any LinkOwner,
@@ -113,10 +118,25 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
 
     /// Whether frames can be sent.
     package var isOpen: Bool { if case .open = phase { true } else { false } }
+    /// Whether the owner has heard `linkClosed`.
+    var isClosed: Bool { if case .closed = phase { true } else { false } }
 
-    /// Gathers a frame; it leaves with the next `flush`. Dropped unless the link is open.
+    /// Gathers a frame; it leaves with the next `flush`. Dropped unless the link is open. An
+    /// oversized frame is dropped and logged, and the link stays open for other messages.
     package func send(_ frame: Frame) {
-        if isOpen { gather(frame) }
+        guard isOpen else { return }
+        guard let problem = frame.sizeProblem else { return gather(frame) }
+        counters.badFrames.add(1, ordering: .relaxed)
+        guard NIODeadline.now() >= nextOversizeLog else { return }
+        nextOversizeLog = .now() + .seconds(10)
+        Logger(label: "transport").error("not sent to \(name): \(problem)")
+    }
+    /// Ends an open link whose cell key has left the key file. Returns whether it did.
+    @discardableResult
+    package func closeIfKeyRetired() -> Bool {
+        guard isOpen, pass?.isGood() == false else { return false }
+        refuse(Refused(reason: .wrongKey, text: "the cell has another key now"))
+        return true
     }
     /// Sends what was gathered.
     package func flush() {
@@ -134,6 +154,7 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     package func close(because error: TransportError = .closed("by this side")) {
         if self.error == nil { self.error = error }
         if let context {
+            phase = .leaving
             context.close(promise: nil)
         } else {
             finish()
@@ -175,6 +196,7 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
         if case .closed = phase { return }
         phase = .closed
         context = nil
+        if peer == nil { onFailedHandshake?() }
         let owner = owner
         self.owner = nil
         owner?.linkClosed(self, because: error ?? .closed("by the peer"))
@@ -250,9 +272,7 @@ extension Link {
         var buffer = unwrapInboundIn(data)
         lastRead = .now()
         counters.received.add(UInt64(buffer.readableBytes), ordering: .relaxed)
-        if isOpen, pass?.isGood() == false {
-            return refuse(Refused(reason: .wrongKey, text: "the cell has another key now"))
-        }
+        if closeIfKeyRetired() { return }
         do throws(DecodeError) {
             while isListening, let frame = try parser.next(&buffer) { try receive(frame) }
         } catch {
@@ -329,12 +349,20 @@ extension Link {
     }
 }
 
+extension Frame {
+    /// Why no peer would accept this frame; nil if it is within the limits.
+    var sizeProblem: String? {
+        guard head.count > Limits.frameHead || payloadLength > Limits.framePayload else {
+            return nil
+        }
+        return "a \(kind) message of \(bodyLength) bytes exceeds the frame size limit"
+    }
+}
+
 /// What the system said, for people.
 func describe(_ error: any Error) -> String {
     switch error {
     case let error as IOError: String(cString: strerror(error.errnoCode))
-    case let error as NIOConnectionError:
-        error.connectionErrors.first.map { describe($0.error) } ?? "no address of \(error.host)"
     case ChannelError.connectTimeout: "no answer"
     default: "\(error)"
     }

@@ -7,6 +7,7 @@
 
 package import Base
 import Glibc
+import Logging
 package import NIOCore
 import NIOPosix
 import Synchronization
@@ -17,6 +18,10 @@ package final class Listener: Sendable {
     /// Where it listens: the port is the real one where 0 was asked for.
     package let address: PeerAddress
     private let channels: [any Channel]
+    /// The bound `host:port`s that other machines can reach.
+    package var publicAddresses: [String] {
+        channels.compactMap(\.localAddress).filter { !$0.isLocal }.map(NetworkName.text)
+    }
 
     private init(address: PeerAddress, channels: [any Channel]) {
         self.address = address
@@ -30,16 +35,19 @@ package final class Listener: Sendable {
     package static func open(
         network: String, socket: String, credentials: Credentials, owner: any LinkOwner,
         counters: TransportCounters, on eventLoop: any EventLoop, names: [String] = [],
-        pages: WebPages? = nil
+        pages: WebPages? = nil, resolver: HostResolver = .system
     ) throws(TransportError) -> Listener {
+        let endpoints = network.isEmpty ? [] : try resolve(network, resolver)
         let door = ProtocolChoice.Door(
             pages: pages, counters: counters, keys: credentials.keys,
             secure: SecureSide(
                 listening: credentials.keys,
-                names: ["martlet"] + Set(names + [network]).compactMap { NetworkName($0)?.host })
+                names: (names + [network]).compactMap { NetworkName($0)?.host })
         ) { channel, isSecure, isPrivate in
             Link.listening(
-                ListenerHandshake(credentials, isPrivate: isPrivate), isSecure: isSecure,
+                ListenerHandshake(
+                    credentials, host: channel.remoteAddress?.hostAddress ?? "unix",
+                    isPrivate: isPrivate), isSecure: isSecure,
                 name: channel.remoteAddress.map(NetworkName.text) ?? "unix", owner: owner,
                 counters: counters, on: channel.eventLoop)
         }
@@ -54,14 +62,11 @@ package final class Listener: Sendable {
                     try wait(socket, for: bootstrap.bind(unixDomainSocketPath: socket)))
             }
             if !network.isEmpty {
-                guard let name = NetworkName(network) else {
-                    throw .cannotListen(address: network, reason: "not of the form HOST:PORT")
-                }
                 let tcp = bootstrap.childChannelOption(.tcpOption(.tcp_nodelay), value: 1)
                     .childChannelOption(.socketOption(.so_keepalive), value: 1)
-                channels.append(
-                    try wait(network, for: tcp.bind(host: name.host, port: name.port)))
-                address.network = channels.last?.localAddress.map(NetworkName.text) ?? network
+                let bound = try bind(tcp, to: endpoints, of: network)
+                channels += bound
+                address.network = bound.first?.localAddress.map(NetworkName.text) ?? network
             }
         } catch {
             if !channels.isEmpty, !socket.isEmpty { unlink(socket) }
@@ -74,6 +79,47 @@ package final class Listener: Sendable {
     package func close() {
         for channel in channels { channel.close(promise: nil) }
         if !address.socket.isEmpty { unlink(address.socket) }
+    }
+
+    /// The addresses of `host:port`, loopback addresses last.
+    private static func resolve(
+        _ network: String, _ resolver: HostResolver
+    ) throws(TransportError) -> [SocketAddress] {
+        guard let name = NetworkName(network) else {
+            throw .cannotListen(address: network, reason: "not of the form HOST:PORT")
+        }
+        switch resolver.resolve([name.host])[0] {
+        case .failure(let failure): throw .cannotListen(address: network, reason: "\(failure)")
+        case .success(let found):
+            return (found.filter { !$0.isLocal } + found.filter(\.isLocal))
+                .map { $0.withPort(name.port) }
+        }
+    }
+
+    /// Binds one port on each of the addresses that this machine has, and on at least one.
+    private static func bind(
+        _ bootstrap: ServerBootstrap, to endpoints: [SocketAddress], of network: String
+    ) throws(TransportError) -> [any Channel] {
+        var channels: [any Channel] = []
+        for endpoint in endpoints {
+            let port = channels.first?.localAddress?.port ?? endpoint.port ?? 0
+            do {
+                channels.append(try bootstrap.bind(to: endpoint.withPort(port)).wait())
+            } catch {
+                let code = (error as? IOError)?.errnoCode
+                let isForeign = code == EADDRNOTAVAIL || code == EAFNOSUPPORT
+                // A loopback address is no substitute for a network address.
+                let isLast = endpoint == endpoints.last { $0.isLocal == endpoint.isLocal }
+                if isForeign, !channels.isEmpty || !isLast {
+                    Logger(label: "transport").warning(
+                        "not listening on \(NetworkName.text(endpoint)): \(describe(error))")
+                    continue
+                }
+                for channel in channels { channel.close(promise: nil) }
+                throw .cannotListen(address: network, reason: describe(error))
+            }
+        }
+        return channels
     }
 
     private static func bootstrap(

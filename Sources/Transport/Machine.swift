@@ -1,4 +1,4 @@
-// What this process knows of the machine it runs on, and addresses as people write them.
+// What this process knows of the machine it runs on, and the ways from here to a peer.
 
 package import Base
 import Glibc
@@ -16,31 +16,30 @@ package enum Machine {
         let count = fread(&line, 1, line.count, file)
         return String(decoding: line.prefix(count).prefix { $0 > 32 }, as: UTF8.self)
     }()
-}
 
-/// A `host:port`, the host of an IPv6 address in brackets.
-struct NetworkName: Hashable {
-    var host: String
-    var port: Int
-
-    init?(_ text: String) {
-        guard let colon = text.lastIndex(of: ":"), let port = UInt16(text[colon...].dropFirst())
-        else { return nil }
-        var host = text[..<colon]
-        if host.hasPrefix("["), host.hasSuffix("]") { host = host.dropFirst().dropLast() }
-        guard !host.isEmpty else { return nil }
-        self.host = String(host)
-        self.port = Int(port)
-    }
-    /// The text of an IP address and port; "unix" for the other end of a Unix socket.
-    static func text(_ address: SocketAddress) -> String {
-        guard let host = address.ipAddress else { return "unix" }
-        return host.contains(":")
-            ? "[\(host)]:\(address.port ?? 0)" : "\(host):\(address.port ?? 0)"
+    /// Whether one of its interfaces has this address. Listing the interfaces would need a netlink
+    /// socket, which the systemd units forbid.
+    static func has(_ address: SocketAddress) -> Bool {
+        let kind = Int32(SOCK_STREAM.rawValue | SOCK_CLOEXEC.rawValue)
+        let probe = socket(address.protocol.rawValue, kind, 0)
+        guard probe >= 0 else { return false }
+        defer { close(probe) }
+        return address.withPort(0).withSockAddr { bind(probe, $0, socklen_t($1)) == 0 }
     }
 }
 
 extension SocketAddress {
+    /// Whether it stands for all addresses of this machine.
+    var isWildcard: Bool { ipAddress == "0.0.0.0" || ipAddress == "::" }
+    /// The IP address, in IPv4 form if it is an IPv4 address on an IPv6 socket.
+    var hostAddress: String? {
+        ipAddress.map { $0.hasPrefix("::ffff:") && $0.contains(".") ? String($0.dropFirst(7)) : $0 }
+    }
+    func withPort(_ port: Int) -> SocketAddress {
+        var address = self
+        address.port = port
+        return address
+    }
     /// Whether only this machine has it: a Unix socket, or the loopback interface.
     var isLocal: Bool {
         guard let host = ipAddress else { return true }
@@ -54,10 +53,7 @@ extension PeerAddress {
     /// Whether its host and port are more than this machine's own.
     package var isOnNetwork: Bool {
         guard let name = NetworkName(network) else { return false }
-        guard let plain = try? SocketAddress(ipAddress: name.host, port: name.port) else {
-            return name.host != "localhost"
-        }
-        return !plain.isLocal
+        return name.literal.map { !$0.isLocal } ?? (name.host != "localhost")
     }
     /// The Unix socket, where this process can use it: same machine, and a path that fits.
     package var usableSocket: String? {

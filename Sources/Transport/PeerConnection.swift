@@ -121,6 +121,7 @@ package final class PeerConnection: LinkOwner, Sendable {
     private func enqueue(
         _ frame: Frame, _ receiver: Receiver, isUrgent: Bool = true
     ) throws(TransportError) -> UInt64 {
+        if let problem = frame.sizeProblem { throw .refused(.badFrame, problem) }
         var frame = frame
         var mustSend = false
         var mustSweep = false

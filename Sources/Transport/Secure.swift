@@ -6,7 +6,10 @@
 //   from another host, the key asks for TLS      refused, with the reason
 //   from another host, it does not               taken: the cell was made without
 //
-// Invariant: certificates are made anew each day and when the keys change, and last a month.
+// Invariants:
+//  1. Certificates are made anew each day and when the keys change, and last a month.
+//  2. Beside `martlet`, a certificate has only the host name that the caller asked for, or else IP
+//     addresses. Name constraints reject a certificate for any one name that they do not permit.
 
 import NIOCore
 import NIOSSL
@@ -22,56 +25,80 @@ final class SecureSide: Sendable {
         var context: NIOSSLContext
     }
     private static let renewal = 86_400
+    private static let contextLimit = 64
 
     private let keys: KeyRing
     /// What callers may call this server; nil: it is the side that calls.
     private let names: [String]?
-    private let made = Mutex<Made?>(nil)
+    /// By the IP addresses in the certificate.
+    private let made = Mutex<[[String]: Made]>([:])
 
     init(calling keys: KeyRing) { (self.keys, names) = (keys, nil) }
     init(listening keys: KeyRing, names: [String]) { (self.keys, self.names) = (keys, names) }
 
-    /// What encrypts, before all else on its connection.
-    func handler() throws -> any ChannelHandler {
-        let context = try context()
+    /// What encrypts, before all else on its connection. `local` is the address that was dialed.
+    func handler(at local: SocketAddress? = nil) throws -> any ChannelHandler {
+        let configured = (names ?? []).compactMap { try? SocketAddress(ipAddress: $0, port: 0) }
+            .filter { !$0.isWildcard }.compactMap(\.hostAddress)
+        let dialed = local?.hostAddress.map { [$0] } ?? []
+        let context = try context(for: configured.isEmpty ? dialed : Set(configured).sorted())
         return names == nil
             ? try NIOSSLClientHandler(context: context, serverHostname: nil)
             : NIOSSLServerHandler(context: context)
     }
-    private func context() throws -> NIOSSLContext {
+    private func context(for addresses: [String]) throws -> NIOSSLContext {
         let (keys, now) = (keys.all, keys.wall())
         return try made.withLock { made in
-            if let made, made.keys == keys, abs(now - made.time) < Self.renewal {
+            if let made = made[addresses], made.keys == keys, abs(now - made.time) < Self.renewal {
                 return made.context
             }
-            let configuration =
+            var configuration =
                 if let names {
-                    try Self.listener(keys.map { KeyPair.authority(of: $0) }, names, now)
+                    try Self.listener(keys.map { KeyPair.authority(of: $0) }, names, addresses, now)
                 } else {
                     try Self.caller(keys.map(\.authorityPoint), now)
                 }
+            // A silent peer would keep a closed connection for the default of five seconds.
+            configuration.shutdownTimeout = .milliseconds(250)
             let context = try NIOSSLContext(configuration: configuration)
-            made = Made(keys: keys, time: now, context: context)
+            if made.count >= Self.contextLimit { made = [:] }
+            made[addresses] = Made(keys: keys, time: now, context: context)
             return context
         }
     }
 
     private static func listener(
-        _ authorities: [KeyPair], _ names: [String], _ now: Int
+        _ authorities: [KeyPair], _ names: [String], _ addresses: [String], _ now: Int
     ) throws -> TLSConfiguration {
         let pair = KeyPair.fresh()
         let authority = authorities[0]
-        let chain =
-            [Certificate.ofServer(pair, names: names, authority: authority, now: now)]
-            // Who has not got the new key yet knows only the authority of the one before.
-            + authorities.dropFirst().map { other in
-                Certificate.ofAuthority(authority, signedBy: other, by: other, now: now)
-            }
-        var configuration = TLSConfiguration.makeServerConfiguration(
-            certificateChain: try chain.map {
+        // A caller without the new key knows only the authority of the old one.
+        let bridges = authorities.dropFirst().map { other in
+            Certificate.ofAuthority(authority, signedBy: other, by: other, now: now)
+        }
+        func chain(names: [String] = [], addresses: [String] = []) throws
+            -> [NIOSSLCertificateSource]
+        {
+            let leaf = Certificate.ofServer(
+                pair, names: names, addresses: addresses, authority: authority, now: now)
+            return try ([leaf] + bridges).map {
                 .certificate(try NIOSSLCertificate(bytes: $0, format: .der))
-            },
+            }
+        }
+        var chains = [Certificate.commonHostName: try chain()]
+        for name in names.compactMap(Certificate.hostName) where chains[name] == nil {
+            chains[name] = try chain(names: [name])
+        }
+        var configuration = TLSConfiguration.makeServerConfiguration(
+            certificateChain: try chain(addresses: addresses),
             privateKey: .privateKey(try NIOSSLPrivateKey(bytes: pair.secret, format: .der)))
+        configuration.sslContextCallback = { [chains] hello, promise in
+            var choice = NIOSSLContextConfigurationOverride.noChanges
+            choice.certificateChain = hello.serverHostname.flatMap { chains[$0.lowercased()] }
+            promise.succeed(choice)
+        }
+        // Callers show no certificate, so the system's authorities need not be loaded.
+        configuration.trustRoots = .certificates([])
         configuration.minimumTLSVersion = .tlsv13
         return configuration
     }

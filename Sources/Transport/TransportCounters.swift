@@ -5,7 +5,7 @@ import Synchronization
 /// Counts at one moment, since the start of the process.
 package struct TransportStatistics: Hashable, Sendable {
     /// Frames that did not decode, were out of place, or were cut off by the connection's end;
-    /// each ended its connection.
+    /// each ended its connection. Also outgoing frames that were dropped for their size.
     package var badFrames: UInt64
     /// Handshakes that this side refused, or that took too long.
     package var refusedHandshakes: UInt64

@@ -38,7 +38,7 @@ package enum TransportError: Error, Hashable, Sendable, CustomStringConvertible 
         case .silent(let address, let time):
             "no answer from \(address) in \(time.nanoseconds / 1_000_000_000) s"
         case .cannotListen(let address, let reason): "cannot listen on \(address): \(reason)"
-        case .refused(let reason, let text): "refused (\(reason)): \(text)"
+        case .refused(_, let text): "refused: \(text)"
         case .timedOut: "no answer in time"
         case .closed(let reason): "connection closed: \(reason)"
         case .cancelled: "cancelled"
@@ -52,6 +52,9 @@ extension Refused {
     /// of version 5 cannot decode another reason.
     package static let revokedKey = Refused(
         reason: .wrongKey, text: "the key was revoked or has expired")
+    /// The server does not know the client key, but it may be behind: the client tries again.
+    package static let unknownKey = Refused(
+        reason: .overloaded, text: "the server does not know this client key, or not yet")
 }
 
 extension TransportError {

@@ -121,7 +121,8 @@ final class ProtocolChoice: ChannelInboundHandler, RemovableChannelHandler, @unc
                 guard door.greetings.begin(host) else { return refuse(channel) }
                 try handlers.addHandler(
                     ProtocolChoice(door, greeter: host), position: .after(self))
-                try handlers.addHandler(door.secure.handler(), position: .after(self))
+                try handlers.addHandler(
+                    door.secure.handler(at: channel.localAddress), position: .after(self))
             } else if let pages = door.pages, first != UInt8(ascii: "M"),
                 (0x41...0x5A).contains(first)
             {

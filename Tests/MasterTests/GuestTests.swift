@@ -3,6 +3,7 @@
 import Base
 import Master
 import Namespace
+import Node
 import Testing
 import Wire
 
@@ -120,6 +121,24 @@ private struct Visit {
         ] {
             #expect(visit.ask(query) == .outcome(.failed(.accessDenied)))
         }
+    }
+
+    @Test("A master vouches for its list of keys only while it has the leader's")
+    func validKeys() throws {
+        let visit = try Visit()
+        let group = visit.group
+        let follower = (try #require(group.leader) + 1) % 3
+        group.crash(follower)
+        group.grant = 0
+        let key = ClientKey(id: 6, name: "new")
+        #expect(group.change(visit.keeper, 5, .operate(.allow(key))) == .done)
+        #expect(group.change(visit.keeper, 6, .operate(.revoke("guest"))) == .done)
+        group.run(milliseconds: 1_000)
+        group.start(follower)
+        #expect(group.run(until: { $0.cores[follower]?.validKeys.isCurrent == true }))
+        #expect(group.cores[follower]?.validKeys.ids == [6])
+        for other in 0..<3 where other != follower { group.crash(other) }
+        #expect(group.run(until: { $0.cores[follower]?.validKeys.isCurrent == false }))
     }
 
     @Test("A key that was revoked opens nothing, under the next leader too")

@@ -32,8 +32,14 @@ final class Journal: Sendable {
 }
 
 /// Requests: head [1] is answered when its payload is durable; [2, master] is sent on to a master
-/// as a paxos frame; [3] halts; [4] is never answered; [5] is answered with a frame of any size.
+/// as a paxos frame; [3] halts; [4] is never answered; [5] is answered after two oversized frames.
 struct ToyCore: NodeCore {
+    static let oversizedFrames = [
+        Frame(kind: .readReply, head: Array(repeating: 0, count: Limits.frameHead + 1)),
+        Frame(
+            kind: .readReply, head: [],
+            payload: ArraySlice(repeating: 0, count: Limits.framePayload + 1)),
+    ]
     let journal: Journal
     var wakeTime = Instant.zero
     private var operation: UInt64 = 0
@@ -74,6 +80,8 @@ struct ToyCore: NodeCore {
             effects.append(.send(client, frame))
         case 3:
             effects.append(.halt("as told"))
+        case 5:
+            effects += (Self.oversizedFrames + [frame]).map { .send(client, $0) }
         default:
             break
         }
@@ -87,6 +95,8 @@ let key = CellKey(bytes: [UInt8](repeating: 7, count: 32)).unsafelyUnwrapped
 final class ToyNode: Sendable {
     let journal = Journal()
     let halted = Mutex<String?>(nil)
+    let keys = KeyRing(key)
+    let validKeys = Mutex<[UInt64]>([])
     let folder: String
     private let loop = Mutex<NodeLoop?>(nil)
 
@@ -97,7 +107,7 @@ final class ToyNode: Sendable {
     ) throws(NodeError) {
         self.folder = folder
         let configuration = ServerConfiguration(
-            folder: folder, identity: identity, keys: KeyRing(key), network: network,
+            folder: folder, identity: identity, keys: keys, network: network,
             socket: socket,
             masters: masters)
         let journal = journal
@@ -106,12 +116,17 @@ final class ToyNode: Sendable {
             halted: { [self] reason in halted.withLock { $0 = reason } },
             makeCore: { _ in
                 var core = ToyCore(journal)
-                return { core.turn($0, $1) }
+                return HostedCore(
+                    step: { core.turn($0, $1) },
+                    validKeys: { ValidKeys(ids: self.validKeys.withLock { $0 }, isCurrent: true) })
             })
         loop.withLock { $0 = started }
     }
     var address: PeerAddress { loop.withLock { $0?.address }.unsafelyUnwrapped }
     var counters: TransportCounters { loop.withLock { $0?.counters }.unsafelyUnwrapped }
+    var surroundings: NodeSurroundings? {
+        journal.all.compactMap { if case .surroundings(let seen) = $0 { seen } else { nil } }.last
+    }
     func stop() {
         loop.withLock { $0 }?.stop()
         loop.withLock { $0 = nil }

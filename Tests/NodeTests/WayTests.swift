@@ -74,8 +74,9 @@ struct WayTests {
         }
         let write = Frame(kind: .writeRequest, head: [1], payload: [1])
         var reply: Frame?
-        // Until its own requests have timed out it has no room for more.
-        for _ in 0..<1_000 where reply == nil {
+        // Until its own requests have timed out it has no room for more. A write that arrives in
+        // the same read as they do is still served.
+        for _ in 0..<1_000 where reply?.kind != .writeReply {
             reply = try? connection.call(write, timeout: .seconds(10))
             usleep(10_000)
         }

@@ -29,13 +29,13 @@ final class EchoServer: LinkOwner, Sendable {
     func listen(
         network: String = "127.0.0.1:0", socket: String = "",
         versions: ClosedRange<UInt16> = Hello.versions, keys: KeyRing = KeyRing(key),
-        pages: WebPages? = nil
+        pages: WebPages? = nil, resolver: HostResolver = .system
     ) throws -> PeerAddress {
         let credentials = Credentials(
             identity: identity(.master, 1), keys: keys, versions: versions)
         let listener = try Listener.open(
             network: network, socket: socket, credentials: credentials, owner: self,
-            counters: counters, on: group.next(), pages: pages)
+            counters: counters, on: group.next(), pages: pages, resolver: resolver)
         self.listener.withLock { $0 = listener }
         return listener.address
     }
