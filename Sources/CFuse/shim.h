@@ -1,6 +1,28 @@
 #define FUSE_USE_VERSION 314
 #include <fuse3/fuse_lowlevel.h>
 
+#if FUSE_MAJOR_VERSION == 3 && FUSE_MINOR_VERSION < 14
+#error "Martlet needs libfuse 3.14 or later (Debian 12, Ubuntu 24.04)"
+#endif
+
+// From libfuse 3.17 on, fuse_session_new is a function-like macro, which Swift does not import.
+static inline struct fuse_session *martlet_session_new(
+    struct fuse_args *arguments, const struct fuse_lowlevel_ops *operations, void *data) {
+    return fuse_session_new(arguments, operations, sizeof *operations, data);
+}
+
+// The capabilities that a mount wants. The type of FUSE_CAP_* differs between versions of libfuse.
+static inline unsigned martlet_capabilities(void) {
+    return FUSE_CAP_ASYNC_READ | FUSE_CAP_ASYNC_DIO | FUSE_CAP_PARALLEL_DIROPS
+        | FUSE_CAP_READDIRPLUS | FUSE_CAP_READDIRPLUS_AUTO | FUSE_CAP_ATOMIC_O_TRUNC
+        | FUSE_CAP_POSIX_LOCKS | FUSE_CAP_FLOCK_LOCKS | FUSE_CAP_EXPORT_SUPPORT
+        | FUSE_CAP_IOCTL_DIR;
+}
+// A directory's default ACL replaces the umask, so the kernel must not apply the umask.
+static inline unsigned martlet_acl_capabilities(void) {
+    return FUSE_CAP_POSIX_ACL | FUSE_CAP_DONT_MASK;
+}
+
 // Of open files, as the kernel tells them; bits differ between processors.
 #if defined(__aarch64__) || defined(__arm__)
 static const int MARTLET_O_DIRECT = 0200000;

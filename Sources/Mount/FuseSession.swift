@@ -75,6 +75,33 @@ package final class FuseSession: Sendable {
         for number in [SIGPIPE, SIGUSR2] { signal(number, SIG_IGN) }
     }
 
+    /// Refuses a libfuse that lacks functions which a mount calls.
+    package static func checkLibrary() throws(MountError) {
+        guard fuse_version() < FUSE_USE_VERSION else { return }
+        throw .fuse(
+            "this host has libfuse \(String(cString: fuse_pkgversion())); mounts need libfuse 3.14 "
+                + "or later. Servers and commands such as `martlet put` work without it")
+    }
+
+    /// Lets SIGTERM and SIGINT end the process while `body` runs, for waits before mounting.
+    package static func whileTerminable<Value>(_ body: () throws -> Value) rethrows -> Value {
+        let (finished, blocked) = (Completion(), Completion())
+        startThread {
+            var signals = sigset_t()
+            sigemptyset(&signals)
+            for number in [SIGTERM, SIGINT] { sigaddset(&signals, number) }
+            pthread_sigmask(SIG_UNBLOCK, &signals, nil)
+            finished.wait()
+            pthread_sigmask(SIG_BLOCK, &signals, nil)
+            blocked.signal()
+        }
+        defer {
+            finished.signal()
+            blocked.wait()
+        }
+        return try body()
+    }
+
     private static var awaitedSignals: sigset_t {
         var signals = sigset_t()
         sigemptyset(&signals)
@@ -135,9 +162,8 @@ package final class FuseSession: Sendable {
             var parsed = fuse_args(
                 argc: Int32(pointers.count - 1), argv: pointers.baseAddress, allocated: 0)
             defer { fuse_opt_free_args(&parsed) }
-            return fuse_session_new(
-                &parsed, &table, MemoryLayout<fuse_lowlevel_ops>.size,
-                Unmanaged.passUnretained(operations).toOpaque())
+            return martlet_session_new(
+                &parsed, &table, Unmanaged.passUnretained(operations).toOpaque())
         }
         guard let made else {
             throw .fuse("libfuse refuses the options \(options.joined(separator: ","))")

@@ -130,15 +130,8 @@ func of(_ request: fuse_req_t?) -> FuseOperations {
 private func agree(
     _ connection: UnsafeMutablePointer<fuse_conn_info>, _ operations: FuseOperations
 ) {
-    var wanted: [Int32] = [
-        FUSE_CAP_ASYNC_READ, FUSE_CAP_ASYNC_DIO, FUSE_CAP_PARALLEL_DIROPS,
-        FUSE_CAP_READDIRPLUS, FUSE_CAP_READDIRPLUS_AUTO, FUSE_CAP_ATOMIC_O_TRUNC,
-        FUSE_CAP_POSIX_LOCKS, FUSE_CAP_FLOCK_LOCKS,
-        FUSE_CAP_EXPORT_SUPPORT, FUSE_CAP_IOCTL_DIR,
-    ]
-    // A directory's list replaces the umask, so the umask is ours then.
-    if operations.options.hasAccessLists { wanted += [FUSE_CAP_POSIX_ACL, FUSE_CAP_DONT_MASK] }
-    let bits = wanted.reduce(0 as UInt32) { $0 | UInt32(bitPattern: $1) }
+    var bits = martlet_capabilities()
+    if operations.options.hasAccessLists { bits |= martlet_acl_capabilities() }
     connection.pointee.want = connection.pointee.capable & bits
     connection.pointee.max_write = UInt32(BufferPool.size)
     connection.pointee.max_background = 64

@@ -4,7 +4,7 @@
 //  1. A live mount is never taken away here but by `unmount`; `clearStale` removes only mounts
 //     whose process is gone (the kernel answers ENOTCONN).
 //  2. Nothing here waits for a file system's answer: the kernel says where a path leads and what is
-//     mounted there, and `isStale` gives up after a moment. Only `unmount` waits for dirty pages.
+//     mounted there, and a probe gives up after a moment. Only `unmount` waits for dirty pages.
 
 import CFuse
 import Glibc
@@ -167,7 +167,16 @@ package struct MountPoint: Hashable, Sendable {
     /// Whether what is mounted here has lost its process. One that does not answer within a second
     /// has not: it waits for its cell.
     package var isStale: Bool {
-        guard entry != nil else { return false }
+        guard entry != nil, let code = probe(seconds: 1) else { return false }
+        return code == ENOTCONN || code == ECONNABORTED
+    }
+    /// Whether a Martlet is mounted here and answers a request within five seconds.
+    package var isServing: Bool {
+        guard isMartlet, let code = probe(seconds: 5) else { return false }
+        return (code == 0 || code == EACCES) && isMartlet
+    }
+    /// The errno of stat(2), or 0; nil if the call takes longer.
+    private func probe(seconds: Int) -> Int32? {
         let path = path
         let look = Answer()
         startThread {
@@ -177,12 +186,11 @@ package struct MountPoint: Hashable, Sendable {
             look.code.withLock { $0 = result }
             look.isThere.signal()
         }
-        look.isThere.wait(atMost: 1)
-        let code = look.code.withLock { $0 }
-        return code == ENOTCONN || code == ECONNABORTED
+        look.isThere.wait(atMost: seconds)
+        return look.code.withLock { $0 }
     }
     private final class Answer: Sendable {
-        let code = Mutex<Int32>(0)
+        let code = Mutex<Int32?>(nil)
         let isThere = Completion()
     }
 

@@ -73,6 +73,22 @@ package struct SystemOptions: Hashable, Sendable {
         "allow_other", "allow_root", "remount",
     ]
 
+    /// Splits an option list at commas outside of double quotes, as mount(8) does. Nil if a quote
+    /// is not closed.
+    package static func split(_ text: String) -> [String]? {
+        var words = [""]
+        var isQuoted = false
+        for character in text {
+            if character == "\"" { isQuoted.toggle() }
+            if character == ",", !isQuoted {
+                words.append("")
+            } else {
+                words[words.count - 1].append(character)
+            }
+        }
+        return isQuoted ? nil : words.filter { !$0.isEmpty }
+    }
+
     /// Takes one word; false if it is none of these.
     package mutating func add(_ word: String) -> Bool {
         let name = String(word.prefix { $0 != "=" })
@@ -91,15 +107,19 @@ package struct SystemOptions: Hashable, Sendable {
     }
 
     /// What libfuse understands of it. It takes flags as words, and not all of them.
-    var forLibrary: [String] {
+    package var forLibrary: [String] {
         func word(_ flag: Int, _ set: String, _ clear: String) -> String {
             flags & UInt(flag) == 0 ? clear : set
         }
-        return [
+        var words = [
             word(MS_RDONLY, "ro", "rw"), word(MS_NOSUID, "nosuid", "suid"),
             word(MS_NODEV, "nodev", "dev"), word(MS_NOEXEC, "noexec", "exec"),
-            word(MS_SYNCHRONOUS, "sync", "async"), word(MS_NOATIME, "noatime", "atime"),
-        ] + (flags & UInt(MS_DIRSYNC) == 0 ? [] : ["dirsync"]) + texts
+            word(MS_SYNCHRONOUS, "sync", "async"),
+        ]
+        // libfuse 3.15 and later refuse "atime".
+        if flags & UInt(MS_NOATIME) != 0 { words.append("noatime") }
+        if flags & UInt(MS_DIRSYNC) != 0 { words.append("dirsync") }
+        return words + texts.map(\.escapedForLibrary)
     }
     /// Whether links are not to be followed: a promise that others may build on.
     var refusesLinks: Bool { flags & UInt(Self.noLinks) != 0 }

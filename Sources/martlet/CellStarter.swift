@@ -131,6 +131,7 @@ struct CellStarter {
             if isConnected {
                 do throws(FileError) {
                     let status = try fileSystem.status()
+                    description.goal = Int(status.goal)
                     // Until the disks of all masters are in their configuration, none may be
                     // missing (M18).
                     if status.configuration > 1 {
@@ -243,7 +244,7 @@ struct CellStarter {
         let started = Started(daemon: daemon, process: try daemon.start(words))
         let end = max(end, Clock.now + .seconds(10))
         do throws(CommandFailure) {
-            while !point.isMartlet {
+            while !point.isServing {
                 try started.check("\(mount.path) is not mounted", until: end)
                 usleep(5_000)
             }

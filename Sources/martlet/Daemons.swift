@@ -84,13 +84,16 @@ struct Daemon: Sendable {
         ProcessIdentity(recordedIn: folder.folder(of: name)).flatMap { $0.isAlive ? $0 : nil }
     }
 
-    /// Starts the same program with other arguments, in a session of its own.
-    func start(_ arguments: [String]) throws(CommandFailure) -> ProcessIdentity {
+    /// Starts the same program with other arguments.
+    func start(_ arguments: [String], inNewSession: Bool = true) throws(CommandFailure)
+        -> ProcessIdentity
+    {
         try LocalFile.makeDirectories(folder.folder(of: name))
         try LocalFile.makeDirectories(folder.path + "/pids")
         // What the process acknowledges must be found after a power cut.
         LocalFile.syncDirectory(folder.path)
-        let process = try spawn(arguments + ["--log", logPath], output: logPath)
+        let process = try spawn(
+            arguments + ["--log", logPath], output: logPath, inNewSession: inNewSession)
         try process.record(in: folder.folder(of: name))
         try LocalFile.write(Array("\(process.pid)\n".utf8), to: pidPath)
         return process
@@ -132,8 +135,10 @@ struct Daemon: Sendable {
 }
 
 /// Starts this program again, detached, with standard output and error in a file.
-func spawn(_ arguments: [String], output: String) throws(CommandFailure) -> ProcessIdentity {
-    let pid = try spawn(arguments) { actions in
+func spawn(_ arguments: [String], output: String, inNewSession: Bool = true) throws(CommandFailure)
+    -> ProcessIdentity
+{
+    let pid = try spawn(arguments, inNewSession: inNewSession) { actions in
         posix_spawn_file_actions_addopen(
             &actions, 1, output, O_WRONLY | O_CREAT | O_APPEND, 0o644)
         posix_spawn_file_actions_adddup2(&actions, 1, 2)
@@ -146,7 +151,8 @@ func spawn(_ arguments: [String], output: String) throws(CommandFailure) -> Proc
 
 /// Starts this program again, detached; `connect` says where standard output and error go.
 func spawn(
-    _ arguments: [String], _ connect: (inout posix_spawn_file_actions_t) -> Void
+    _ arguments: [String], inNewSession: Bool = true,
+    _ connect: (inout posix_spawn_file_actions_t) -> Void
 ) throws(CommandFailure) -> pid_t {
     keepFilesFromChildren()
     var actions = posix_spawn_file_actions_t()
@@ -164,7 +170,7 @@ func spawn(
     sigfillset(&all)
     posix_spawnattr_setsigdefault(&attributes, &all)
     let flags = POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF
-    posix_spawnattr_setflags(&attributes, Int16(flags) | spawnInNewSession)
+    posix_spawnattr_setflags(&attributes, Int16(flags) | (inNewSession ? spawnInNewSession : 0))
     let words = ["martlet"] + arguments
     var pointers: [UnsafeMutablePointer<CChar>?] =
         words.map { word in

@@ -1,4 +1,9 @@
 // `martlet mount`: one process that serves a mount, started by another that waits until it does.
+//
+// Invariants:
+//  1. The command exits 0 only after the mount has answered a request, unless `-o bg` is given.
+//  2. The serving process stays in its caller's process group until it has mounted. autofs blocks
+//     every other process group at the mount point until the mount is complete.
 
 import ArgumentParser
 import Base
@@ -12,6 +17,8 @@ import Wire
 struct MountCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "mount", abstract: "Mount a cell, or a directory of it.")
+    /// Distinguishes the sessions of mounts from those of commands.
+    static let labelPrefix = "mount "
 
     @Argument(help: "CELL or CELL:/PATH.")
     var source: String
@@ -19,16 +26,31 @@ struct MountCommand: ParsableCommand {
     var mountpoint: String
     @Option(
         name: .customShort("o"),
-        help: "Options: cache=SIZE, buffer=SIZE, key=FILE, log=FILE, ro, remount, …")
+        help:
+            "Options: cache=SIZE, buffer=SIZE, key=FILE, log=FILE, deadline=TIME, bg, ro, …"
+    )
     var options: [String] = []
     @Option(help: "The key file; a folder has the cell's own.")
     var key: String?
     @Option(help: "Write the log there.")
     var log: String?
-    @Option(help: "Wait so many seconds for the cell.")
-    var deadline: Double = Limits.commandDeadline.seconds
+    @Option(help: "Wait so many seconds for the cell. (default: 30; with -o bg: 5)")
+    var deadline: Double?
     @Flag(name: [.customShort("f"), .long], help: "Stay in the foreground.")
     var foreground = false
+    @Flag(help: ArgumentHelp("Start a new session after mounting.", visibility: .private))
+    var detachWhenMounted = false
+
+    func validate() throws {
+        if let deadline { try CellOptions.check(deadline: deadline) }
+    }
+
+    /// Seconds that this process waits for the cell.
+    private func waitTime(_ settings: MountOptions) -> Double {
+        if settings.keepsTrying, foreground { return MountOptions.longestDeadline }
+        return deadline ?? settings.deadline
+            ?? (settings.keepsTrying ? 5 : Limits.commandDeadline.seconds)
+    }
 
     mutating func run() throws {
         let settings = try MountOptions(options.joined(separator: ","))
@@ -37,7 +59,10 @@ struct MountCommand: ParsableCommand {
         let source = MountSource(self.source)
         let address = try CellChoice(source.cell, key: key ?? settings.key).address
         let target = try address.target()
-        do throws(MountError) { try point.makeFree() } catch { throw CommandFailure(error) }
+        do throws(MountError) {
+            try FuseSession.checkLibrary()
+            try point.makeFree()
+        } catch { throw CommandFailure(error) }
         guard LocalFile.exists(point.path) else {
             throw CommandFailure(
                 .notFound, "\(mountpoint): no such directory (`mkdir \(mountpoint)` first)")
@@ -80,35 +105,18 @@ struct MountCommand: ParsableCommand {
         startLogging(to: settings.log ?? log)
         let logger = Logger(label: "mount")
         KeyFile.follow(keyPath, target.keys, of: target.cell)
-        // A mount waits for its cell as long as it takes: the first answer tells a wrong key or
-        // address, later silence is waited out.
-        let first = try CellOptions.connect(
-            to: target,
-            ClientOptions(
-                label: "martlet mount", deadline: Interval(nanoseconds: Int64(deadline * 1e9))))
-        let root = try attempt(path) { () throws(FileError) in
-            try first.resolve(path, followLast: true)
-        }
         var settings = settings
-        if first.ownKey?.isReadOnly ?? false { _ = settings.system.add("ro") }
-        first.close()
-        guard root.kind == .directory else {
-            throw CommandFailure(.failed, "\(path): not a directory of the cell")
+        let (fileSystem, root) = try FuseSession.whileTerminable {
+            try connect(to: target, path, point, &settings)
         }
-        let fileSystem = try CellOptions.connect(
-            to: target,
-            ClientOptions(
-                label: "mount \(hostName()):\(point.path)", cacheBytes: settings.cache,
-                writeBufferBytes: settings.buffer,
-                usesJournal: !settings.system.areSynchronous,
-                accessRule: settings.system.accessRules.files))
         do throws(MountError) {
             let session = try FuseSession(
                 fileSystem: fileSystem,
                 settings: MountSettings(
-                    point: point, root: root.inode, source: source, options: settings.system,
+                    point: point, root: root, source: source, options: settings.system,
                     grace: .seconds(10), reopenLog: { reopenLog() }),
                 log: logger)
+            if detachWhenMounted { setsid() }
             if let metrics = settings.metrics {
                 do throws(TransportError) {
                     let door = try WebDoor(on: metrics) { request, reply in
@@ -128,41 +136,122 @@ struct MountCommand: ParsableCommand {
         }
     }
 
+    /// Waits for the cell and finds the directory to mount. A read-only key adds `ro`.
+    private func connect(
+        to target: CellTarget, _ path: String, _ point: MountPoint, _ settings: inout MountOptions
+    ) throws(CommandFailure) -> (FileSystem, root: InodeID) {
+        let limit = Interval(nanoseconds: Int64(waitTime(settings) * 1e9))
+        let end = Clock.now + limit
+        if limit > Limits.commandDeadline {
+            Logger(label: "mount").info("waiting for the cell", metadata: ["cell": "\(source)"])
+        }
+        // An unknown name is no error here: at boot it may resolve later.
+        HostResolver.system.prefetch(target.masters.map(\.address))
+        // Only this client has a deadline. The mount's own client waits as long as it takes.
+        let first = try CellOptions.connect(
+            to: target, ClientOptions(label: "martlet mount", deadline: limit))
+        defer { first.close() }
+        let root = try Self.directory(path, in: first)
+        if first.ownKey?.isReadOnly ?? false { _ = settings.system.add("ro") }
+        let fileSystem = try CellOptions.connect(
+            to: target, retryingUntil: end,
+            ClientOptions(
+                label: "\(Self.labelPrefix)\(hostName()):\(point.path)", cacheBytes: settings.cache,
+                writeBufferBytes: settings.buffer,
+                usesJournal: !settings.system.areSynchronous,
+                accessRule: settings.system.accessRules.files))
+        return (fileSystem, root)
+    }
+
+    private static func directory(
+        _ path: String, in fileSystem: FileSystem
+    ) throws(CommandFailure) -> InodeID {
+        let found: Attributes
+        do throws(FileError) {
+            found = try fileSystem.resolve(path, followLast: true)
+        } catch {
+            var failure = CommandFailure(file: error, path)
+            if error == .notFound, let key = fileSystem.ownKey, key.root != .root {
+                failure.message += ". With this key, / is \(key.path.shown)"
+                let (parts, prefix) = (path.split(separator: "/"), key.path.split(separator: "/"))
+                if parts.starts(with: prefix) {
+                    let rest = parts.dropFirst(prefix.count).joined(separator: "/")
+                    failure.message += ": mount CELL:/\(rest)"
+                }
+            }
+            throw failure
+        }
+        guard found.kind == .directory else {
+            throw CommandFailure(.failed, "\(path): not a directory of the cell")
+        }
+        return found.inode
+    }
+
     /// Starts a process that serves, and waits until it does.
     private func detach(
         _ source: MountSource, _ address: CellAddress, _ point: MountPoint,
         _ settings: MountOptions
     ) throws(CommandFailure) {
         var words = ["mount", nameOf(source, address), point.path, "--foreground"]
-        var options = settings.words
-        if let log { options.append("log=\(log)") }
+        // --log takes precedence over the option.
+        let options = settings.words + (log.map { ["log=\"\($0)\""] } ?? [])
         if !options.isEmpty { words += ["-o", options.joined(separator: ",")] }
         if let key { words += ["--key", key] }
-        words += ["--deadline", "\(deadline)"]
-        let said: SaidLater
-        let process: ProcessIdentity
+        let seconds = waitTime(settings)
+        let limited = ["--deadline", "\(seconds)", "-o", "fg", "--detach-when-mounted"]
+        let (process, said) = try start(
+            words + limited, inNewSession: false, address, point, settings)
+        do throws(CommandFailure) {
+            try Self.wait(for: process, toServe: point, said, seconds: seconds)
+        } catch {
+            guard settings.keepsTrying, error.status == .unreachable || error.status == .timedOut
+            else { throw error }
+            let (process, said) = try start(words, inNewSession: true, address, point, settings)
+            write(
+                error: "martlet: \(point.path) is not mounted yet; process \(process.pid) keeps "
+                    + "trying (log: \(said.path)): \(error.message)")
+        }
+    }
+
+    private func start(
+        _ words: [String], inNewSession: Bool, _ address: CellAddress, _ point: MountPoint,
+        _ settings: MountOptions
+    ) throws(CommandFailure) -> (ProcessIdentity, SaidLater) {
         if case .folder(let folder, _) = address, access(folder.path, W_OK) == 0 {
             let daemon = Self.freeDaemon(in: folder, for: point)
-            said = SaidLater(in: daemon.logPath)
-            process = try daemon.start(words)
-        } else {
-            let given = log ?? settings.log
-            let path = if let given { given } else { try Self.usualLog(point) }
-            said = SaidLater(in: path)
-            process = try spawn(words + ["--log", path], output: path)
+            let said = SaidLater(in: daemon.logPath)
+            return (try daemon.start(words, inNewSession: inNewSession), said)
         }
-        let end = Clock.now + Interval(nanoseconds: Int64((deadline + 5) * 1e9))
-        while !point.isMartlet {
-            guard process.isAlive else {
-                let status = ExitStatus(rawValue: MountPoint.end(of: process.pid)) ?? .failed
-                throw CommandFailure(status, said.reason)
-            }
-            guard Clock.now < end else {
-                kill(process.pid, SIGTERM)
-                throw CommandFailure(.timedOut, "\(point.path) is not mounted: \(said.reason)")
-            }
-            usleep(5_000)
+        let given = log ?? settings.log
+        let path = if let given { given } else { try Self.usualLog(point) }
+        let said = SaidLater(in: path)
+        return (try spawn(words + ["--log", path], output: path, inNewSession: inNewSession), said)
+    }
+
+    /// A failure leaves neither the process nor a dead mount behind.
+    private static func wait(
+        for process: ProcessIdentity, toServe point: MountPoint, _ said: SaidLater, seconds: Double
+    ) throws(CommandFailure) {
+        // After its deadline the process needs time to find out why the cell does not answer.
+        let start = Clock.now
+        let end = start + Interval(nanoseconds: Int64(seconds * 1e9)) + HostResolver.timeout
+        while process.isAlive, Clock.now < end {
+            if point.isServing { return }
+            usleep(Clock.now - start < .seconds(2) ? 5_000 : 100_000)
         }
+        let isLate = process.isAlive
+        if isLate { kill(process.pid, SIGKILL) }
+        let status = ExitStatus(rawValue: MountPoint.end(of: process.pid)) ?? .failed
+        var failure =
+            isLate
+            ? CommandFailure(.timedOut, "\(point.path) is not mounted: \(said.reason)")
+            : CommandFailure(status, said.reason)
+        do throws(MountError) {
+            try point.clearStale()
+        } catch {
+            failure.message += "\n" + CommandFailure(error).message
+        }
+        throw failure
     }
 
     /// The source as others find it in the list of mounts: fstab has whole paths, too.
@@ -211,7 +300,7 @@ struct MountCommand: ParsableCommand {
 
 /// What a process that is about to start will add to a log.
 private struct SaidLater {
-    private let path: String
+    let path: String
     private let start: off_t
 
     init(in path: String) {
@@ -230,7 +319,7 @@ private struct SaidLater {
         let prefix = "martlet: "
         guard let last = lines.lastIndex(where: { $0.hasPrefix(prefix) }) else {
             let rest = lines.suffix(3).joined(separator: "\n  ")
-            return rest.isEmpty ? "it waits, and its log \(path) says nothing" : rest
+            return rest.isEmpty ? "the mount process left no message in \(path)" : rest
         }
         return ([String(lines[last].dropFirst(prefix.count))] + lines[(last + 1)...])
             .joined(separator: "\n")

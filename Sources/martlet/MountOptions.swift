@@ -2,6 +2,7 @@
 
 import Base
 import Mount
+import Transport
 
 /// Mount options, checked.
 struct MountOptions: Sendable {
@@ -13,20 +14,29 @@ struct MountOptions: Sendable {
     var log: String?
     /// Where it tells Prometheus how it is.
     var metrics: String?
+    /// Seconds to wait for the cell before mounting.
+    var deadline: Double?
+    /// `bg`: after the deadline, a background process keeps trying.
+    var keepsTrying = false
     /// Those that every file system has.
     var system = SystemOptions()
     /// All that were given, as they were given.
     var words: [String] = []
 
+    static let longestDeadline = 3_650 * 86_400.0
     private static let own = [
         "cache=SIZE", "buffer=SIZE", "key=FILE", "log=FILE", "metrics=HOST:PORT",
+        "deadline=TIME", "bg",
     ]
 
     init() {}
 
     /// `isSloppy`: drops words that it does not know (`mount -s`).
     init(_ text: String, isSloppy: Bool = false) throws(CommandFailure) {
-        for word in text.split(separator: ",").map(String.init) {
+        guard let given = SystemOptions.split(text) else {
+            throw CommandFailure(.usage, "mount options '\(text)': a quote is not closed")
+        }
+        for word in given {
             if try add(word) {
                 words.append(word)
             } else if !isSloppy {
@@ -37,13 +47,20 @@ struct MountOptions: Sendable {
 
     private mutating func add(_ word: String) throws(CommandFailure) -> Bool {
         let parts = word.split(separator: "=", maxSplits: 1).map(String.init)
-        let value = parts.count > 1 ? parts[1] : ""
+        let value = parts.count > 1 ? parts[1].unquoted : ""
         switch parts.first {
         case "cache": cache = try Self.size(word, value, least: 1 << 20)
         case "buffer": buffer = try Self.size(word, value, least: 1 << 20)
         case "key", "keyfile": key = value
         case "log": log = value
-        case "metrics": metrics = CellAddress.address(value, port: 7_429)
+        case "metrics": metrics = NetworkName(value, defaultPort: 7_429)?.description ?? value
+        case "deadline":
+            let seconds = Double(try Amounts.seconds(value, of: "mount option deadline"))
+            guard seconds > 0, seconds <= Self.longestDeadline else {
+                throw CommandFailure(.usage, "mount option '\(word)': not a time from 1s to 3650d")
+            }
+            deadline = seconds
+        case "bg" where word == "bg", "fg" where word == "fg": keepsTrying = word == "bg"
         default: return system.add(word)
         }
         return true

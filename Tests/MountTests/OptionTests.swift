@@ -39,6 +39,19 @@ import Testing
         #expect(options("remount,ro")?.isRemount == true)
     }
 
+    @Test("Quoted values keep their commas, and libfuse gets only words that all versions know")
+    func library() throws {
+        let context = #"context="u:r:t:s0:c1,c2""#
+        #expect(SystemOptions.split("ro,,\(context),atime") == ["ro", context, "atime"])
+        #expect(SystemOptions.split(#"context="a,ro"#) == nil)
+        var options = try #require(self.options("atime"))
+        _ = options.add(context)
+        #expect(
+            options.forLibrary == [
+                "rw", "nosuid", "nodev", "exec", "async", #"context="u:r:t:s0:c1\,c2""#,
+            ])
+    }
+
     @Test("A remount keeps the flags that it does not name")
     func remount() {
         var options = SystemOptions(shown: ["rw", "nosuid", "noexec", "relatime"])

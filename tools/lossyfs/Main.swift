@@ -33,7 +33,7 @@ import Glibc
         var table = table
         let made = names.withUnsafeMutableBufferPointer { pointers in
             var parsed = fuse_args(argc: 3, argv: pointers.baseAddress, allocated: 0)
-            return fuse_session_new(&parsed, &table, MemoryLayout<fuse_lowlevel_ops>.size, nil)
+            return martlet_session_new(&parsed, &table, nil)
         }
         guard let made, fuse_session_mount(made, words[2]) == 0 else {
             return fail("cannot mount on \(words[2])")
