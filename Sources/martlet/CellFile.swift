@@ -63,27 +63,23 @@ struct CellFile {
 
     private init(_ name: String, reading path: String) throws(CommandFailure) {
         var values: [String: String] = [:]
-        let text = try LocalFile.read(path, bound: 64 << 10).text
-        for (index, line) in text.split(separator: "\n", omittingEmptySubsequences: false)
-            .enumerated()
-        {
-            let words = line.prefix { $0 != "#" }.trimmed
-            guard !words.isEmpty else { continue }
+        for line in try TextFile(reading: path).lines {
+            let words = line.content
             func wrong(_ reason: String) -> CommandFailure {
-                CommandFailure(.usage, "\(path), line \(index + 1): \(reason)")
+                CommandFailure(.usage, "\(path), line \(line.number): \(reason)")
             }
             let parts = words.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
             guard parts.count == 2, !parts[1].trimmed.isEmpty else {
-                throw wrong("'\(words)' is not NAME = VALUE")
+                throw wrong("'\(String(words.prefix(80)).shown)' is not NAME = VALUE")
             }
             let field = parts[0].trimmed
             guard Self.fields.contains(field) else {
                 throw wrong(
-                    "there is no setting '\(field)'."
+                    "there is no setting '\(field.shown)'."
                         + NearestName.hint(for: field, of: Self.fields)
                 )
             }
-            guard values.updateValue(parts[1].trimmed, forKey: field) == nil else {
+            guard values.updateValue(parts[1].trimmed.unquoted, forKey: field) == nil else {
                 throw wrong("'\(field)' is said twice")
             }
         }
@@ -96,14 +92,5 @@ struct CellFile {
         self.cell = cell
         let folder = String(path.prefix(upTo: path.lastIndex(of: "/") ?? path.startIndex))
         key = values["key"].map { $0.hasPrefix("/") ? $0 : "\(folder)/\($0)" }
-    }
-}
-
-extension StringProtocol {
-    /// Without blanks at both ends.
-    fileprivate var trimmed: String {
-        let start = drop { $0 == " " || $0 == "\t" || $0 == "\r" }
-        let end = start.reversed().drop { $0 == " " || $0 == "\t" || $0 == "\r" }
-        return String(end.reversed())
     }
 }

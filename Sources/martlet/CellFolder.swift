@@ -143,7 +143,8 @@ struct CellFolder: Sendable {
                 .notFound, "\(path) is not a cell: it has no cell.json (`martlet up DIR` makes one)"
             )
         }
-        guard let json = JSON(try LocalFile.read(descriptionPath)) else {
+        let text = try TextFile(reading: descriptionPath, bound: 1 << 20).text
+        guard let json = JSON(text.pathBytes) else {
             throw CommandFailure(.failed, "\(descriptionPath) is damaged: not JSON")
         }
         guard let format = json["format"]?.number else {

@@ -32,7 +32,7 @@ struct CellOptions: ParsableArguments {
     /// Connects, within the deadline. `forFiles`: a client's own key is enough for the command.
     func connect(_ label: String, forFiles: Bool = false) throws(CommandFailure) -> FileSystem {
         let address = try address()
-        try address.checkHosts()
+        try address.resolveHosts(within: interval)
         let target = forFiles ? try address.target() : try target()
         KeyFile.follow(address.keyPath, target.keys, of: target.cell)
         return try Self.connect(
@@ -41,16 +41,19 @@ struct CellOptions: ParsableArguments {
     }
 
     static func connect(
-        to target: CellTarget, _ options: ClientOptions
+        to target: CellTarget, retryingUntil end: Instant = .zero, _ options: ClientOptions
     ) throws(CommandFailure) -> FileSystem {
         signal(SIGPIPE, SIG_IGN)
         let fileSystem = FileSystem(target: target, options: options)
-        do throws(ClientError) {
-            try fileSystem.connect()
-        } catch {
-            throw CommandFailure(error, of: target)
+        while true {
+            do throws(ClientError) {
+                try fileSystem.connect()
+                return fileSystem
+            } catch {
+                if case .unreachable = error, Clock.now < end { continue }
+                throw CommandFailure(error, of: target)
+            }
         }
-        return fileSystem
     }
 
     /// The cell that is meant, for its operator.
@@ -144,19 +147,20 @@ struct CellChoice {
         } else if let key {
             self.init(hosts: told, key: key)
         } else {
-            throw CommandFailure(.usage, "\(file.path) does not say which key the cell has")
+            throw CommandFailure(
+                .usage, "\(file.path) does not say which key the cell has: add key = FILE")
         }
     }
     private init(hosts: Told, key: Told) {
         cell = hosts
         self.key = key
         address = .hosts(
-            hosts.value.split(separator: ",").map { String($0.drop { $0 == " " }) }, key: key.value)
+            hosts.value.split(separator: ",").map(\.trimmed), key: key.value)
     }
     /// Who names a client's key beside a folder must not get the folder's own, nor by a slip in
     /// that name. A cell's key, and what the variable says of other cells, count for nothing there.
     private init(folder: Told, key: Told?) {
-        let text = key.flatMap { try? LocalFile.read($0.value).text }
+        let text = key.flatMap { try? TextFile(reading: $0.value) }
         let file = text.flatMap { try? KeyFile($0, from: "") }
         cell = folder
         self.key = file.map { $0.grant != nil } ?? (key?.from != "MARTLET_KEY") ? key : nil
@@ -193,28 +197,23 @@ enum CellAddress {
         }
     }
 
-    /// Refuses hosts none of which exists: there is nothing to wait for.
-    func checkHosts() throws(CommandFailure) {
+    /// Starts the lookups of all hosts and waits for the first address. Fails if no host exists,
+    /// or if the lookups take all of the time.
+    func resolveHosts(within limit: Interval) throws(CommandFailure) {
         guard case .hosts(let hosts, _) = self else { return }
-        let areUnknown = hosts.allSatisfy { host in
-            let isBracketed = host.hasPrefix("[")
-            let name = host.drop { $0 == "[" }.prefix { isBracketed ? $0 != "]" : $0 != ":" }
-            var found: UnsafeMutablePointer<addrinfo>?
-            let code = getaddrinfo(String(name), nil, nil, &found)
-            if let found { freeaddrinfo(found) }
-            return code == EAI_NONAME
+        let names = hosts.map { text in
+            NetworkName(text, defaultPort: 0)?.host ?? String(text.prefix { $0 != ":" })
         }
-        if areUnknown {
+        let end = Clock.now + limit
+        let failures = HostResolver.system.failures(ofAll: names, within: limit)
+        guard let first = failures.first else { return }
+        if failures.allSatisfy(\.isUnknownName) {
             throw CommandFailure(
                 .unreachable,
                 "there is neither a folder nor a host '\(hosts.joined(separator: ","))': CELL is a "
                     + "folder made by `martlet up`, or HOST[:PORT],…")
         }
-    }
-
-    /// `HOST:PORT`, with the default port if there is none.
-    static func address(_ host: String, port: Int) -> String {
-        host.contains(":") && !host.hasSuffix("]") ? host : "\(host):\(port)"
+        if Clock.now >= end { throw CommandFailure(.unreachable, "\(first)") }
     }
 }
 

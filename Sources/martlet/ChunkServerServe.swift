@@ -6,6 +6,7 @@ import ChunkServer
 import Logging
 import Node
 import Store
+import Transport
 import Wire
 
 struct ChunkServerCommand: ParsableCommand {
@@ -35,6 +36,12 @@ struct ChunkServerServe: ParsableCommand {
     var rack = ""
     @Option(
         help: """
+            The physical machine. Give the same name to all containers and virtual machines on \
+            it, so that replicas go to different machines. By default each kernel is one machine.
+            """)
+    var host: String?
+    @Option(
+        help: """
             The folder of a disk, once for each; DIR/disk by default. The second one listens on \
             the port after that of --listen, and so on.
             """)
@@ -52,6 +59,9 @@ struct ChunkServerServe: ParsableCommand {
     @OptionGroup var server: ServeOptions
 
     func validate() throws {
+        if let host, !(1...59).contains(host.utf8.count) || host.shown != host {
+            throw ValidationError("--host is a name of 1 to 59 printable characters")
+        }
         guard (1...365).contains(scrubDays) else {
             throw ValidationError("--scrub-days is a number of days, 1 to 365")
         }
@@ -69,18 +79,11 @@ struct ChunkServerServe: ParsableCommand {
 
     mutating func run() throws {
         let masters = try masterAddresses(self.masters)
-        let port = server.listen.split(separator: ":").last.flatMap { Int($0) } ?? 0
+        let port = NetworkName(server.listen)?.port ?? 0
         let address = try address.map { (text) throws(CommandFailure) in
             try networkAddress(text, port: port)
         }
-        // Everybody can reach a server so only where everybody is on its host.
-        let isLocal = masters.allSatisfy { Self.isHost($0.address.network, among: Self.ownHosts) }
-        if address == nil, !isLocal, Self.isHost(server.listen, among: Self.allHosts) {
-            throw CommandFailure(
-                .usage,
-                "others are told to reach this server at \(server.listen): give --address "
-                    + "HOST:PORT with the name or address of this host")
-        }
+        try server.checkReachable(by: masters, advertised: address)
         let (keys, cell) = try server.prepare(mark: ServerDisks.identityFile)
         let name = name ?? address ?? server.listen
         let logger = Logger(label: name)
@@ -110,18 +113,12 @@ struct ChunkServerServe: ParsableCommand {
                     period: .seconds(Int64(scrubDays) * 86_400),
                     bytesPerSecond: UInt64(Amounts.bytes(scrubRate) ?? 1)),
                 index: IndexConfiguration(memory: Amounts.bytes(indexMemory) ?? 1))
-            try running.start(
-                server.configuration(
-                    identity, keys, masters, disk: disk.path, position: position, told: address),
-                options, Logger(label: disk.name))
+            var configuration = server.configuration(
+                identity, keys, masters, disk: disk.path, position: position, told: address)
+            configuration.host = host
+            try running.start(configuration, options, Logger(label: disk.name))
         }
         waitForEndingSignal(logger)
         running.stop()
-    }
-
-    private static let allHosts = ["0.0.0.0:", "[::]:", ":::"]
-    private static let ownHosts = ["127.", "localhost:", "[::1]"]
-    private static func isHost(_ address: String, among hosts: [String]) -> Bool {
-        hosts.contains { address.hasPrefix($0) }
     }
 }

@@ -16,8 +16,13 @@ struct ConfigCommand: ParsableCommand {
 
     mutating func run() throws {
         let found = try cell.choice()
-        let cells = try CellFile.names.compactMap { (name) throws(CommandFailure) in
-            try CellFile.named(name)
+        let cells = CellFile.names.compactMap { name -> CellFile? in
+            do throws(CommandFailure) {
+                return try CellFile.named(name)
+            } catch {
+                write(error: "martlet: warning: \(error.message)")
+                return nil
+            }
         }
         guard !json else {
             func value(_ told: CellChoice.Told?) -> JSON {
@@ -37,7 +42,7 @@ struct ConfigCommand: ParsableCommand {
                 ]).encoded(indented: true))
         }
         var rows = [["SETTING", "VALUE", "FROM"]]
-        rows.append(["cell", found?.cell.value ?? "-", found?.cell.from ?? "nobody says"])
+        rows.append(["cell", found?.cell.value ?? "-", found?.cell.from ?? "not set"])
         if let key = found?.key { rows.append(["key", key.value, key.from]) }
         let names = [["NAME", "CELL", "FILE"]] + cells.map { [$0.name, $0.cell, $0.path] }
         print(table(rows) + (cells.isEmpty ? "" : "\n\n" + table(names)))

@@ -16,7 +16,7 @@ struct Initialize: ParsableCommand {
     var masters: String
     @Option(help: "The key file to make.")
     var key = "cell.key"
-    @Option(help: "Copies of all data.")
+    @Option(help: "Number of replicas per chunk.")
     var goal = 3
     @Flag(help: "Print JSON.")
     var json = false
@@ -51,15 +51,16 @@ struct Initialize: ParsableCommand {
         for (index, host) in hosts.enumerated() {
             print(
                 "on \(host):\n  martlet master serve --dir /var/lib/martlet/master "
-                    + "--id \(index + 1) --listen \(host) --peers \(peers) "
-                    + "--key \(key) --goal \(goal)")
+                    + "--id \(index + 1) --listen \(host) "
+                    + "--peers \(peers) "
+                    + "--key \(key.shellQuoted) --goal \(goal)")
         }
         print(
             "on each chunk server HOST:\n  martlet chunkserver serve "
-                + "--dir /var/lib/martlet/chunkserver --listen HOST:7421 --masters \(peers) "
-                + "--key \(key)")
+                + "--dir /var/lib/martlet/chunkserver --listen HOST:7421 "
+                + "--masters \(peers) --key \(key.shellQuoted)")
         print(
             "then:\n  martlet mount \(hosts.joined(separator: ",")) /mnt/martlet "
-                + "-o key=\(key)")
+                + "-o key=\(key.shellQuoted)")
     }
 }

@@ -12,7 +12,8 @@ extension KeyFile {
     /// Its one line, in one word.
     fileprivate var token: String { String(text.dropLast()).replacing(" ", with: ".") }
     fileprivate init?(token: String) {
-        guard let file = try? KeyFile(token.replacing(".", with: " "), from: ""), file.grant != nil
+        let line = TextFile(Array(token.replacing(".", with: " ").utf8))
+        guard let file = try? KeyFile(line, from: ""), file.grant != nil
         else { return nil }
         self = file
     }
@@ -21,7 +22,10 @@ extension KeyFile {
 struct KeyToken: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "token", abstract: "Let one new host join, which then gets the cell's key.",
-        discussion: "Prints the command that the new host runs, once.")
+        discussion: """
+            Prints the command for the new host. To keep the token out of `ps` and the shell's \
+            history, save the output and use `martlet join --token-file`.
+            """)
 
     @Option(
         name: .customLong("for"), help: .init("It ends after this: 30m, 2h.", valueName: "time"))
@@ -58,8 +62,10 @@ struct JoinCommand: ParsableCommand {
 
     @Argument(help: "Masters: HOST[:PORT],…")
     var hosts: String
-    @Option(help: "What `martlet key token` printed.")
-    var token: String
+    @Option(help: "The token, or - for standard input. Other users can see arguments in `ps`.")
+    var token: String?
+    @Option(help: "A file with the token, or with the whole output of `martlet key token`.")
+    var tokenFile: String?
     @Option(help: "What the cell is called here.")
     var name = "default"
     @Option(help: "Where to write.")
@@ -69,15 +75,18 @@ struct JoinCommand: ParsableCommand {
 
     func validate() throws {
         try CellOptions.check(deadline: deadline)
+        guard (token == nil) != (tokenFile == nil) else {
+            throw ValidationError("give either --token or --token-file")
+        }
         guard !name.isEmpty, !name.contains("/"), !name.hasPrefix(".") else {
             throw ValidationError("--name is a word, such as work")
         }
     }
 
     mutating func run() throws {
-        guard let token = KeyFile(token: token), let cell = token.cell else {
+        guard let token = KeyFile(token: try tokenText()), let cell = token.cell else {
             throw CommandFailure(
-                .usage, "--token is none, or only a part of one: `martlet key token` makes one")
+                .usage, "the token is incomplete: copy all of it from `martlet key token`")
         }
         let target = try CellTarget(
             cell, token, hosts: hosts.split(separator: ",").map(String.init))
@@ -102,8 +111,20 @@ struct JoinCommand: ParsableCommand {
 
             a chunk server here:
               martlet chunkserver serve --dir /var/lib/martlet/chunkserver --listen HOST:7421 \
-            --masters \(peers) --key \(keyPath)
+            --masters \(peers) --key \(keyPath.shellQuoted)
             """)
+    }
+
+    private func tokenText() throws(CommandFailure) -> String {
+        if let token, token != "-" { return token }
+        let file =
+            if let tokenFile, tokenFile != "-" {
+                try TextFile(reading: tokenFile, as: "token")
+            } else {
+                try TextFile.standardInput()
+            }
+        let words = file.lines.flatMap { $0.content.split(whereSeparator: \.isWhitespace) }
+        return words.first { $0.contains("client=") }.map(String.init) ?? ""
     }
 
     private func fetch(from target: CellTarget) throws(CommandFailure) -> (KeyFile, Membership) {
@@ -131,6 +152,8 @@ struct JoinCommand: ParsableCommand {
         } catch {
             throw error == .accessDenied ? spent : CommandFailure(file: error, "join")
         }
-        return (try KeyFile(target.keys.current.sealed(sealed).text, from: "the token"), masters)
+        return (
+            try KeyFile(TextFile(target.keys.current.sealed(sealed)), from: "the token"), masters
+        )
     }
 }

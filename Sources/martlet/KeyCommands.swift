@@ -26,7 +26,31 @@ extension CellTarget {
     func file(ofGrant id: UInt64) -> KeyFile { KeyFile(keys.all.map { $0.granted(id) }, of: cell) }
 }
 
+/// The seconds of `--for`.
+private func keyLifetime(_ time: String) throws(CommandFailure) -> UInt32 {
+    let seconds = try Amounts.seconds(time, of: "--for")
+    guard seconds > 0 else { throw CommandFailure(.usage, "--for is a time above 0") }
+    return seconds
+}
+
 extension FileSystem {
+    /// Client keys that `key renew --for` can revive, by name. Older masters keep none.
+    fileprivate func expiredKeys() throws(CommandFailure) -> [ClientKey] {
+        guard ownKey == nil else { return [] }
+        do throws(FileError) {
+            guard case .expiredKeys(let keys) = try query(.expiredKeys) else { throw .io }
+            return keys.sorted { $0.name < $1.name }
+        } catch {
+            guard error == .notSupported else { throw CommandFailure(file: error, "keys") }
+            return []
+        }
+    }
+    fileprivate func key(named name: String) throws(CommandFailure) -> (ClientKey, isExpired: Bool)
+    {
+        if let key = try listedKeys().first(where: { $0.name == name }) { return (key, false) }
+        if let key = try expiredKeys().first(where: { $0.name == name }) { return (key, true) }
+        throw CommandFailure(.notFound, "\(name.shown): \(Refusal(.unknownKey, 0))")
+    }
     /// Keys and tokens, by name.
     func listedKeys() throws(CommandFailure) -> [ClientKey] {
         do throws(FileError) {
@@ -38,8 +62,7 @@ extension FileSystem {
     /// When what is made now with `--for` ends, by the masters' clock; zero: never.
     func end(after time: String?) throws(CommandFailure) -> Timestamp {
         guard let time else { return .zero }
-        let seconds = try Amounts.seconds(time, of: "--for")
-        guard seconds > 0 else { throw CommandFailure(.usage, "--for is a time above 0") }
+        let seconds = try keyLifetime(time)
         return try attempt("key") { () throws(FileError) in try now() } + .seconds(Int64(seconds))
     }
 }
@@ -134,52 +157,73 @@ struct KeyList: ParsableCommand {
     mutating func run() throws {
         let fileSystem = try cell.connect("key list", forFiles: true)
         defer { fileSystem.close() }
-        let keys = try fileSystem.listedKeys()
+        let (keys, expired) = (try fileSystem.listedKeys(), try fileSystem.expiredKeys())
         guard !json else {
-            let list = keys.map { key in
-                JSON.object([
-                    ("id", .string(String(key.id, radix: 16))), ("name", .string(key.name)),
-                    ("kind", .string(key.isToken ? "token" : "client")),
-                    ("path", .string(key.path)), ("read_only", .bool(key.isReadOnly)),
-                    ("root_squash", .bool(key.squashesRoot)),
-                    ("until", key.until == .zero ? .null : .string(Amounts.time(key.until))),
-                ])
-            }
-            return print(
-                JSON.object([("schema", .integer(1)), ("keys", .array(list))])
-                    .encoded(indented: true))
+            let report = JSON.object([
+                ("schema", .integer(1)), ("keys", .array(keys.map(Self.json))),
+                ("expired_keys", .array(expired.map(Self.json))),
+            ])
+            return print(report.encoded(indented: true))
         }
-        guard !keys.isEmpty else { return print("only the cell's own key opens it") }
-        let rows = keys.map { key in
-            [
-                key.name, key.isToken ? "the cell, to one new host" : key.path.shown,
-                key.isReadOnly ? "read" : "all", key.squashesRoot ? "nobody" : "root",
-                key.until == .zero ? "-" : Amounts.local(key.until),
-            ]
+        let rows = keys.map { Self.row($0) } + expired.map { Self.row($0, note: " (expired)") }
+        print(
+            rows.isEmpty
+                ? "there are no client keys or tokens"
+                : table([["NAME", "OPENS", "RIGHTS", "ROOT IS", "UNTIL"]] + rows))
+        if fileSystem.ownKey == nil, try cell.target().keys.all.count > 1 {
+            write(
+                error: "martlet: note: a key rotation is in progress; "
+                    + "`martlet key rotate --finish` completes it")
         }
-        print(table([["NAME", "OPENS", "RIGHTS", "ROOT IS", "UNTIL"]] + rows))
+    }
+
+    private static func json(_ key: ClientKey) -> JSON {
+        .object([
+            ("id", .string(String(key.id, radix: 16))), ("name", .string(key.name)),
+            ("kind", .string(key.isToken ? "token" : "client")),
+            ("path", .string(key.path)), ("read_only", .bool(key.isReadOnly)),
+            ("root_squash", .bool(key.squashesRoot)),
+            ("until", key.until == .zero ? .null : .string(Amounts.time(key.until))),
+        ])
+    }
+    private static func row(_ key: ClientKey, note: String = "") -> [String] {
+        [
+            key.name, key.isToken ? "the cell, to one new host" : key.path.shown,
+            key.isReadOnly ? "read" : "all", key.squashesRoot ? "nobody" : "root",
+            key.until == .zero ? "-" : Amounts.local(key.until) + note,
+        ]
     }
 }
 
 struct KeyRenew: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "renew", abstract: "Write the file of a client's key once more.",
+        commandName: "renew", abstract: "Write a client's key file again, or extend the key.",
         discussion: """
-            For one that was mislaid, or when the cell's own key changes. Mounts take the new file \
-            while they run.
+            A new file is needed during a key rotation; mounts read it while they run. Existing \
+            copies of the file stay valid: if one may have leaked, revoke the key.
             """)
 
     @Argument(help: "Its name, as `martlet key list` has it.")
     var name: String
-    @Option(name: .shortAndLong, help: "The file to write; NAME.key if none is said.")
+    @Option(
+        name: .customLong("for"),
+        help: .init("The key expires this long from now: 12h, 30d, or forever.", valueName: "time"))
+    var time: String?
+    @Option(name: .shortAndLong, help: "The file to write; NAME.key by default.")
     var output: String?
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
+        let seconds = try time.map { $0 == "forever" ? 0 : try keyLifetime($0) }
         let fileSystem = try cell.connect("key renew")
         defer { fileSystem.close() }
-        guard let key = try fileSystem.listedKeys().first(where: { $0.name == name }), !key.isToken
-        else { throw CommandFailure(.notFound, "\(name.shown): \(Refusal(.unknownKey, 0))") }
+        let (key, isExpired) = try fileSystem.key(named: name)
+        guard !key.isToken else {
+            throw CommandFailure(.notFound, "\(name) is a token: `martlet key token` makes another")
+        }
+        guard !isExpired || seconds != nil else {
+            throw CommandFailure(.notFound, "\(name) has expired: add --for TIME to extend it")
+        }
         let file = output ?? "\(name).key"
         if let old = LocalFile.status(file) {
             guard old.st_mode & S_IFMT == S_IFREG, (try? KeyFile(reading: file))?.grant == key.id
@@ -187,6 +231,12 @@ struct KeyRenew: ParsableCommand {
                 throw CommandFailure(
                     .refusedAsUnsafe, "\(file) is not that key's file: -o FILE makes another")
             }
+        }
+        if let seconds {
+            try carryOut(.renewKey(name, seconds: seconds), name, fileSystem)
+            let end =
+                seconds == 0 ? "never expires" : "expires in \(Amounts.duration(UInt64(seconds)))"
+            print("\(name) \(end); its existing key files stay valid")
         }
         try cell.target().file(ofGrant: key.id).write(to: file)
         print("\(file) opens \(key.path.shown): give it to the client")
@@ -208,9 +258,7 @@ struct KeyRevoke: ParsableCommand {
     mutating func run() throws {
         let fileSystem = try cell.connect("key revoke")
         defer { fileSystem.close() }
-        guard try fileSystem.listedKeys().contains(where: { $0.name == name }) else {
-            throw CommandFailure(.notFound, "\(name.shown): \(Refusal(.unknownKey, 0))")
-        }
+        _ = try fileSystem.key(named: name)
         try carryOut(.revoke(name), name, fileSystem)
         print("\(name) opens nothing any more")
     }

@@ -18,7 +18,6 @@ import Transport
 import Wire
 
 struct KeyFile: Sendable {
-    private static let bound = 1_000
     private static let hasWarned = Atomic<Bool>(false)
 
     /// At least one, the newest first.
@@ -34,7 +33,7 @@ struct KeyFile: Sendable {
 
     init(reading path: String) throws(CommandFailure) {
         let kind = "cell key (martlet init makes one)"
-        try self.init(try LocalFile.read(path, bound: Self.bound, as: kind).text, from: path)
+        try self.init(try TextFile(reading: path, as: kind), from: path)
         guard let mode = LocalFile.status(path)?.st_mode, mode & S_IFMT == S_IFREG,
             mode & 0o044 != 0, !Self.hasWarned.exchange(true, ordering: .relaxed)
         else { return }
@@ -46,14 +45,17 @@ struct KeyFile: Sendable {
     }
 
     /// `source`: where the text is from, for people. Words that mean nothing are somebody's notes.
-    init(_ text: String, from source: String) throws(CommandFailure) {
+    init(_ file: TextFile, from source: String) throws(CommandFailure) {
         func wrong(_ what: String) -> CommandFailure { .init(.denied, "\(source) holds \(what)") }
-        let lines = text.split(whereSeparator: \.isNewline)
-            .map { $0.split(whereSeparator: \.isWhitespace) }.filter { !$0.isEmpty }
         var keys: [CellKey] = []
-        for words in lines {
+        var cells: Set<CellID> = []
+        for line in file.lines {
+            let words = line.content.split(whereSeparator: \.isWhitespace)
+            cells.formUnion(words.prefix(2).compactMap { CellID(hexadecimal: $0) })
             guard var key = CellKey(hexadecimal: words[0]) else {
-                if keys.isEmpty { break } else { continue }
+                // A damaged new key must not pass for a note.
+                guard keys.isEmpty || words[0].count(where: \.isHexDigit) > 40 else { continue }
+                throw wrong("no key in line \(line.number): a key has 64 hexadecimal digits")
             }
             func value(_ name: String) -> Substring? {
                 words.first { $0.hasPrefix(name) }?.dropFirst(name.count)
@@ -68,8 +70,7 @@ struct KeyFile: Sendable {
             }
             keys.insert(key, at: 0)
         }
-        guard !keys.isEmpty else { throw wrong("no cell key (64 hexadecimal digits)") }
-        let cells = Set(lines.flatMap { $0.prefix(2) }.compactMap { CellID(hexadecimal: $0) })
+        guard !keys.isEmpty else { throw wrong("no key (64 hexadecimal digits)") }
         guard cells.count < 2, keys.count <= Hello.mostKeys,
             keys.allSatisfy({ $0.grant?.id == keys[0].grant?.id })
         else { throw wrong("keys that do not belong together: each needs a file of its own") }

@@ -1,4 +1,4 @@
-// The cell's own key: `martlet key rotate` and `martlet key authority`.
+// The cell's own key: `martlet key rotate`.
 //
 //   the key file has     command            it has then     unless a server
 //   old                  rotate             new, old        is of a release that knows one key only
@@ -38,7 +38,11 @@ struct ServerCalls {
     /// A line for each that did not take the call.
     var failures: [String] {
         answers.compactMap { name, result in
-            if case .failure(let error) = result { "  \(name): \(error)" } else { nil }
+            switch result {
+            case .success: nil
+            case .failure(.refused(.wrongKey, _)): "  \(name): does not have the new key"
+            case .failure(let error): "  \(name): does not answer (\(error))"
+            }
         }
     }
     func requireThisRelease() throws(CommandFailure) {
@@ -90,8 +94,16 @@ struct KeyRotate: ParsableCommand {
         if finish {
             target.keys = KeyRing(keys[0])
             if !force { try requireKey(of: target, in: path, fileSystem) }
+            let stranded = try mounts(without: keys[0], fileSystem)
             try KeyFile([keys[0]], of: target.cell).write(to: path)
             steps.append("keep a copy of it where you keep passwords")
+            steps.append("remove the old authority from browsers and Prometheus")
+            if !stranded.isEmpty {
+                let text =
+                    "martlet: warning: once the servers drop the old key, these mounts wait until "
+                    + "they get their new key file:"
+                write(error: ([text] + stranded).joined(separator: "\n"))
+            }
         } else {
             try ServerCalls(target, fileSystem).requireThisRelease()
             steps += try fileSystem.listedKeys().filter { !$0.isToken }.map {
@@ -104,6 +116,30 @@ struct KeyRotate: ParsableCommand {
         for step in steps { print("  \(step)") }
     }
 
+    /// A line for each mount that has not reported the key.
+    private func mounts(
+        without key: CellKey, _ fileSystem: FileSystem
+    ) throws(CommandFailure) -> [String] {
+        let (end, fingerprint) = (Clock.now + Self.patience, key.fingerprint)
+        while true {
+            let mounts = try fileSystem.clientDetails().filter {
+                $0.label.hasPrefix(MountCommand.labelPrefix)
+                    && !$0.keyFingerprints.contains(fingerprint)
+            }
+            guard mounts.isEmpty || Clock.now >= end else {
+                usleep(500_000)
+                continue
+            }
+            return mounts.map { mount in
+                let file = mount.key.isEmpty ? "the cell key" : "client key \(mount.key.shown)"
+                let state =
+                    mount.keyFingerprints.isEmpty
+                    ? "has not reported its keys" : "has only the old key"
+                return "  \(mount.label.shown) at \(mount.address) (\(file)): \(state)"
+            }
+        }
+    }
+
     private func requireKey(
         of target: CellTarget, in path: String, _ fileSystem: FileSystem
     ) throws(CommandFailure) {
@@ -113,26 +149,11 @@ struct KeyRotate: ParsableCommand {
             if failures.isEmpty { return }
             guard Clock.now < end else {
                 let text =
-                    "these servers would be locked out: copy \(path) to them and start them, or "
-                    + "say --force"
+                    "these servers would be locked out. Copy \(path) to them (no restart is "
+                    + "needed), or use --force:"
                 throw CommandFailure(.refusedAsUnsafe, ([text] + failures).joined(separator: "\n"))
             }
             usleep(500_000)
         }
-    }
-}
-
-struct KeyAuthority: ParsableCommand {
-    static let configuration = CommandConfiguration(
-        commandName: "authority", abstract: "Print the certificate of the cell's authority.",
-        discussion: """
-            For browsers, curl and Prometheus; two of them while the cell's key changes. Servers \
-            make their certificates themselves, and anew each day.
-            """)
-
-    @OptionGroup var cell: CellOptions
-
-    mutating func run() throws {
-        for key in try cell.target().keys.all { print(key.authorityCertificate) }
     }
 }

@@ -56,13 +56,14 @@ struct PlanFile {
     }
 
     private static let head = "martlet-plan 1"
+    private static let bound = 1 << 20
     private static let kind = "plan (martlet rebalance plan -o FILE makes one)"
 
     /// Refuses to replace what is there, as `meta dump` does, unless it is an older plan.
     static func checkReplaceable(_ path: String, isForced: Bool) throws(CommandFailure) {
         guard !isForced, LocalFile.exists(path) else { return }
-        let content = try? LocalFile.read(path)
-        guard content?.starts(with: (head + "\n").utf8) != true else { return }
+        let first = try? TextFile(reading: path, bound: bound).lines.first?.content
+        guard first != head else { return }
         throw CommandFailure(
             .refusedAsUnsafe,
             "\(path) exists already and is no plan: take another name, or give --force")
@@ -70,8 +71,12 @@ struct PlanFile {
 
     /// Reads a file that `plan -o` wrote; anything else is refused.
     init(reading path: String) throws(CommandFailure) {
-        let text = try LocalFile.read(path, bound: 1 << 20, as: Self.kind).text
-        let lines = text.split(separator: "\n").map(String.init)
+        let all = try TextFile(reading: path, bound: Self.bound, as: Self.kind).lines
+        var lines = all.map(\.content)
+        // The reason for a move may name a server with a `#`; the digest decides.
+        if lines.last != Self.lastLine(of: lines.dropLast()) {
+            lines = all.map { $0.text.hasPrefix("move ") ? $0.text : $0.content }
+        }
         guard lines.first == Self.head else {
             throw CommandFailure(.failed, "\(path) is no \(Self.kind)")
         }

@@ -45,8 +45,49 @@ struct ServeOptions: ParsableArguments {
         } catch {
             throw ValidationError(error.message)
         }
-        guard listen.split(separator: ":").last.flatMap({ UInt16($0) }) != nil else {
-            throw ValidationError("--listen must be HOST:PORT, not '\(listen)'")
+        guard NetworkName(listen) != nil else {
+            throw ValidationError(
+                "--listen must be HOST:PORT, or [IPV6-ADDRESS]:PORT, not '\(listen)'")
+        }
+    }
+
+    /// Refuses a server that masters on other machines could not reach. `advertised` is the address
+    /// that others are given: --address, or a master's own entry in --peers.
+    func checkReachable(by masters: [MasterAddress], advertised: String?) throws(CommandFailure) {
+        guard let bound = NetworkName(listen) else { return }
+        let told = advertised.flatMap { NetworkName($0) }
+        // A name in `advertised` is resolved by the other hosts, in their own way.
+        let isFixed = told.map { $0.isLiteral || $0.host == "localhost" } ?? false
+        let own = HostLocation.of([bound.host] + (isFixed ? [told?.host ?? ""] : []))
+        // Every master has an advertised address, so only another port shows intent there.
+        let isMaster = masters.contains { $0.address.network == advertised }
+        let isTunnel = bound.isLiteral && told != nil && (!isMaster || told?.port != bound.port)
+        let problem: String
+        if let told, isFixed, own[1] == .loopback || own[1] == .wildcard {
+            problem =
+                "other hosts cannot reach this server at \(told): use its network address"
+        } else if told == nil, own[0] == .wildcard {
+            problem =
+                "other hosts cannot reach this server at \(listen): give --address HOST:PORT with "
+                + "the name or address of this host"
+        } else if own[0] == .loopback, !isTunnel {
+            let cause = bound.isLiteral ? "" : " (/etc/hosts may map \(bound.host) to 127.0.1.1)"
+            problem =
+                "--listen \(listen) is a loopback address\(cause), which other hosts cannot reach: "
+                + "use this host's network address, or --listen 0.0.0.0:\(bound.port)"
+                + (told == nil ? " --address HOST:\(bound.port)" : "")
+        } else {
+            return
+        }
+        let places = HostLocation.of(masters.compactMap { NetworkName($0.address.network)?.host })
+        let isOnNetwork = masters.contains(where: \.address.isOnNetwork)
+        if places.contains(.otherMachine) || places.contains(.unresolved)
+            || isOnNetwork && told == nil && own[0] == .wildcard
+        {
+            throw CommandFailure(.usage, problem)
+        }
+        if isOnNetwork || !bound.isLiteral && bound.host != "localhost" {
+            write(error: "martlet: warning: \(problem)")
         }
     }
 
@@ -92,9 +133,9 @@ struct ServeOptions: ParsableArguments {
     ) -> ServerConfiguration {
         /// The port of a further disk.
         func further(_ address: String) -> String {
-            let parts = address.split(separator: ":", omittingEmptySubsequences: false)
-            let port = parts.last.flatMap { Int($0) } ?? 0
-            return parts.dropLast().joined(separator: ":") + ":\(port == 0 ? 0 : port + position)"
+            guard var name = NetworkName(address), name.port != 0 else { return address }
+            name.port += position
+            return "\(name)"
         }
         let socket = socket.map { position == 0 ? $0 : "\($0)-\(position + 1)" }
         return ServerConfiguration(
@@ -140,15 +181,19 @@ func halt(_ logger: Logger) -> @Sendable (String) -> Void {
 
 /// `HOST:PORT` as it is written on a command line; without a port that of masters, or this one.
 func networkAddress(_ text: String, port: Int = 7_420) throws(CommandFailure) -> String {
-    let address = CellAddress.address(text, port: port)
-    let parts = address.split(separator: ":", omittingEmptySubsequences: false)
-    guard let port = parts.last.flatMap({ UInt16($0) }), port > 0 else {
-        throw CommandFailure(.usage, "'\(text)': a port is a number from 1 to 65535")
+    guard let name = NetworkName(text.trimmed, defaultPort: port), name.port > 0 else {
+        throw CommandFailure(
+            .usage,
+            "'\(text)' is not HOST[:PORT] or [IPV6-ADDRESS]:PORT; a port is from 1 to 65535"
+        )
     }
-    guard parts.dropLast().contains(where: { !$0.isEmpty }) else {
-        throw CommandFailure(.usage, "'\(text)' names no host")
+    // The last group of an IPv6 address without brackets may be meant as a port: fd00::1:7420.
+    guard let split = NetworkName(text.trimmed), split != name, split.port >= 1_024 else {
+        return "\(name)"
     }
-    return address
+    let chosen = (7_000...7_999).contains(split.port) ? split : name
+    write(error: "martlet: warning: '\(text)' is read as \(chosen); use [ADDRESS]:PORT")
+    return "\(chosen)"
 }
 
 /// Reads `1=HOST:PORT[@SOCKET],…`.
@@ -157,7 +202,7 @@ func masterAddresses(_ text: String) throws(CommandFailure) -> [MasterAddress] {
     var addresses: [MasterAddress] = []
     for item in text.split(separator: ",") {
         let parts = item.split(separator: "=", maxSplits: 1)
-        guard parts.count == 2, let id = UInt16(parts[0]), id > 0 else {
+        guard parts.count == 2, let id = UInt16(parts[0].trimmed), id > 0 else {
             throw CommandFailure(.usage, "'\(item)' is not ID=HOST:PORT")
         }
         let places = parts[1].split(separator: "@", maxSplits: 1).map(String.init)
@@ -165,7 +210,7 @@ func masterAddresses(_ text: String) throws(CommandFailure) -> [MasterAddress] {
             MasterAddress(
                 id: MasterID(rawValue: id),
                 address: PeerAddress(
-                    network: try networkAddress(places[0]),
+                    network: try networkAddress(places.first ?? ""),
                     socket: places.count > 1 ? places[1] : "",
                     machine: places.count > 1 ? machine : "")))
     }

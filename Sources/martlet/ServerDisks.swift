@@ -30,8 +30,8 @@ enum ServerDisks {
     static func identity(in folder: String) throws(CommandFailure) -> ServerID? {
         let path = "\(folder)/\(identityFile)"
         guard LocalFile.exists(path) else { return nil }
-        let text = try LocalFile.read(path, bound: 100).text
-        guard let value = text.split(separator: "\n").first.flatMap({ UInt64($0, radix: 16) })
+        guard let line = try TextFile(reading: path).lines.first,
+            let value = UInt64(line.content, radix: 16)
         else { throw CommandFailure(.failed, "\(path) is damaged: it holds no number") }
         return ServerID(rawValue: value)
     }

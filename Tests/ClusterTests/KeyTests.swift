@@ -81,7 +81,12 @@ extension Cell {
                 denied "Permission denied" cat team/open
                 test "$(cat reader/open)" = all
                 """)
-            try cell.martlet("umount", cell.folder + "/team")
+            try eventually("servers close the connections of the revoked key") {
+                readText("\(cell.path)/\(try cell.leader())/log").contains("key is not valid")
+            }
+            try cell.script("denied 'Permission denied' ls team/Sources/Base")
+            // The exit code reports the writes that the revocation cut off.
+            _ = try cell.attempt(["umount", cell.folder + "/team"])
             try cell.expect(
                 7, "revoked", ["mount", cell.path, cell.folder + "/team", "--key", key])
         }
@@ -121,7 +126,18 @@ extension Cell {
             try cell.expect(8, "key list", ["key", "revoke", "none"])
             try writeFile(new[1], Array(readBytes(team[1]).dropLast(20)))
             try cell.expect(7, "a part of", ["ls", "/", "--key", new[1]])
+            try cell.expect(
+                8, "With this key, / is /projects: mount CELL:/a",
+                ["mount", cell.path + ":/projects/a", cell.folder] + team)
+            let brief = try cell.key("brief", "--for", "1s")
             try tokens(cell)
+            try cell.expect(7, "revoked", ["ls", "/", "--key", brief])
+            #expect(try cell.martlet("key", "list").output.contains("(expired)"))
+            try cell.expect(8, "--for", ["key", "renew", "brief", "-o", brief])
+            try cell.expect(0, "", ["key", "renew", "brief", "--for", "1h", "-o", new[1] + "2"])
+            try eventually("the old file works again") {
+                try cell.attempt(["ls", "/", "--key", brief]).status == 0
+            }
         }
     }
     private func token(_ cell: Cell, for time: String = "1h") throws -> [String] {
@@ -134,7 +150,7 @@ extension Cell {
         try cell.expect(9, "exists already", join + ["--folder", cell.path])
         var wrong = join
         wrong[3] = String(join[3].dropLast(9))
-        try cell.expect(2, "a part of one", wrong + first)
+        try cell.expect(2, "the token is incomplete", wrong + first)
         wrong[3] = String(repeating: "0", count: 64) + join[3].dropFirst(64)
         try cell.expect(7, "not for these masters", wrong + first)
         try cell.expect(0, "", join + first)
@@ -146,6 +162,24 @@ extension Cell {
         try cell.expect(7, "its time is over", brief + second)
         #expect(names(in: second[1]).isEmpty)
         #expect(try cell.martlet("events").output.contains("a host joined"))
+    }
+
+    /// Finishes with a copy of the key file, before the guest has its new file.
+    private func unfinishedRotation(_ cell: Cell, guestKey: String) throws {
+        func isReported() throws -> Bool {
+            try cell.attempt(["health"]).output.contains("KEY_ROTATION_UNFINISHED")
+        }
+        let copy = cell.folder + "/copy.key"
+        let master = try #require(cell.network?.address("master-1"))
+        try cell.martlet("key", "rotate")
+        try run(["cp", cell.path + "/cell.key", copy])
+        try cell.expect(
+            0, "(client key guest): has only the old key",
+            ["key", "rotate", "--finish", "--cell", master, "--key", copy])
+        try eventually("health warns") { try isReported() }
+        try cell.martlet("key", "renew", "guest", "-o", guestKey)
+        try run(["mv", copy, cell.path + "/cell.key"])
+        try eventually("the warning ends") { try !isReported() }
     }
 
     @Test("A cell without TLS gets it, and then another key, while programs write and read")
@@ -173,6 +207,7 @@ extension Cell {
                 }
                 try workload.progress(limit: 30)
             }
+            try unfinishedRotation(cell, guestKey: key)
             // A file that no server got.
             try run(["cp", cell.path + "/cell.key", old])
             try cell.expect(0, "", ["key", "rotate"] + status.dropFirst())
