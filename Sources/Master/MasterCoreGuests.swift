@@ -141,14 +141,14 @@ extension MasterCore {
     ) -> FileError? {
         let wanted: Rights
         switch query {
-        case .status, .map, .operations, .clients, .order, .snapshot, .part, .facts, .events:
+        case .status, .map, .operations, .clients, .order, .snapshot, .part, .facts, .events, .cell:
             return .notPermitted
         case .lookup: wanted = .search
         case .readDirectory: wanted = .read
         case .share, .content: wanted = [.read, .search]
         case .attributes, .readLink, .extendedAttribute, .extendedAttributes, .layout, .open,
             .obstacle, .awaitLock, .look, .permits, .close, .opened, .unshare, .wanted, .sets,
-            .statistics, .masters, .keys:
+            .statistics, .masters, .keys, .report, .openForWriting, .writing, .flushed:
             wanted = []
         }
         for inode in query.subjects {
