@@ -181,6 +181,7 @@ package final class FuseSession: Sendable {
         log.info("mounted", metadata: ["path": "\(point.path)"])
         ended.wait()
         fileSystem.close()
+        if let loss = fileSystem.lossSummary { MountProcess.announce(loss) }
         log.info("unmounted", metadata: ["path": "\(point.path)"])
     }
 

@@ -27,8 +27,16 @@ extension FuseOperations {
                 of(request).lookup(FuseRequest(raw: request!), parent, name!)
             }
         }
-        table.forget = { request, _, _ in FuseRequest(raw: request!).replyNone() }
-        table.forget_multi = { request, _, _ in FuseRequest(raw: request!).replyNone() }
+        table.forget = { request, node, count in
+            of(request).forget(node, count: count)
+            FuseRequest(raw: request!).replyNone()
+        }
+        table.forget_multi = { request, count, items in
+            for item in UnsafeBufferPointer(start: items, count: count) {
+                of(request).forget(item.ino, count: item.nlookup)
+            }
+            FuseRequest(raw: request!).replyNone()
+        }
         table.readlink = { of($0).readlink(FuseRequest(raw: $0!), $1) }
         table.mknod = { request, parent, name, mode, device in
             of(request).makeNode(

@@ -1,10 +1,14 @@
 // How `umount` knows that a mount's process is through with all that was written to it: the process
-// holds a socket until it ends, whose name is made of the mount's device. Nothing is ever sent.
+// holds a socket until it ends, whose name is made of the mount's device.
+// The process sends a message there only if writes were lost.
 
 import Glibc
+import Synchronization
 
 /// The process that serves a mount, seen from another.
 package final class MountProcess {
+    private static let listener = Atomic<Int32>(-1)
+    private static let messageLimit = 16 << 10
     private let socket: Int32
     /// Its number among processes.
     package let id: Int32
@@ -40,28 +44,55 @@ package final class MountProcess {
             sleep(1)
         }
         listen(socket, 64)
+        listener.store(socket, ordering: .releasing)
+    }
+
+    /// Sends a last message to the waiting observers that run as root or as this user.
+    static func announce(_ message: String) {
+        let bytes = Array(message.utf8.prefix(messageLimit))
+        while case let observer = accept(listener.load(ordering: .acquiring), nil, nil),
+            observer >= 0
+        {
+            defer { close(observer) }
+            guard let peer = peer(of: observer), peer.user == 0 || peer.user == geteuid() else {
+                continue
+            }
+            // Fails only if the observer has exited.
+            send(observer, bytes, bytes.count, Int32(MSG_NOSIGNAL | MSG_DONTWAIT))
+        }
+    }
+
+    private static func peer(of socket: Int32) -> (process: pid_t, user: uid_t)? {
+        // struct ucred, which the C library hides: process, user, group.
+        var peer: [UInt32] = [0, 0, 0]
+        var length = socklen_t(12)
+        guard getsockopt(socket, SOL_SOCKET, SO_PEERCRED, &peer, &length) == 0 else { return nil }
+        return (pid_t(peer[0]), peer[1])
     }
 
     /// nil if nobody says that he serves the device, or somebody who has no business to.
     package init?(of entry: MountEntry) {
         let socket = Self.makeSocket()
         guard socket >= 0 else { return nil }
-        // struct ucred, which the C library hides: process, user, group.
-        var peer: [UInt32] = [0, 0, 0]
-        var length = socklen_t(12)
         guard Self.withAddress(entry.device, { connect(socket, $0, $1) }) == 0,
-            getsockopt(socket, SOL_SOCKET, SO_PEERCRED, &peer, &length) == 0,
-            peer[1] == 0 || peer[1] == entry.owner
+            let peer = Self.peer(of: socket), peer.user == 0 || peer.user == entry.owner
         else {
             close(socket)
             return nil
         }
         self.socket = socket
-        id = pid_t(peer[0])
+        id = peer.process
     }
     deinit { close(socket) }
 
-    /// Whether it ended within so many milliseconds.
+    /// What the process announced before its end. Valid once `hasEnded` is true.
+    package var lastMessage: String? {
+        var bytes = [UInt8](repeating: 0, count: Self.messageLimit)
+        let count = recv(socket, &bytes, bytes.count, Int32(MSG_PEEK))
+        return count > 0 ? String(decoding: bytes[..<count], as: UTF8.self) : nil
+    }
+
+    /// Whether it ended, or sent its last message, within so many milliseconds.
     package func hasEnded(within milliseconds: Int32) -> Bool {
         var request = pollfd(fd: socket, events: Int16(POLLIN), revents: 0)
         return poll(&request, 1, milliseconds) > 0

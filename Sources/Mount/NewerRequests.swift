@@ -41,7 +41,7 @@ extension FuseOperations {
     func statx(_ request: FuseRequest, _ number: fuse_ino_t) {
         let found = request.attempt { (cancellation) throws(FileError) in
             let found = try attributes(number, cancellation)
-            return (found, fileSystem.storedBytes(of: found, cancellation))
+            return (found, storedBytes(of: found, cancellation))
         }
         guard let (found, stored) = found else { return }
         var answer = ByteWriter()
