@@ -67,6 +67,36 @@ import Testing
                 let list = try cell.martlet("client", "list", "--json").output
                 return number("lost_changes", in: list) ?? 0 > 0
             }
+            #expect(readText(cell.path + "/mount/log").contains("/own/second"))
+            #expect(try cell.attempt(["sync", cell.mount]).status == 1)
+            try cell.martlet("sync", cell.mount)
+            let own = open(cell.mount + "/own", O_RDONLY | O_DIRECTORY)
+            #expect(fsync(own) == -1)
+            #expect(fsync(own) == 0)
+            close(own)
+            try eventually("health warns") {
+                try cell.attempt(["health"]).output.contains("CLIENT_LOST_WRITES")
+            }
+            let unmounted = try cell.attempt(["umount", cell.mount])
+            #expect(unmounted.status == 1 && unmounted.errors.contains("/own/second"))
+        }
+    }
+
+    @Test("A stopped mount delays only the calls that need its directories")
+    func stoppedHolder() throws {
+        try Cell.with { cell in
+            let second = cell.folder + "/second"
+            try cell.mount(second)
+            #expect(mkdir(cell.mount + "/held", 0o755) == 0)
+            try cell.signal("mount", SIGSTOP)
+            defer { try? cell.signal("mount", SIGCONT) }
+            let blocked = try Running(["stat", second + "/held"])
+            usleep(300_000)
+            try run(["mkdir", second + "/unrelated"])
+            usleep(300_000)
+            #expect(blocked.isRunning)
+            try cell.signal("mount", SIGCONT)
+            #expect(try blocked.wait().status == 0)
         }
     }
 

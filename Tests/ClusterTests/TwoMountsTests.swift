@@ -194,4 +194,81 @@ import Testing
             assert mine and all(open(a + '/r%d' % i, 'rb').read() == b'mine' for i in mine)
             """)
     }
+
+    @Test("A removed file stays usable through a kernel reference, and has one lock holder")
+    func removedWhileReferenced() throws {
+        try run(
+            """
+            import fcntl
+            os.mkdir(a + '/own')
+            for folder in (a + '/own', a):
+                for remove in (os.unlink, lambda path: os.replace(folder + '/next', path)):
+                    put(folder + '/file', b'kept'); put(folder + '/next', b'other')
+                    reference = os.open(folder + '/file', os.O_PATH)
+                    remove(folder + '/file'); time.sleep(0.3)
+                    with open(f'/proc/self/fd/{reference}', 'rb') as file:
+                        assert file.read() == b'kept'
+                    os.close(reference)
+            for name in ('/own/file', '/file'): os.unlink(a + name)
+            # Only the two directories remain once the kernel has forgotten the files.
+            within(5, lambda: (s := os.statvfs(a)).f_files - s.f_ffree == 2)
+            put(a + '/lock', b'')
+            reference = os.open(b + '/lock', os.O_PATH)
+            first = open(a + '/lock'); os.unlink(a + '/lock'); fcntl.flock(first, fcntl.LOCK_EX)
+            try: fcntl.flock(open(f'/proc/self/fd/{reference}'), fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except OSError: pass
+            else: assert False, 'two holders'
+            """)
+    }
+
+    @Test("A directory that another mount moved can be renamed, also while it is in use")
+    func movedDirectory() throws {
+        try run(
+            """
+            for name in ('0/job/inner', '1', '2'): os.makedirs(f'{a}/{name}')
+            held = os.open(b + '/0/job/inner', os.O_RDONLY)
+            inode = os.stat(b + '/0/job').st_ino
+            route = [0, 1, 2, 1, 2, 0, 1, 0, 2]
+            for step, (old, new) in enumerate(zip(route, route[1:])):
+                mount = (a, b)[step % 2]
+                os.rename(f'{mount}/{old}/job', f'{mount}/{new}/job')
+                assert os.stat(f'{mount}/{new}/job').st_ino == inode
+                put(f'{mount}/{new}/job/inner/{step}', b'x')
+                assert os.stat(str(step), dir_fd=held).st_size == 1
+                time.sleep(0.03)
+            """)
+    }
+
+    @Test("Dirty mapped pages count as data for SEEK_DATA, SEEK_HOLE and st_blocks")
+    func mappedHoles() throws {
+        try run(
+            """
+            import mmap
+            block = 65536
+            f = os.open(a + '/sparse', os.O_CREAT | os.O_RDWR); os.ftruncate(f, 64 * block)
+            memory = mmap.mmap(f, 0)
+            memory[40 * block] = 1; time.sleep(0.05)
+            assert os.fstat(f).st_blocks > 0
+            memory[8 * block] = 1
+            assert os.lseek(f, 0, os.SEEK_DATA) == 8 * block
+            memory[9 * block] = 1
+            assert os.lseek(f, 8 * block, os.SEEK_HOLE) == 10 * block
+            memory[50 * block] = 1
+            assert os.lseek(f, 41 * block, os.SEEK_DATA) == 50 * block
+            """)
+    }
+
+    @Test(
+        "Only an access ACL from an owner outside the group clears set-gid",
+        .enabled(if: geteuid() == 0))
+    func accessListsAndSetGID() throws {
+        try run(
+            """
+            os.mkdir(a + '/d'); os.chown(a + '/d', 700, 800); os.chmod(a + '/d', 0o2775)
+            for entry, bit in (('d:u:5:r', 0o2000), ('u:5:r', 0)):
+                subprocess.run(['setfacl', '-m', entry, '.'], cwd=a + '/d', user=700, group=700,
+                               extra_groups=[], check=True)
+                assert os.stat(b + '/d').st_mode & 0o2000 == bit, entry
+            """)
+    }
 }

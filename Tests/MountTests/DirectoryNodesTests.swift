@@ -1,0 +1,42 @@
+// Node numbers of directories that move.
+
+import Base
+import Mount
+import Testing
+
+@Suite struct DirectoryNodesTests {
+    private let directory = InodeID(slot: 9, generation: 3)
+    private let old = DirectoryNodes.Place(1, [1])
+    private let new = DirectoryNodes.Place(5, [1])
+
+    @Test("A moved directory has an alias only if the kernel may be unable to move its dentry")
+    func alias() {
+        var nodes = DirectoryNodes()
+        nodes.add(directory.rawValue, at: old)
+        #expect(nodes.number(of: directory, at: .init(1, [2])) == directory.rawValue)
+        #expect(nodes.number(of: directory, at: new) == nil)
+        #expect(
+            nodes.number(ofMoved: directory, callerMayRename: false, now: .zero)
+                == directory.rawValue)
+        let alias = nodes.number(ofMoved: directory, callerMayRename: true, now: .zero)
+        #expect(alias != directory.rawValue && DirectoryNodes.inode(of: alias) == directory)
+        nodes.noteChange(in: 1, now: .zero)
+        #expect(nodes.number(ofMoved: directory, callerMayRename: false, now: .zero) == alias)
+        for _ in 0..<2 { nodes.add(alias, at: new) }
+        _ = nodes.forget(alias, count: 1)
+        #expect(nodes.hasAlias(directory) && nodes.number(of: directory, at: new) == alias)
+        _ = nodes.forget(alias, count: 1)
+        #expect(!nodes.hasAlias(directory))
+    }
+
+    @Test("A rename through the mount keeps the node number", arguments: [false, true])
+    func ownRename(isExchange: Bool) {
+        var nodes = DirectoryNodes()
+        let other = InodeID(slot: 10, generation: 0)
+        nodes.add(directory.rawValue, at: old)
+        nodes.add(other.rawValue, at: new)
+        nodes.rename(old, to: new, isExchange: isExchange, now: .zero)
+        #expect(nodes.number(of: directory, at: new) == directory.rawValue)
+        #expect(nodes.number(of: other, at: old) == (isExchange ? other.rawValue : nil))
+    }
+}
