@@ -201,6 +201,7 @@ package struct ChunkServerCore: NodeCore {
             takeReplication(frame, from: server)
         case (.orders, .master(let master)) where phase == .serving:
             takeOrders(frame, from: master)
+        case (.linkProbe, .master), (.linkProbe, .server): forwardProbe(frame, from: peer)
         case (.permits, .master):
             if let secret = try? PermitSecret(frame) { permits.learn(secret, now: now) }
         default: break

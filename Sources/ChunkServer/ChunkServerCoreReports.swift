@@ -25,6 +25,8 @@ struct LeaderContact: Sendable {
     var isUrgent = false
     /// The sets of the next report are all of them.
     var needsAll = true
+    /// The index at which the next report starts, so that busy sets cannot crowd out the others.
+    var nextSet = 0
     /// The report without an answer, and what it said.
     private(set) var open: Report?
     private var lastNumber: UInt64 = 0
@@ -179,22 +181,47 @@ extension ChunkServerCore {
             leader.needsAll = false
         }
         var changed: [(index: Int, report: SetReport)] = []
-        for index in sets.indices where changed.count < Limits.reportedSets {
+        for offset in sets.indices where changed.count < Limits.reportedSets {
+            let index = (leader.nextSet + offset) % sets.count
             let report = report(of: index)
             if report != sets[index].reported { changed.append((index, report)) }
         }
         let number = leader.newNumber()
-        let open = LeaderContact.Report(
+        var open = LeaderContact.Report(
             number: number, sentAt: now, sets: changed,
             dropped: Array(leader.dropped.prefix(LeaderContact.confirmations)),
             cut: Array(leader.cut.prefix(LeaderContact.confirmations)), ends: leader.ends)
-        let report = ServerReport(
+        var report = ServerReport(
             server: configuration.server, name: configuration.name, rack: configuration.rack,
             address: configuration.address, disks: [diskReport],
             sets: changed.map(\.report), dropped: open.dropped, cut: open.cut,
             connections: surroundings.connections, fences: fences.settled, ends: open.ends)
-        effects.append(.send(.master(leader.target), report.frame(request: number)))
+        var frame = report.frame(request: number)
+        if !frame.isWithinLimits {
+            open.sets = Array(changed.prefix(ServerReport.fullPage))
+            report.sets = open.sets.map(\.report)
+            frame = report.frame(request: number)
+        }
+        if open.sets.count >= ServerReport.fullPage, let last = open.sets.last {
+            leader.nextSet = last.index + 1
+        }
+        effects.append(.send(.master(leader.target), frame))
         leader.begin(open, now: now)
+    }
+
+    /// Passes a probe on: from the leader to its target, or from its source to the leader (C22).
+    mutating func forwardProbe(_ frame: Frame, from peer: Peer) {
+        var next = Frame(kind: frame.kind, head: frame.head)
+        guard let probe = try? LinkProbe(next) else {
+            return alarm("invalid link probe from \(peer)")
+        }
+        if peer == .master(probe.leader), probe.from == configuration.server {
+            next.payload = ArraySlice(repeating: 0, count: LinkProbe.padding)
+            effects.append(.address(.server(probe.to), probe.address))
+            effects.append(.send(.server(probe.to), next))
+        } else if peer == .server(probe.from), probe.to == configuration.server {
+            effects.append(.send(.master(probe.leader), next))
+        }
     }
 
     /// Members that delay the writes of a set; so does this one while they wait here for space that
@@ -272,7 +299,7 @@ extension ChunkServerCore {
         if let report = leader.acknowledge(frame.request) {
             isAnswer = true
             for (index, said) in report.sets { sets[index].reported = said }
-            if report.sets.count == Limits.reportedSets { leader.isUrgent = true }
+            if report.sets.count >= ServerReport.fullPage { leader.isUrgent = true }
         }
         if install(orders.fences) {
             for view in orders.configurations { configure(view, isAnswer: isAnswer) }

@@ -38,7 +38,7 @@ extension MasterCore {
         guard let lead, !lead.isOperating else { return }
         let lost = namespace.diskRecords.first { disk in
             guard let since = lead.downSince[disk.id] else { return false }
-            return time.now - since >= configuration.repairDelay && isLost(disk)
+            return time.now - since >= initialRepairDelay && isLost(disk)
                 && !namespace.holdsCopy(disk.id)
         }
         guard let lost else { return }

@@ -18,11 +18,6 @@ import Placement
 import Wire
 
 extension MasterCore {
-    /// Moves of one plan of the cell's own, and pairs of disks that are looked at for it: the
-    /// leader has other things to do.
-    private static let moves = 8
-    private static let pairs = 64
-
     /// A master that does not understand a format, as far as this one knows.
     private func master(before format: UInt16) -> MasterID? {
         let version = Hello.version(ofFormat: format)
@@ -48,7 +43,7 @@ extension MasterCore {
 
     /// A set that lost a member gets another one after this.
     var repairDelay: Interval {
-        namespace.settings.repairDelay.map { .seconds(Int64($0)) } ?? configuration.repairDelay
+        namespace.settings.repairDelay.map { .seconds(Int64($0)) } ?? initialRepairDelay
     }
 
     /// For how long a set waits for a member in maintenance: one that left its sets when this one
@@ -93,10 +88,9 @@ extension MasterCore {
                 set: state.id, epoch: current.epoch, members: current.members,
                 bytes: replica(state.id, current.primary)?.stored ?? 0)
         }
-        var planner = RebalancePlanner(
-            view: lead.view, sets: sets, threshold: Int(percent) * 10_000, pairs: Self.pairs)
-        let moves = planner.run(atMost: Self.moves).map(\.move)
-        guard moves.reduce(0, { $0 + $1.bytes }) >= configuration.balanceBytes else { return }
+        let balance = AutomaticBalance(
+            view: lead.view, sets: sets, percent: percent, minimum: configuration.balanceBytes)
+        guard case .plan(let moves) = balance else { return }
         report("disks differ by more than \(percent) %: \(moves.count) copies move")
         self.lead?.isOperating = true
         let plan = Rebalance(

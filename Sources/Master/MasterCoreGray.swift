@@ -67,7 +67,7 @@ extension MasterCore {
         }
         let gray = namespace.diskRecords.count { isGray($0.id) }
         guard gray * 3 < namespace.diskRecords.count(where: { isUp($0) }),
-            Set(others.map(\.server)).count >= PlacementPolicy.minimum(goal: configuration.goal)
+            Set(others.map(\.server)).count >= PlacementPolicy.minimum(goal: goal)
         else { return }
         var pause = configuration.grayPause
         if let old = lead?.gray.first(where: { $0.disk == disk }) {

@@ -1,18 +1,18 @@
 // The map of the cell: what the leader knows of every set, and what it does about it.
 
-import Base
+package import Base
 import Namespace
 import Node
-import Wire
+package import Wire
 
 extension MasterCore {
     /// A page of the map, of the sets after one.
-    func map(after set: SetID) -> SetMap {
+    package func map(after set: SetID) -> SetMap {
         let states = (lead?.sets.states ?? []).drop { $0.id <= set }
-        let page = states.prefix(Limits.mappedSets)
         let disks = namespace.diskRecords.map(\.id)
-        return SetMap(
-            sets: page.map { status(of: $0, disks) }, isLast: page.count == states.count)
+        let page = states.prefix(Limits.mappedSets).lazy.map { status(of: $0, disks) }
+            .prefix(fitting: Limits.frameHead / 2)
+        return SetMap(sets: page, isLast: page.count == states.count)
     }
 
     private func status(of state: SetState, _ disks: [DiskID]) -> SetStatus {
@@ -39,11 +39,11 @@ extension MasterCore {
     }
 
     /// What operators asked for, and how far copying is.
-    var operations: CellOperations {
+    package var operations: CellOperations {
         let lacking = (lead?.sets.states ?? []).filter { $0.task?.kind == .repair }
         let bytes = lacking.reduce(UInt64(0)) { sum, state in
             let copy = replica(state.id, state.record.configuration.primary)
-            let missing = configuration.goal - state.record.configuration.members.count
+            let missing = goal - state.record.configuration.members.count
             let bytes = (copy?.stored ?? 0) * UInt64(max(0, missing))
             return sum + bytes - min(bytes, filledBytes(state))
         }

@@ -16,8 +16,9 @@ extension SetTable {
     /// Usable sets with room, all of whose members take chunks.
     func open(in view: ClusterView) -> [SetState] {
         states.filter { state in
-            state.isUsable && !state.record.isFull
-                && state.record.configuration.members.allSatisfy(view.takesChunks)
+            let set = state.record.configuration
+            return state.isUsable && !state.record.isFull
+                && set.members.allSatisfy(view.takesChunks) && view.hasHub(set.members)
         }
     }
     /// Where chunks may go.
@@ -105,14 +106,16 @@ extension MasterCore {
         }
         let resting = namespace.resting.map(\.server)
         var view = ClusterView(servers: servers, disks: disks, sets: [])
-        view.rest(resting, goal: configuration.goal)
+        view.links = lead.sets.links.map
+        view.rest(resting, goal: goal)
         let places = disks.count { view.obstacle($0.id) == nil }
-        let takesFull = places < PlacementPolicy.minimum(goal: configuration.goal)
+        let takesFull = places < PlacementPolicy.minimum(goal: goal)
         view.takesFull = takesFull
         let sets = lead.sets.choices(in: view).map { openSet($0.record.configuration) }
         view = ClusterView(servers: servers, disks: disks, sets: sets)
+        view.links = lead.sets.links.map
         view.takesFull = takesFull
-        view.rest(resting, goal: configuration.goal)
+        view.rest(resting, goal: goal)
         self.lead?.view = view
     }
 
@@ -146,25 +149,29 @@ extension MasterCore {
 
     // MARK: The place of a chunk
 
-    /// The set of a new file's first chunk; nil while there is none.
-    mutating func chooseSet() -> SetID? {
-        guard let view = lead?.view else { return nil }
-        return PlacementPolicy.chooseSet(
-            for: configuration.goal, in: view, random: &random)?.set
+    /// The set of a new file's first chunk; nil while there is none. If all open sets have their
+    /// primary on servers in `avoiding`, the primary of the chosen set is moved.
+    mutating func chooseSet(avoiding: Set<ServerID> = []) -> SetID? {
+        guard let view = lead?.view,
+            let choice = PlacementPolicy.chooseSet(
+                for: goal, in: view, avoiding: avoiding, random: &random)
+        else { return nil }
+        if !avoiding.isEmpty { movePrimary(of: choice.set, awayFrom: avoiding) }
+        return choice.set
     }
 
     /// Sets for so many chunks of one file; nil while there is none.
-    mutating func chooseSets(_ count: Int) -> [SetID]? {
+    mutating func chooseSets(_ count: Int, avoiding: Set<ServerID> = []) -> [SetID]? {
         var sets: [SetID] = []
         for _ in 0..<count {
-            guard let set = chooseSet() else { return nil }
+            guard let set = chooseSet(avoiding: avoiding) else { return nil }
             sets.append(set)
         }
         return sets
     }
 
     /// With fewer members a set takes no writes (C5).
-    var minMembers: UInt8 { UInt8(min(2, configuration.goal)) }
+    var minMembers: UInt8 { UInt8(min(2, goal)) }
 
     // MARK: New sets
 
@@ -182,8 +189,9 @@ extension MasterCore {
         // Disks of servers that were not heard yet are not counted on.
         let disks = view.disks.filter { disk in
             view.obstacle(disk.id) == nil && lead.server(disk.server)?.heard != nil
-        }
+        }.preferring { !view.isIsolated($0.server) }
         view = ClusterView(servers: view.servers, disks: disks, sets: view.sets)
+        view.links = lead.view.links
         let present = lead.sets.open(in: view)
         var counts = disks.map { disk in
             present.count { $0.record.configuration.members.contains(disk.id) }
@@ -192,8 +200,8 @@ extension MasterCore {
         for _ in 0..<Self.drawsPerRound where planned.count < Self.setsPerRound {
             guard counts.contains(where: { $0 < Limits.openSetsPerDisk }),
                 let choice = PlacementPolicy.chooseMembers(
-                    goal: configuration.goal, in: view, random: &random),
-                units(choice.members, view) == configuration.goal || isPatient
+                    goal: goal, in: view, random: &random),
+                units(choice.members, view) == goal || isPatient
             else { return }
             let isWanted = disks.indices.contains { index in
                 counts[index] < Limits.openSetsPerDisk
@@ -209,6 +217,7 @@ extension MasterCore {
                     primary: choice.primary, stored: 0, recentBytes: 0))
             view = ClusterView(
                 servers: view.servers, disks: disks, sets: lead.view.sets + planned)
+            view.links = lead.view.links
             self.lead?.sets.creating += 1
             report("proposes a set: \(choice.reason.text { name(of: $0) })")
             submit(

@@ -17,6 +17,8 @@
 //  2. No task ever leaves a set with fewer members than it found.
 //  3. What is filled is soft: a new leader goes on with the learners that primaries report, and
 //     chooses the others again.
+//  4. A target that is unreachable or stores nothing is abandoned for another. A move for which no
+//     target works is skipped, so every plan ends (C23).
 
 import Base
 import Consensus
@@ -30,7 +32,7 @@ struct SetTask: Hashable, Sendable {
     var kind: TaskStatus.Kind
     /// The member that goes.
     var from: DiskID?
-    /// Where the plan wants it.
+    /// The plan's target; nil once that target has failed.
     var to: DiskID?
 }
 
@@ -53,7 +55,7 @@ extension MasterCore {
         for index in lead?.sets.states.indices ?? 0..<0 {
             guard let state = lead?.sets.states[index] else { continue }
             let task = task(of: state, moves)
-            note(task, at: index)
+            note(task, isPlanned: moves[state.id] != nil, at: index)
             if task != nil || state.fill != nil || learner(of: state) != nil { due.append(index) }
             guard let fill = state.fill else { continue }
             load[fill, default: 0] += 1
@@ -62,6 +64,21 @@ extension MasterCore {
         guard let states = lead?.sets.states else { return }
         let ranked = due.sorted { rank(states[$0], $0) < rank(states[$1], $1) }
         for index in ranked { perform(at: index, &load) }
+        skipStalledMove()
+    }
+
+    private mutating func skipStalledMove() {
+        guard let plan = namespace.lastRebalance, plan.state == .running, namespace.format >= 3,
+            lead?.isOperating == false
+        else { return }
+        let stalled = plan.moves.first { move in
+            let time = lead?.sets[move.set]?.watch.stalledTime ?? .zero
+            return move.state == .waiting && time >= CopyWatch.moveTimeout
+        }
+        guard let stalled else { return }
+        report("plan \(plan.id): skipping set \(stalled.set), which cannot move", isAlarm: true)
+        lead?.isOperating = true
+        submit(.skipMove(plan: plan.id, stalled.set), for: .operate)
     }
 
     private func rank(_ state: SetState, _ index: Int) -> (UInt8, Int, Int) {
@@ -69,7 +86,7 @@ extension MasterCore {
     }
 
     /// Moves of the open plan that are still to come, by set.
-    private var openMoves: [SetID: ReplicaMove] {
+    var openMoves: [SetID: ReplicaMove] {
         guard let plan = namespace.lastRebalance, plan.state == .running else { return [:] }
         var moves: [SetID: ReplicaMove] = [:]
         for move in plan.moves where move.state == .waiting { moves[move.set] = move }
@@ -78,19 +95,31 @@ extension MasterCore {
 
     private func task(of state: SetState, _ moves: [SetID: ReplicaMove]) -> SetTask? {
         let members = state.record.configuration.members
-        if members.count < configuration.goal { return SetTask(kind: .repair) }
+        if members.count < goal { return SetTask(kind: .repair) }
+        if hasSurplus(state.record.configuration) { return nil }
         if let from = members.first(where: namespace.isDraining) {
             return SetTask(kind: .drain, from: from)
         }
         guard let move = moves[state.id], members.contains(move.from) else { return nil }
-        return SetTask(kind: .move, from: move.from, to: move.to)
+        let target = state.watch.hasFailed(move.to) ? nil : move.to
+        return SetTask(kind: .move, from: move.from, to: target)
     }
 
-    private mutating func note(_ task: SetTask?, at index: Int) {
+    private mutating func note(_ task: SetTask?, isPlanned: Bool, at index: Int) {
+        guard let state = lead?.sets.states[index] else { return }
         let now = time.now
+        let isActive = task != nil || isPlanned
+        var watch = isActive && task?.kind == state.task?.kind ? state.watch : CopyWatch()
+        if isActive {
+            watch.observe(
+                target: state.fill, learner: learner(of: state), isQueued: isQueued(state), now: now
+            )
+        }
         lead?.sets.update(at: index) { set in
+            set.watch = watch
             set.task = task
             if task?.kind != .repair {
+                set.completeCount = set.record.configuration.members.count
                 set.lacksSince = nil
             } else if set.lacksSince == nil {
                 set.lacksSince = now
@@ -100,6 +129,19 @@ extension MasterCore {
                 set.waits = nil
             }
         }
+    }
+
+    /// Whether the set waits for something that ends by itself, maintenance included.
+    private func isQueued(_ state: SetState) -> Bool {
+        switch state.waits {
+        case .busy, .planRate, .absent: true
+        case .place(let target): isResting(target.disk)
+        case .primary: state.record.configuration.members.contains(where: isResting)
+        default: false
+        }
+    }
+    private func isResting(_ disk: DiskID) -> Bool {
+        namespace.resting.contains { $0.server == namespace.disk(disk)?.server }
     }
 
     /// The learner that the primary of the present epoch reports.
@@ -121,6 +163,7 @@ extension MasterCore {
             lead?.sets.update(at: index) { $0.fill = nil }
             return wait(index, .primary(current.primary))
         }
+        if reroute(state) { return }
         guard let primary = replica(state.id, current.primary), primary.epoch == current.epoch,
             primary.isServing
         else { return wait(index, .primary(current.primary)) }
@@ -148,6 +191,46 @@ extension MasterCore {
         }
     }
 
+    /// Changes the source or the target of a copy that cannot proceed; false if it can.
+    private mutating func reroute(_ state: SetState) -> Bool {
+        let current = state.record.configuration
+        guard let target = state.fill else {
+            guard let planned = state.task?.to, state.waits?.isBlocked == true,
+                state.watch.stalledTime >= CopyWatch.timeout
+            else { return false }
+            abandon(planned, of: state, because: "it cannot take the replica")
+            return true
+        }
+        guard !current.members.contains(target) else { return false }
+        let idle = state.watch.idleTime(time.now)
+        if idle >= Limits.memberSilence { suspectLink(current.primary, target) }
+        // Damage on the primary stops every copy, so another target would only waste space.
+        if idle >= CopyWatch.timeout, replica(state.id, current.primary)?.hasRot != true {
+            abandon(target, of: state, because: "no progress for \(idle.wholeSeconds) s")
+        } else if lead?.view.connects(current.primary, to: [target]) == true {
+            return false
+        } else if let hub = hubs(of: state, reaching: current.members + [target]).first {
+            propose(current.members, preferring: hub, for: state.record)
+        } else {
+            abandon(target, of: state, because: "it has no link to \(name(of: current.primary))")
+        }
+        return true
+    }
+
+    private mutating func abandon(_ target: DiskID, of state: SetState, because reason: String) {
+        let now = time.now
+        lead?.sets.update(state.id) { set in
+            set.watch.abandon(target, now: now)
+            set.fill = nil
+        }
+        let name = name(of: target)
+        report("set \(state.id): abandoned the copy to \(name): \(reason)")
+        guard state.watch.lastFailure?.target != target, let disk = namespace.disk(target) else {
+            return
+        }
+        record(.copyAbandoned, subject: disk.server.rawValue, name: name)
+    }
+
     private mutating func wait(_ index: Int, _ reason: WaitReason?) {
         lead?.sets.update(at: index) { $0.waits = reason }
     }
@@ -156,7 +239,7 @@ extension MasterCore {
     private mutating func follow(_ learner: LearnerProgress, _ state: SetState) {
         let current = state.record.configuration
         let isWanted =
-            !isDelayedBy(learner.disk, current)
+            !isDelayedBy(learner.disk, current) && !state.watch.hasFailed(learner.disk)
             && state.task.map { $0.to == nil || $0.to == learner.disk } ?? false
         guard isWanted, isUsable(learner.disk) else {
             lead?.sets.update(state.id) { $0.fill = nil }
@@ -173,7 +256,9 @@ extension MasterCore {
         guard learner.isReady, let copy = replica(state.id, learner.disk), !copy.hasRot else {
             return
         }
-        let stay = current.members.filter { $0 != state.task?.from }
+        var stay = current.members.filter { $0 != state.task?.from }
+        // The next primary must be a current member (C2), so a sole member leaves one epoch later.
+        if stay.isEmpty, namespace.enforcedGoal != nil { stay = current.members }
         propose((stay + [learner.disk]).sorted(), for: state.record)
     }
 
@@ -202,27 +287,23 @@ extension MasterCore {
             if let copy = replica(state.id, to), isUnseen(copy) {
                 return .failure(NoChoice(reason: .unseen(to)))
             }
+            guard canJoin(to, state, view) else {
+                return .failure(NoChoice(reason: .place(UnfitDisk(disk: to, obstacle: nil))))
+            }
             return place(to, view, isFree)
         }
         var patience: WaitReason?
         if task.kind == .repair {
-            let isEmpty = replica(state.id, current.primary)?.prepared == RecordNumber.none
-            let back = namespace.diskRecords.first { disk in
-                guard !current.members.contains(disk.id), isUp(disk), isFree(disk.id),
-                    let copy = replica(state.id, disk.id), !isUnseen(copy)
-                else { return false }
-                // Its own copy may be what fills it, and is no trash while the set lacks one: what
-                // it needs has room beside (C20).
-                let obstacle = view.obstacle(disk.id, isBack: true)
-                let hasCopy = copy.prepared > .none
-                // One that left before it had anything is back too: nobody else is waited for.
-                let isBack = isEmpty || hasCopy || copy.members.contains(disk.id)
-                return obstacle == nil && isBack || obstacle == .isFull && hasCopy
-            }
-            if let back { return .success(back.id) }
+            let returned = returnedDisks(of: state, view)
+            let eligible = returned.filter { canJoin($0, state, view) }
+            if let back = eligible.first(where: isFree) { return .success(back) }
             let left = max(
                 (state.lacksSince ?? time.now) + repairDelay - time.now, rest(of: state))
-            if left > .zero, current.members.count >= Int(current.minMembers) {
+            // Waiting is pointless if the disk is back but unusable, or if only the goal rose.
+            let expectsDisk =
+                (returned.isEmpty || !eligible.isEmpty)
+                && current.members.count < state.completeCount
+            if left > .zero, expectsDisk, current.members.count >= Int(current.minMembers) {
                 patience = .absent(seconds: left.wholeSeconds)
                 // A set that was made too small waits for nobody, if there is a place.
                 if state.record.memberLeft > .zero {
@@ -230,16 +311,64 @@ extension MasterCore {
                 }
             }
         }
-        let stay = current.members.filter { $0 != task.from }
-        let unseen = namespace.diskRecords.map(\.id).filter { disk in
-            replica(state.id, disk).map { isUnseen($0) } ?? false
+        guard let target = drawTarget(task, state, view, isFree) else {
+            let now = time.now
+            if task.kind != .move { lead?.sets.update(state.id) { $0.watch.allowRetry(now: now) } }
+            let unfit = PlacementPolicy.unfit(beside: current.members, in: view)
+            return .failure(NoChoice(reason: patience ?? .noPlace(unfit)))
         }
-        let pick = PlacementPolicy.chooseLearner(
-            beside: stay, goal: configuration.goal, in: view, random: &random,
-            isAllowed: { isFree($0) && !current.members.contains($0) && !unseen.contains($0) })
-        if let pick { return .success(pick.disk) }
-        let unfit = PlacementPolicy.unfit(beside: current.members, in: view)
-        return .failure(NoChoice(reason: patience ?? .noPlace(unfit)))
+        if task.kind == .move { return place(target, view, isFree) }
+        return isFree(target) ? .success(target) : .failure(NoChoice(reason: .busy(target)))
+    }
+
+    /// The disks that left the set and are up again with their replica.
+    private func returnedDisks(of state: SetState, _ view: ClusterView) -> [DiskID] {
+        let current = state.record.configuration
+        let isEmpty = replica(state.id, current.primary)?.prepared == RecordNumber.none
+        return namespace.diskRecords.filter { disk in
+            guard !current.members.contains(disk.id), let copy = replica(state.id, disk.id),
+                isUp(disk), !isUnseen(copy)
+            else { return false }
+            // Its own copy may be what fills it, and is no trash while the set lacks one: what
+            // it needs has room beside (C20).
+            let obstacle = view.obstacle(disk.id, isBack: true)
+            let hasCopy = copy.prepared > .none
+            // One that left before it had anything is back too: nobody else is waited for.
+            let isBack = isEmpty || hasCopy || copy.members.contains(disk.id)
+            return obstacle == nil && isBack || obstacle == .isFull && hasCopy
+        }.map(\.id)
+    }
+
+    /// Whether a member can fill the disk, and the resulting set has a hub (C22).
+    private func canJoin(_ disk: DiskID, _ state: SetState, _ view: ClusterView) -> Bool {
+        guard !state.watch.hasFailed(disk) else { return false }
+        if view.links.isIntact { return true }
+        let current = state.record.configuration
+        let all = current.members + [disk]
+        return view.hasHub(all.filter { $0 != state.task?.from })
+            && (view.connects(current.primary, to: [disk])
+                || !hubs(of: state, reaching: all).isEmpty)
+    }
+
+    /// The best disk for a new replica. It may be busy with other copies.
+    private mutating func drawTarget(
+        _ task: SetTask, _ state: SetState, _ view: ClusterView, _ isFree: (DiskID) -> Bool
+    ) -> DiskID? {
+        let current = state.record.configuration
+        let stay = current.members.filter { $0 != task.from }
+        let bytes = replica(state.id, current.primary)?.stored ?? 0
+        let allowed = Set(
+            view.disks.map(\.id).filter { disk in
+                guard !current.members.contains(disk), canJoin(disk, state, view),
+                    replica(state.id, disk).map(isUnseen) != true
+                else { return false }
+                guard task.kind == .move, let source = task.from else { return true }
+                return PlacementPolicy.isSubstitute(
+                    disk, source: source, beside: stay, bytes: bytes, in: view)
+            })
+        return PlacementPolicy.chooseLearner(
+            beside: stay, goal: goal, in: view, random: &random, isAllowed: allowed.contains,
+            isFree: isFree)?.disk
     }
 
     /// The place of a plan's move, if it may be used now.
@@ -321,7 +450,7 @@ extension MasterCore {
         var orders: [SetConfiguration] = []
         for state in lead?.sets.states ?? [] where orders.count < Limits.reportedSets {
             let current = state.record.configuration
-            guard current.members.count >= configuration.goal, state.isServing,
+            guard current.members.count >= goal, state.isServing,
                 !state.isWaiting, !state.isFrozen, !state.isChanging,
                 !current.members.contains(where: { replica(state.id, $0)?.hasRot == true })
             else { continue }
@@ -342,7 +471,7 @@ extension MasterCore {
     /// A member left it by a failure, a short time ago.
     func keepsTrash(_ state: SetState) -> Bool {
         let left = state.record.memberLeft
-        return left > .zero && logTime - left < configuration.trashTime
+        return left > .zero && logTime - left < trashTime
     }
     /// Whether what a disk has of it may be such a copy. From a disk that is drained, or that a
     /// plan took it from, it moved: the one in its place has all of it.

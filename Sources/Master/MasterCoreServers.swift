@@ -51,6 +51,9 @@ struct ServerState: Sendable {
     var askedIn: UInt64 = 0
     /// It has told of all its sets since then.
     var hasReportedAll = false
+    /// The last set whose configuration it was sent. The next page starts after it, so that sets
+    /// that cannot start do not crowd out the others.
+    var lastConfigured = SetID(rawValue: 0)
 
     init(id: ServerID) { self.id = id }
 
@@ -125,10 +128,6 @@ extension Leadership {
 }
 
 extension MasterCore {
-    /// Orders of one message.
-    private static let dropsPerMessage = 128
-    private static let cutsPerMessage = 1_024
-
     mutating func receiveReport(_ frame: Frame, from server: ServerID) {
         let report: ServerReport
         do throws(DecodeError) {
@@ -166,7 +165,7 @@ extension MasterCore {
             state.report = frame.request
             state.fences = report.fences
             if state.askedIn > 0, frame.request > state.askedIn,
-                report.sets.count < Limits.reportedSets
+                report.sets.count < ServerReport.fullPage
             {
                 state.hasReportedAll = true
             }
@@ -310,6 +309,9 @@ extension MasterCore {
             lead?.update(server) { state in
                 state.toldFences = orders.fences.version
                 state.report = 0
+                if let last = orders.configurations.last {
+                    state.lastConfigured = last.configuration.set
+                }
                 guard orders.wantsAllSets else { return }
                 state.asked = now
                 if state.askedIn == 0 { state.askedIn = report }
@@ -326,27 +328,29 @@ extension MasterCore {
         if lead?.server(server)?.askedIn == 0, namespace.heldCount > 0 {
             orders.wantsAllSets = true
         }
+        var outdated: [SetID] = []
         for state in lead?.sets.states ?? [] where !state.isFrozen {
             let configuration = state.record.configuration
             for disk in configuration.members where namespace.disk(disk)?.server == server {
                 let replica = replica(configuration.set, disk)
                 if replica == nil, mayAsk { orders.wantsAllSets = true }
-                guard replica?.epoch != configuration.epoch,
-                    orders.configurations.last?.configuration != configuration,
-                    orders.configurations.count < Limits.reportedSets,
-                    let view = namespace.setView(configuration.set, isUp: isUp)
-                else { continue }
-                orders.configurations.append(view)
+                if replica?.epoch != configuration.epoch, outdated.last != state.id {
+                    outdated.append(state.id)
+                }
             }
         }
+        let last = lead?.server(server)?.lastConfigured ?? SetID(rawValue: 0)
+        let rotated = outdated.filter { $0 > last } + outdated.filter { $0 <= last }
+        orders.configurations = rotated.lazy.compactMap { namespace.setView($0, isUp: isUp) }
+            .prefix(fitting: ServerOrders.bytesPerList)
         orders.isRemoved = namespace.hasRemoved(server)
-        orders.drops = pendingDrops(of: server, limit: Self.dropsPerMessage)
-        orders.cuts = pendingCuts(of: server, limit: Self.cutsPerMessage)
+        orders.drops = pendingDrops(of: server, limit: ServerOrders.dropsPerPage)
+        orders.cuts = pendingCuts(of: server, limit: ServerOrders.cutsPerPage)
         orders.ends = namespace.owedEnds(
-            through: lead?.server(server)?.fences ?? 0, limit: Self.cutsPerMessage
+            through: lead?.server(server)?.fences ?? 0, limit: ServerOrders.cutsPerPage
         ) { isOrdered($0, from: server) }
-        orders.fills = fillOrders(for: server)
-        orders.discards = discardOrders(for: server)
+        orders.fills = fillOrders(for: server).prefix(fitting: ServerOrders.bytesPerList)
+        orders.discards = discardOrders(for: server).prefix(fitting: ServerOrders.bytesPerList)
         orders.scrub = namespace.scrubOrder(of: server)
         let version = namespace.fenceVersion
         let isNews = lead?.server(server)?.fences != version

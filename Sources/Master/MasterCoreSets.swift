@@ -8,13 +8,15 @@
 //   there is another disk                                    and has it filled at once
 //   it lacks members                                         has one filled (MasterCoreRepair)
 //   its learner is ready                                     proposes an epoch with it (C9)
+//   its primary lacks a link to a member                     see MasterCoreLinks
+//   it has more members than the goal                        see MasterCoreSurplus
 //   its members disagree with the log upwards                leaves it alone (frozen)
 //   it is of a loaded state                                  see MasterCoreLoad
 //
 // Invariants:
 //  1. One change of a set is on its way at a time; apply checks it again (C1).
-//  2. The primary stays while it is up, sound and the same run; else the next is the member
-//     without rot with the highest (epoch, prepared).
+//  2. The primary stays while it is up, reachable, sound and the same run; else the next is the
+//     member without rot with the highest (epoch, prepared).
 //  3. A set does not shrink below `minMembers` where waiting helps: nothing would be written to
 //     it anyway, and every copy that is away keeps its place (C2). Only a last survivor goes on
 //     alone (decision 0010).
@@ -54,6 +56,10 @@ struct SetState: Sendable {
     var waits: WaitReason?
     /// It has not served since then.
     var idleSince: Instant?
+    /// Its member count when this leader last saw it meet the goal.
+    var completeCount = Int.max
+    var watch = CopyWatch()
+    var avoided = AvoidedPrimaries()
 
     var id: SetID { record.configuration.set }
 }
@@ -65,6 +71,8 @@ struct SetTable: Sendable {
     var creating = 0
     /// Sets that were reported and that the log does not know.
     var unknown: [SetID] = []
+    /// The links over which the sets replicate.
+    var links = LinkMonitor()
 
     init(records: [SetRecord]) { states = records.map { SetState(record: $0) } }
 
@@ -103,6 +111,8 @@ struct SetTable: Sendable {
 extension MasterCore {
     /// Between two ticks of the log's time.
     private static let tickTime = Interval.seconds(1)
+    /// The time that a running chunk server has to find a new leader.
+    private static let failoverGrace = Interval.seconds(3)
 
     /// Looks after servers, sets and the log's time.
     mutating func makeRound() {
@@ -110,6 +120,7 @@ extension MasterCore {
         watchServers()
         watchDisks()
         watchDelays()
+        watchLinks()
         watchLostDisks()
         watchLostServers()
         watchWornDisks()
@@ -117,6 +128,7 @@ extension MasterCore {
         watchFormat()
         for index in lead?.sets.states.indices ?? 0..<0 { look(at: index) }
         refreshView()
+        resizeSets()
         repairSets()
         createSets()
         balance()
@@ -169,11 +181,16 @@ extension MasterCore {
             set.aloneSince = aloneSince
             set.needsOperator = needsOperator
         }
-        if let left = membersLeft(of: state.record) {
+        if isUp, isBlocked(state) {
+            for backup in configuration.backups { suspectLink(configuration.primary, backup) }
+        }
+        if let next = bypass(for: state) {
+            propose(next.members, preferring: next.primary, for: state.record)
+        } else if let left = membersLeft(of: state.record) {
             propose(left, for: state.record)
         } else if let survivor, let aloneSince,
-            time.now - aloneSince >= self.configuration.repairDelay,
-            hasPlace(beside: configuration.members)
+            time.now - aloneSince >= initialRepairDelay,
+            hasPlace(beside: configuration.members, from: survivor)
         {
             let isDamaged = replica(state.id, survivor)?.hasRot ?? false
             if !isDamaged || !needsOperator {
@@ -195,20 +212,32 @@ extension MasterCore {
         }
     }
 
-    /// The members without those that must go (C7); nil if none must, or too few would stay.
-    private func membersLeft(of record: SetRecord) -> [DiskID]? {
+    /// Whether a write or the start of an epoch has been waiting for a member.
+    func isBlocked(_ state: SetState) -> Bool {
+        state.idleSince.map { time.now - $0 >= Limits.memberSilence } ?? false
+            || !silentMembers(of: state.record).isEmpty
+    }
+
+    /// The members that do not answer their primary.
+    private func silentMembers(of record: SetRecord) -> [DiskID] {
         let configuration = record.configuration
         let primary = replica(configuration.set, configuration.primary)
         let reported = primary?.epoch == configuration.epoch ? primary?.silent ?? [] : []
         // One that was started again has nothing to say before the next epoch (C10).
         let runs = zip(configuration.members, record.incarnations)
-        let silent = reported.filter { disk in
+        return reported.filter { disk in
             runs.contains { $0.0 == disk && $0.1 == namespace.disk(disk)?.incarnation }
         }
+    }
+
+    /// The members without those that must go (C7); nil if none must, or too few would stay.
+    private func membersLeft(of record: SetRecord) -> [DiskID]? {
+        let configuration = record.configuration
+        let silent = silentMembers(of: record)
         let there = configuration.members.filter { !isGone($0) && !silent.contains($0) }
         let left = withoutGray(there, of: configuration)
         guard left.count < configuration.members.count,
-            left.count >= Int(configuration.minMembers)
+            left.count >= requiredMembers(of: configuration)
         else { return nil }
         return left
     }
@@ -223,10 +252,11 @@ extension MasterCore {
         return disk.id
     }
 
-    /// Whether some other disk could be filled.
-    private func hasPlace(beside members: [DiskID]) -> Bool {
+    /// Whether some other disk could be filled from `source`.
+    func hasPlace(beside members: [DiskID], from source: DiskID) -> Bool {
         lead?.view.disks.contains { disk in
             !members.contains(disk.id) && lead?.view.obstacle(disk.id) == nil
+                && lead?.view.connects(source, to: [disk.id]) == true
         } ?? false
     }
 
@@ -238,9 +268,15 @@ extension MasterCore {
     /// Notes which disks are down. A leader that never heard of a server gives it more time.
     private mutating func watchDisks() {
         guard let lead else { return }
+        // After a failover, running servers report within seconds. After a cold start, which
+        // shows in new registrations, they first replay their logs.
+        let isFailover =
+            lead.lastRegistration == lead.since && !lead.servers.contains(where: \.isRegistering)
+            && lead.servers.count(where: \.isUp) * 2 > lead.servers.count
+        let grace = isFailover ? Self.failoverGrace : Limits.evictionGrace
         for disk in namespace.diskRecords {
             let isKnown = lead.server(disk.server)?.heard != nil
-            let isPatient = !isKnown && time.now - lead.since < Limits.evictionGrace
+            let isPatient = !isKnown && time.now - lead.since < grace
             if isUp(disk) || isPatient {
                 self.lead?.downSince[disk.id] = nil
             } else if lead.downSince[disk.id] == nil {
@@ -250,7 +286,8 @@ extension MasterCore {
     }
 
     /// Proposes the next epoch; every member must have reported since its start.
-    mutating func propose(_ members: [DiskID], for record: SetRecord) {
+    mutating func propose(_ members: [DiskID], preferring hub: DiskID? = nil, for record: SetRecord)
+    {
         let old = record.configuration
         let incarnations = members.compactMap { namespace.disk($0)?.incarnation }
         let present = members.compactMap { replica(old.set, $0) }
@@ -266,20 +303,23 @@ extension MasterCore {
         let fit = acceptsLoss || isComplete && sound.isEmpty ? present : sound
         let stays = fit.contains { $0.disk == old.primary } && isSameRun
         let candidates = fit.filter { old.members.contains($0.disk) }
-        guard let primary = stays ? old.primary : choosePrimary(candidates, old: old.primary)
-        else { return }
+        let usual = stays ? old.primary : choosePrimary(candidates, old: old.primary)
+        guard let primary = candidates.first(where: { $0.disk == hub })?.disk ?? usual else {
+            return
+        }
         var next = old
         next.acceptsLoss = acceptsLoss
         next.epoch = old.epoch.next
         next.members = members
         next.primary = primary
+        next.minMembers = nextMinMembers(of: old, count: members.count)
         lead?.sets.update(old.set) { $0.isChanging = true }
         submit(.changeEpoch(next, incarnations: incarnations), for: .changeEpoch(old.set))
     }
 
     /// Nothing of a set is damaged any more, and it is not copied anywhere, which might find more.
     private func isLossOver(of set: SetConfiguration, _ present: [SetReport]) -> Bool {
-        set.members.count >= configuration.goal && present.allSatisfy { !$0.hasRot }
+        set.members.count >= goal && present.allSatisfy { !$0.hasRot }
     }
 
     /// The one that has most; the old primary among equals.

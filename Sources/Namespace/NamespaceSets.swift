@@ -57,11 +57,17 @@ extension Namespace {
             && members.allSatisfy { disks.contains($0) }
     }
 
+    /// The goal to which sets may shrink; nil until the log has one.
+    package var enforcedGoal: Int? { format >= 3 && policy.goal > 0 ? Int(policy.goal) : nil }
+
     mutating func changeEpoch(
         _ configuration: SetConfiguration, _ incarnations: [Incarnation]
     ) -> Outcome {
         guard var record = setTable[configuration.set] else { return .conflict }
-        let old = record.configuration
+        var old = record.configuration
+        if let enforcedGoal, Int(configuration.minMembers) == min(2, enforcedGoal) {
+            old.minMembers = configuration.minMembers
+        }
         let members = configuration.members
         guard configuration.mayFollow(old), isMemberList(members),
             incarnations.count == members.count,
@@ -69,14 +75,19 @@ extension Namespace {
             zip(members, incarnations).allSatisfy({ disks[$0]?.incarnation == $1 })
         else { return .conflict }
         // A copy that was moved has nothing that the one in its place lacks.
-        if members.count < old.members.count { record.memberLeft = time }
+        // A surplus replica is not kept in the trash either (C24).
+        let meetsGoal = members.count >= enforcedGoal ?? .max && !configuration.acceptsLoss
+        if members.count < old.members.count { record.memberLeft = meetsGoal ? .zero : time }
         record.configuration = configuration
         record.incarnations = incarnations
         setTable.insert(record)
-        endMoves(of: configuration)
+        // At goal 1 the target of a move joins one epoch before the source leaves.
+        if members.count <= enforcedGoal ?? .max { endMoves(of: configuration) }
         for disk in members where !old.members.contains(disk) { note(.copiesMade, on: disk) }
         if members.count < old.members.count {
-            for disk in old.members where !members.contains(disk) { note(.copiesLeft, on: disk) }
+            for disk in old.members where !members.contains(disk) {
+                note(meetsGoal ? .replicasRemoved : .copiesLeft, on: disk)
+            }
         }
         return .set(configuration)
     }

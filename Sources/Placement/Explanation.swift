@@ -18,6 +18,8 @@ package struct MemberPlace: Hashable, Sendable {
 /// What keeps a disk from being a member of a set.
 package enum Absence: Hashable, Sendable {
     case obstacle(DiskObstacle)
+    /// It has no link to this member, and no other member could be the primary of both.
+    case disconnected(from: DiskID)
     /// It is a worse place than every member is: it shares that with one.
     case shares(Separation, with: DiskID)
     /// It would do as well: the set has as many copies as it should elsewhere.
@@ -61,6 +63,11 @@ package struct PlaceExplanation: Hashable, Sendable {
         others = view.disks.filter { !members.contains($0.id) }.map { disk in
             if let obstacle = view.obstacle(disk.id) {
                 return OtherPlace(disk: disk.id, absence: .obstacle(obstacle))
+            }
+            if !members.contains(where: { view.connects($0, to: members + [disk.id]) }),
+                let member = members.first(where: { !view.connects($0, to: [disk.id]) })
+            {
+                return OtherPlace(disk: disk.id, absence: .disconnected(from: member))
             }
             let near = candidate(disk.id).flatMap { nearest($0, members) }
             let isShort = members.count < goal

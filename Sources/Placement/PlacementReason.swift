@@ -76,6 +76,8 @@ package struct SetReason: Hashable, Sendable, CustomStringConvertible {
     package var goal: Int
     /// Of its fullest member.
     package var usedPercent: Int
+    /// The used percentage of its emptiest member.
+    var lowestPercent = 100
     /// Of its busiest member, or its own.
     package var loadClass: Int
     /// A member is much slower than most disks.

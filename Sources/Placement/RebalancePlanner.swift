@@ -74,11 +74,18 @@ package struct RebalancePlanner {
         left = sets.filter { $0.bytes > 0 }
         places = view.disks.compactMap { disk in
             guard let server = view.server(disk.server), disk.capacity > 0,
+                !view.isIsolated(disk.server),
                 view.obstacle(disk, server).map({ $0 == .isFull }) ?? true
             else { return nil }
             return Place(disk: disk, server: server, used: disk.used)
         }
         scoreBefore = Self.root(Self.variance(places))
+    }
+
+    /// Whether no two disks differ by more than the threshold.
+    var isEven: Bool {
+        let levels = places.map(\.fullness)
+        return (levels.max() ?? 0) - (levels.min() ?? 0) <= threshold
     }
 
     private static func variance(_ places: [Place]) -> Int {
@@ -166,6 +173,7 @@ package struct RebalancePlanner {
             else { continue }
             let miss = max(set.bytes, ideal) - min(set.bytes, ideal)
             if let best, best.miss <= miss { continue }
+            guard view.connects(taker.disk.id, to: set.members) else { continue }
             if keepsDomains(set, giver.disk.id, taker.disk.id) { best = (index, miss) }
         }
         return best?.index

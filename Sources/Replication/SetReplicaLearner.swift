@@ -157,9 +157,10 @@ extension SetReplica {
     // MARK: leases
 
     /// The primary may answer reads: all others granted it the time (C11). To be asked again
-    /// after the data was read.
+    /// after the data was read. A counted learner must grant it too: it may already be a member of
+    /// an epoch that this primary has not heard of, and the only member of the epoch after that.
     package func hasLease(now: Instant) -> Bool {
-        isServing && peers.allSatisfy { $0.isLearner || now < $0.leaseUntil }
+        isServing && peers.allSatisfy { !$0.isVoter || now < $0.leaseUntil }
     }
 
     mutating func wantLease() {
@@ -175,7 +176,7 @@ extension SetReplica {
     mutating func keepLease() {
         guard keepsLease, leaseDue <= now else { return }
         leaseDue = now + Limits.leaseBeacon
-        for peer in peers where !peer.isLearner { send(.lease(now), to: peer.disk) }
+        for peer in peers where peer.hasBegun { send(.lease(now), to: peer.disk) }
     }
 
     mutating func takeLease(_ sent: Instant, from sender: DiskID) {

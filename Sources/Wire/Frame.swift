@@ -37,7 +37,7 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case orders = 81
     case permits = 82
     case linkProbe = 83
-    case acceptedKeys = 84
+    case keyReport = 84
     case auditRequest = 88
     case auditReply = 89
     case measures = 96
@@ -84,6 +84,11 @@ package struct Frame: Hashable, Sendable {
     package var payloadLength: Int { pieces.reduce(0) { $0 + $1.count } }
     /// Bytes of head and payload.
     package var bodyLength: Int { head.count + payloadLength }
+
+    /// Whether a peer accepts a frame of this size. Only such a frame has a header.
+    package var isWithinLimits: Bool {
+        head.count <= Limits.frameHead && payloadLength <= Limits.framePayload
+    }
 
     /// The 32 bytes that go before head and payload.
     package var header: [UInt8] {
@@ -190,5 +195,20 @@ extension Message {
         try self.init(from: &reader, payload: &payload)
         try reader.finish()
         try payload.finish()
+    }
+}
+
+extension Sequence where Element: Coded {
+    /// One page of a list: the leading elements whose encodings total at most `bytes`. The first
+    /// element is always included, so that paging makes progress.
+    package func prefix(fitting bytes: Int) -> [Element] {
+        var writer = ByteWriter(capacity: 0)
+        var page: [Element] = []
+        for element in self {
+            element.encode(into: &writer)
+            guard writer.count <= bytes || page.isEmpty else { break }
+            page.append(element)
+        }
+        return page
     }
 }

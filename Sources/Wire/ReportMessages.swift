@@ -102,6 +102,8 @@ package struct FillOrder: Hashable, Listed {
 /// What a chunk server is and has.
 package struct ServerReport: Message, Listed {
     package static let kind = FrameKind.report
+    /// This many sets always fit a frame. A report with fewer sets leaves none unreported.
+    package static let fullPage = Limits.reportedSets / 2
     package var server: ServerID
     package var name: String
     package var rack: String
@@ -156,6 +158,11 @@ package struct ServerReport: Message, Listed {
 /// The leader's answer. Sent in reply to a report, or by itself when there is something to do.
 package struct ServerOrders: Message, Listed {
     package static let kind = FrameKind.orders
+    /// Bounds on the lists of one message, which together fit a frame: the number of drops, the
+    /// number of cuts and of ends, and the bytes of each list that grows with the number of sets.
+    package static let dropsPerPage = 128
+    package static let cutsPerPage = 1_024
+    package static let bytesPerList = 128 << 10
     /// False: the sender does not lead; try another master.
     package var isLeader: Bool
     /// Who leads, if the sender knows.

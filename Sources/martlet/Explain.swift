@@ -108,13 +108,19 @@ struct SetExplanation {
     /// Why there is no other copy, or what is done about it.
     private var doing: String {
         if let task = picture.task(of: set) {
-            let seconds = picture.seconds(of: set).map { ", about \($0) s if it were alone" }
-            return task + (seconds ?? "")
+            guard set.task?.waits?.isBlocked != true, picture.stall(of: set) == nil,
+                let seconds = picture.seconds(of: set)
+            else { return task }
+            return task + ", about \(seconds) s without other copies running"
         }
         let goal = Int(picture.status.goal)
         let members = set.configuration.members.count
-        return members >= goal
-            ? "nothing: it has its \(goal) copies" : "the next round of the leader begins a repair"
+        if members < goal { return "the next round of the leader begins a repair" }
+        if members > goal {
+            return "surplus replicas are removed once the remaining ones are sound"
+        }
+        return set.isServing
+            ? "nothing: it has its \(goal) copies" : "no copy; the set has to start serving first"
     }
 
     var text: String {
@@ -169,14 +175,15 @@ struct ServerExplanation {
     let server: ServerStatus
     let picture: CellPicture
     private let sets: [SetStatus]
-    private let obstacles: [(disk: DiskReport, obstacle: DiskObstacle?)]
+    private let obstacles: [(disk: DiskReport, obstacle: String?)]
 
     init(_ server: ServerStatus, _ picture: CellPicture) {
         self.server = server
         self.picture = picture
         sets = picture.sets(on: server)
         let view = picture.view
-        obstacles = server.disks.map { ($0, view.obstacle($0.disk)) }
+        let isolation = view.isIsolated(server.id) ? "has no link to another chunk server" : nil
+        obstacles = server.disks.map { ($0, view.obstacle($0.disk)?.text ?? isolation) }
     }
 
     private var primaries: Int {
@@ -210,11 +217,14 @@ struct ServerExplanation {
         return text
     }
 
+    private var isUnreachable: Bool { picture.repair.unreachable.contains(server.id) }
+
     private var state: String {
         if server.isRefused {
             return "refused: its disk is older than the masters remember, or a copy; start it with "
                 + "the disk that it had last, or an empty one"
         }
+        if isUnreachable { return "up, but no other chunk server can reach its address" }
         if server.isUp { return "up" }
         let unit = picture.servers.filter { $0.id.unit == server.id.unit && $0.isUp }
         if server.disks.contains(where: \.hasFailed) || !unit.isEmpty {
@@ -230,11 +240,12 @@ struct ServerExplanation {
             "  \(sets.count) sets have a copy here, \(primaries) of them their primary",
         ]
         for (disk, obstacle) in obstacles {
-            let data = obstacle.map { "takes no new data: it \($0.text)" } ?? "takes new data"
+            let data = obstacle.map { "takes no new data: it \($0)" } ?? "takes new data"
             lines.append(
                 "  disk \(disk.disk): \(Amounts.human(disk.used)) of "
                     + "\(Amounts.human(disk.capacity)) used, \(data)")
         }
+        lines += picture.brokenLinks(of: server).map { "  " + $0 }
         let trash = picture.trash(on: server)
         if trash > 0 {
             lines.append(
@@ -262,7 +273,7 @@ struct ServerExplanation {
                 ("id", .string("\(disk.disk)")), ("used", .unsigned(disk.used)),
                 ("capacity", .unsigned(disk.capacity)), ("failed", .bool(disk.hasFailed)),
                 ("takes_new_data", .bool(obstacle == nil)),
-                ("obstacle", obstacle.map { .string($0.text) } ?? .null),
+                ("obstacle", obstacle.map { .string($0) } ?? .null),
             ])
         }
         let tasks = waiting.map { JSON.object(picture.json($0)) }
@@ -273,6 +284,7 @@ struct ServerExplanation {
             ("trash", .unsigned(picture.trash(on: server))),
             ("lost_disks", .array(server.lost.map { .string("\($0)") })),
             ("sets", .array(sets.map { .unsigned($0.id.rawValue) })),
+            ("broken_links", .array(picture.brokenLinks(of: server).map { .string($0) })),
             ("primaries", .integer(Int64(primaries))),
             ("drain", drain.map { .string($0) } ?? .null), ("under_way", .array(tasks)),
         ]

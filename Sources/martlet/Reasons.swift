@@ -22,7 +22,30 @@ extension CellPicture {
         }
     }
     private func text(_ disk: UnfitDisk) -> String {
-        "\(name(of: disk.disk)) " + (disk.obstacle?.text ?? "is busy or beside a copy")
+        let name = name(of: disk.disk)
+        if let obstacle = disk.obstacle { return "\(name) \(obstacle.text)" }
+        if let link = server(of: disk.disk).flatMap({ brokenLinks(of: $0).first }) {
+            return "\(name) has a broken link (\(link))"
+        }
+        if repair.stalledCopies.contains(where: { $0.target == disk.disk }) {
+            return "\(name) made no progress in the last attempt"
+        }
+        return "\(name) is too close to another replica, or too full for a move"
+    }
+
+    /// Describes the broken links of a server: all of them, or those to `peers`.
+    func brokenLinks(of server: ServerStatus, to peers: [ServerStatus]? = nil) -> [String] {
+        repair.brokenLinks.compactMap { link in
+            guard link.from.unit == server.id.unit || link.to.unit == server.id.unit else {
+                return nil
+            }
+            let other = link.from.unit == server.id.unit ? link.to : link.from
+            guard peers?.contains(where: { $0.id.unit == other.unit }) ?? true,
+                let from = status.servers.first(where: { $0.id == link.from }),
+                let to = status.servers.first(where: { $0.id == link.to })
+            else { return nil }
+            return "\(name(of: from)) cannot reach \(name(of: to))"
+        }
     }
 
     /// Why a set of a loaded state does not go on.
@@ -41,6 +64,7 @@ extension CellPicture {
     func text(_ absence: Absence) -> String {
         switch absence {
         case .obstacle(let obstacle): obstacle.text
+        case .disconnected(let disk): "has no working link to \(name(of: disk))"
         case .shares(.otherDisk, let disk):
             "is on the same server as the copy on \(name(of: disk))"
         case .shares(.otherServer, let disk):

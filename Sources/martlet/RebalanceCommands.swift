@@ -56,21 +56,12 @@ struct RebalancePlan: ParsableCommand {
         }
     }
 
-    /// Sets that are whole and that nothing else happens to may be moved.
     fileprivate static func make(
         _ picture: CellPicture, threshold: Double = usualThreshold, maxBytes: UInt64 = .max
     ) -> PlanFile {
-        let sets = picture.sets.filter { set in
-            set.isServing && !set.isFrozen && set.task == nil
-                && !set.copies.contains { $0.hasRot }
-        }
         var planner = RebalancePlanner(
-            view: picture.view,
-            sets: sets.map { set in
-                MovableSet(
-                    set: set.id, epoch: set.configuration.epoch,
-                    members: set.configuration.members, bytes: set.stored)
-            }, threshold: Int(threshold * 10_000), maxBytes: maxBytes)
+            view: picture.view, sets: picture.movableSets, threshold: Int(threshold * 10_000),
+            maxBytes: maxBytes)
         let before = Self.percent(planner.scoreBefore)
         let entries = planner.run().map { planned in
             let (from, to) = (planned.move.from, planned.move.to)
@@ -85,6 +76,56 @@ struct RebalancePlan: ParsableCommand {
         return PlanFile(cell: picture.status.cell, scoreBefore: before, entries: entries)
     }
     private static func percent(_ millionths: Int) -> Double { Double(millionths) / 10_000 }
+}
+
+extension CellPicture {
+    /// Sets that are whole and that nothing else happens to may be moved.
+    fileprivate var movableSets: [MovableSet] {
+        sets.filter { set in
+            set.isServing && !set.isFrozen && set.task == nil && !set.copies.contains { $0.hasRot }
+        }.map { set in
+            MovableSet(
+                set: set.id, epoch: set.configuration.epoch, members: set.configuration.members,
+                bytes: set.stored)
+        }
+    }
+
+    /// The number of skipped moves whose replica is still on the source and not on the target.
+    fileprivate func abandonedMoves(of plan: Rebalance) -> Int {
+        plan.moves.count { move in
+            guard move.state == .skipped,
+                let members = sets.first(where: { $0.id == move.set })?.configuration.members
+            else { return false }
+            return members.contains(move.from) && !members.contains(move.to)
+        }
+    }
+
+    /// Why automatic balancing does or does not start a plan.
+    fileprivate var balancing: String {
+        let percent = facts.settings.balance ?? Limits.balancePercent
+        let remedy = "martlet settings balance \(Limits.balancePercent) turns it on"
+        if percent == 0 { return "off; \(remedy)" }
+        if facts.refusesPlans { return "off because its last plan was cancelled; \(remedy)" }
+        if operations.rebalance?.state.isOpen == true { return "waits for the open plan to end" }
+        if !operations.draining.isEmpty { return "waits until no chunk server is drained" }
+        if !facts.resting.isEmpty { return "waits for maintenance to end" }
+        if let set = sets.first(where: { $0.task != nil || !$0.isServing }) {
+            return "waits until all sets are healthy (martlet explain \(set.id))"
+        }
+        switch AutomaticBalance(
+            view: view, sets: movableSets, percent: percent, minimum: Limits.balanceBytes)
+        {
+        case .even: return "idle; usable disks differ by at most \(percent) % of their capacity"
+        case .noUsefulMove:
+            return "idle; every possible move is too large, would put two replicas in one "
+                + "failure domain, or needs a broken link"
+        case .tooSmall(let bytes, let minimum):
+            return "idle; the useful moves total \(Amounts.human(bytes)), below the minimum of "
+                + "\(Amounts.human(minimum)) (martlet rebalance apply makes them anyway)"
+        case .plan(let moves):
+            return "\(moves.count) moves start within \(Limits.balancePause.wholeSeconds) s"
+        }
+    }
 }
 
 extension PlanFile {
@@ -111,6 +152,7 @@ extension PlanFile {
             \(Amounts.decimal(scoreBefore, places: 2)) % before, \
             \(Amounts.decimal(scoreAfter, places: 2)) % after; about \(seconds) s at \
             \(Amounts.human(Self.assumedRate))/s
+            Unevenness is the standard deviation of disk usage; SCORE is its value after each move.
             """
     }
     /// What the time in a plan is reckoned with.
@@ -197,6 +239,7 @@ struct RebalanceApply: ParsableCommand {
         _ id: UInt64, _ command: String, _ fileSystem: FileSystem
     ) throws(CommandFailure) {
         var skipped = 0
+        var abandoned = 0
         try Waiting.until(wait, "rebalance apply", shownBy: command) {
             () throws(CommandFailure) in
             let now = try CellPicture(fileSystem)
@@ -207,6 +250,7 @@ struct RebalanceApply: ParsableCommand {
                 throw CommandFailure(.partlyDone, "the plan was cancelled")
             }
             skipped = plan.moves.count { $0.state == .skipped }
+            abandoned = now.abandonedMoves(of: plan)
             let open = plan.moves.filter { $0.state == .waiting }
             let sets = now.sets.filter { set in open.contains { $0.set == set.id } }
             return Waiting.Step(
@@ -218,7 +262,13 @@ struct RebalanceApply: ParsableCommand {
                 left: Waiting.left(
                     bytes: open.reduce(0) { $0 + $1.bytes }, now.operations.copyRate))
         }
-        print("done" + (skipped == 0 ? "" : "; \(skipped) moves were not needed any more"))
+        guard abandoned == 0 else {
+            throw CommandFailure(
+                .partlyDone,
+                "\(abandoned) moves were abandoned because no disk could take them: see martlet "
+                    + "health, then plan again")
+        }
+        print("done" + (skipped == 0 ? "" : "; \(skipped) moves were redirected or unnecessary"))
     }
 }
 
@@ -234,13 +284,17 @@ struct RebalanceStatus: ParsableCommand {
         let fileSystem = try cell.connect("rebalance status")
         defer { fileSystem.close() }
         let picture = try CellPicture(fileSystem)
+        let automatic = "\nautomatic balancing: " + picture.balancing
         guard let plan = picture.operations.rebalance else {
             let none = JSON.object([
                 ("schema", .integer(1)), ("plan", .null), ("under_way", Self.tasks(picture)),
+                ("automatic", .string(picture.balancing)),
             ])
-            return print(json ? none.encoded(indented: true) : "no plan was ever applied")
+            return print(
+                json ? none.encoded(indented: true) : "no plan was ever applied" + automatic)
         }
-        print(json ? Self.json(plan, picture).encoded(indented: true) : Self.text(plan, picture))
+        guard !json else { return print(Self.json(plan, picture).encoded(indented: true)) }
+        print(Self.text(plan, picture) + (plan.state.isOpen ? "" : automatic))
     }
 
     private static func count(_ plan: Rebalance, _ state: ReplicaMove.State) -> Int {
@@ -255,14 +309,17 @@ struct RebalanceStatus: ParsableCommand {
             let reason = (task?.waits).map { " for " + picture.text($0) } ?? ""
             let state = isFilling ? "copying, \(task?.percent ?? 0) %" : "waits" + reason
             rows.append([
-                "\(move.set)", picture.name(of: move.from), picture.name(of: move.to),
+                "\(move.set)", picture.name(of: move.from),
+                picture.name(of: isFilling ? task?.to ?? move.to : move.to),
                 Amounts.human(move.bytes), state,
             ])
         }
         let rate = plan.bytesPerSecond
+        let abandoned = picture.abandonedMoves(of: plan)
         let head =
             "plan \(plan.id): \(plan.state), \(count(plan, .done)) of \(plan.moves.count) moves "
-            + "done, \(count(plan, .skipped)) not needed any more"
+            + "done, \(count(plan, .skipped) - abandoned) redirected or unnecessary, "
+            + "\(abandoned) abandoned"
             + (rate == 0 ? "" : ", at most \(Amounts.human(rate))/s")
         return rows.count == 1 || !plan.state.isOpen ? head : head + "\n\n" + table(rows)
     }
@@ -287,7 +344,8 @@ struct RebalanceStatus: ParsableCommand {
             ("moves", .integer(Int64(plan.moves.count))),
             ("done", .integer(Int64(count(plan, .done)))),
             ("skipped", .integer(Int64(count(plan, .skipped)))),
-            ("under_way", tasks(picture)),
+            ("abandoned", .integer(Int64(picture.abandonedMoves(of: plan)))),
+            ("under_way", tasks(picture)), ("automatic", .string(picture.balancing)),
         ])
     }
 }

@@ -47,7 +47,15 @@ extension CellPicture {
             case .move: "the copy on \(from) moves: a plan says so"
             }
         let to = task.to.map { ", on \(name(of: $0)), \(task.percent) % copied" } ?? ""
-        return what + to + (task.waits.map { "; waits for " + text($0) } ?? "")
+        let stalled = stall(of: set).map {
+            "; no progress for \($0.seconds) s, abandoned the copy to \(name(of: $0.target))"
+        }
+        return what + to + (stalled ?? "") + (task.waits.map { "; waits for " + text($0) } ?? "")
+    }
+
+    /// The leader's report that the set's task makes no progress.
+    func stall(of set: SetStatus) -> StalledCopy? {
+        repair.stalledCopies.first { $0.set == set.id }
     }
 
     /// Changes with all that is copied anywhere.
@@ -68,6 +76,12 @@ extension CellPicture {
     func service(of set: SetStatus) -> String {
         if let reason = set.held { return "held, as a dump says: \(text(reason))" }
         if set.isFrozen { return "frozen: a disk knows a later epoch than the masters" }
+        let backups = set.configuration.backups.compactMap { server(of: $0) }
+        if let primary = server(of: set.configuration.primary),
+            let link = brokenLinks(of: primary, to: backups).first
+        {
+            return "cannot replicate writes: \(link)"
+        }
         if set.isServing { return "serves" + (set.isFull ? ", takes no new chunks (full)" : "") }
         let living = set.configuration.members.count { server(of: $0)?.isUp ?? false }
         let needed = max(1, Int(set.configuration.minMembers))

@@ -1,0 +1,169 @@
+// Partial partitions (C22, decision 0038): the leader probes links between chunk servers and
+// chooses primaries that their backups and clients can reach.
+//
+//   a set                                               the leader
+//   its primary lacks a link, another member is a hub   makes that member the primary
+//   has no hub, and a write or a task waits             keeps the best connected members
+//   a client cannot reach its primary                   makes a hub elsewhere the primary
+//
+// Invariant: a client's report never removes a member.
+
+import Base
+import Namespace
+import Node
+import Placement
+package import Wire
+
+/// The servers that clients of one set cannot reach. The primary does not return to them while
+/// reports keep coming, so clients with opposite faults cannot make it flap.
+struct AvoidedPrimaries: Sendable {
+    private static let memory = Interval.seconds(60)
+    private static let moveInterval = Interval.seconds(5)
+
+    private var servers: [ServerID] = []
+    private var expiry = Instant.zero
+    private var nextMove = Instant.zero
+
+    func contains(_ server: ServerID, now: Instant) -> Bool {
+        now < expiry && servers.contains(server)
+    }
+    mutating func insert(_ reported: [ServerID], now: Instant) {
+        let kept = now < expiry ? servers.filter { !reported.contains($0) } : []
+        servers = (kept + reported).suffix(Limits.members)
+        expiry = now + Self.memory
+    }
+    /// Returns false if the previous move is too recent.
+    mutating func beginMove(now: Instant) -> Bool {
+        guard now >= nextMove else { return false }
+        nextMove = now + Self.moveInterval
+        return true
+    }
+}
+
+extension MasterCore {
+    // MARK: Probes
+
+    mutating func watchLinks() {
+        let now = time.now
+        guard lead?.sets.links.isDue(now) == true, let before = lead?.sets.links.broken else {
+            return
+        }
+        let servers = (lead?.servers ?? []).filter {
+            $0.isUp && !$0.isRefused && namespace.server($0.id) != nil
+                && versions[.server($0.id), default: 0] >= Hello.withDiagnostics
+        }
+        for path in lead?.sets.links.advance(servers: servers.map(\.id), now: now) ?? [] {
+            guard let address = namespace.server(path.to)?.address else { continue }
+            let probe = LinkProbe(
+                leader: configuration.id, from: path.from, to: path.to, address: address)
+            send(.server(path.from), probe.frame())
+        }
+        guard let links = lead?.sets.links else { return }
+        lead?.view.links = links.map
+        let known = Set(before)
+        for path in links.broken where !known.contains(path) {
+            report("\(name(of: path.from)) cannot reach \(name(of: path.to))", isAlarm: true)
+        }
+    }
+
+    mutating func receiveProbe(_ frame: Frame, from server: ServerID) {
+        guard let probe = try? LinkProbe(frame), probe.to == server else {
+            return report("invalid link probe from \(name(of: server))")
+        }
+        let now = time.now
+        lead?.sets.links.confirm(LinkMonitor.Path(from: probe.from, to: probe.to), now: now)
+    }
+
+    /// Has the link between the servers of two disks probed.
+    mutating func suspectLink(_ one: DiskID, _ other: DiskID) {
+        guard let one = namespace.disk(one), let other = namespace.disk(other) else { return }
+        lead?.sets.links.suspect(one.server, other.server)
+    }
+
+    /// Broken links and stalled copies, for `health` and `explain`.
+    package var repairDiagnostics: RepairDiagnostics {
+        guard let lead else { return RepairDiagnostics() }
+        let broken = lead.sets.links.broken
+        var callers: [UInt64: Int] = [:]
+        for path in broken { callers[path.to.unit, default: 0] += 1 }
+        let up = lead.servers.filter(\.isUp).map(\.id)
+        let peers = Set(up.map(\.unit)).count - 1
+        let moves = openMoves
+        var copies: [StalledCopy] = []
+        var plan: UInt32 = 0
+        for state in lead.sets.states {
+            let stalled = state.watch.stalledTime(time.now)
+            guard stalled >= CopyWatch.timeout else { continue }
+            if moves[state.id] != nil { plan = max(plan, stalled.wholeSeconds) }
+            guard let target = state.watch.lastFailure?.target else { continue }
+            copies.append(StalledCopy(set: state.id, target: target, seconds: stalled.wholeSeconds))
+        }
+        return RepairDiagnostics(
+            brokenLinks: broken.map { BrokenLink(from: $0.from, to: $0.to) },
+            unreachable: up.filter { callers[$0.unit] == peers }, stalledCopies: copies,
+            planStalledSeconds: plan)
+    }
+
+    // MARK: Primaries
+
+    /// The members that may become the primary and have a link to all `disks`. Members that
+    /// clients cannot reach come last.
+    func hubs(of state: SetState, reaching disks: [DiskID]) -> [DiskID] {
+        let found = state.record.configuration.members.filter { member in
+            lead?.view.connects(member, to: disks) == true && isUsable(member)
+                && replica(state.id, member)?.hasRot == false
+        }
+        return found.filter { !isAvoided($0, state) } + found.filter { isAvoided($0, state) }
+    }
+
+    private func isAvoided(_ disk: DiskID, _ state: SetState) -> Bool {
+        namespace.disk(disk).map { state.avoided.contains($0.server, now: time.now) } ?? false
+    }
+
+    /// The next configuration of a set whose primary has a broken link to a member; nil if the set
+    /// should stay as it is. An idle set keeps all its members.
+    func bypass(for state: SetState) -> (members: [DiskID], primary: DiskID)? {
+        let current = state.record.configuration
+        guard lead?.view.connects(current.primary, to: current.members) == false,
+            let view = lead?.view
+        else { return nil }
+        let present = current.members.filter { !isGone($0) }
+        let needed = requiredMembers(of: current)
+        if present.count >= needed, let hub = hubs(of: state, reaching: present).first {
+            return (present, hub)
+        }
+        // The set must not shrink onto a server that turns out to be isolated.
+        let isDecided = present.allSatisfy { member in
+            view.disk(member).flatMap { lead?.sets.links.isDecided($0.server) } ?? false
+        }
+        guard isDecided, state.task != nil || !silentMembers(of: state.record).isEmpty else {
+            return nil
+        }
+        let options = hubs(of: state, reaching: []).map { hub in
+            (members: present.filter { view.connects(hub, to: [$0]) }, primary: hub)
+        }
+        return options.filter {
+            $0.members.count >= needed || hasPlace(beside: current.members, from: $0.primary)
+        }.max { $0.members.count < $1.members.count }
+    }
+
+    /// Moves the primary of a set off servers that a client cannot reach, if another member can
+    /// take over. Callers may repeat the call with every report.
+    mutating func movePrimary(of set: SetID, awayFrom servers: Set<ServerID>) {
+        guard let current = lead?.sets[set]?.record.configuration,
+            let home = namespace.disk(current.primary)?.server, servers.contains(home)
+        else { return }
+        let now = time.now
+        let homes = current.members.compactMap { namespace.disk($0)?.server }
+        lead?.sets.update(set) { $0.avoided.insert(homes.filter(servers.contains), now: now) }
+        guard let state = lead?.sets[set], !state.isWaiting, !state.isFrozen, !state.isChanging,
+            let hub = hubs(of: state, reaching: current.members + [state.fill].compactMap { $0 })
+                .first(where: { !isAvoided($0, state) && !isGray($0) })
+        else { return }
+        var mayMove = false
+        lead?.sets.update(set) { mayMove = $0.avoided.beginMove(now: now) }
+        guard mayMove else { return }
+        report("set \(set): a client cannot reach \(name(of: home)); \(name(of: hub)) takes over")
+        propose(current.members, preferring: hub, for: state.record)
+    }
+}

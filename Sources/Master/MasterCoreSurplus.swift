@@ -1,0 +1,80 @@
+// Sets follow the goal (C24). MasterCoreRepair adds replicas. This file removes surplus ones,
+// which a lowered goal or the first half of a move at goal 1 leaves behind.
+//
+// Invariants:
+//  1. Only the goal in the log removes replicas, never a master's command line.
+//  2. A replica is removed only while the set serves on all members and those that stay are sound.
+
+import Base
+import Namespace
+import Node
+import Placement
+import Wire
+
+extension MasterCore {
+    /// Sets that change at a time. Each new epoch interrupts its set's writes briefly.
+    private static let concurrentResizes = 64
+
+    /// The fewest members with which the set's next epoch accepts writes.
+    func requiredMembers(of set: SetConfiguration) -> Int {
+        Int(namespace.enforcedGoal == nil ? set.minMembers : min(set.minMembers, minMembers))
+    }
+
+    /// The `minMembers` of a set's next epoch. It rises only once the set has enough members, so
+    /// raising the goal never blocks writes.
+    func nextMinMembers(of set: SetConfiguration, count: Int) -> UInt8 {
+        namespace.enforcedGoal != nil && count >= minMembers ? minMembers : set.minMembers
+    }
+
+    func hasSurplus(_ set: SetConfiguration) -> Bool {
+        namespace.enforcedGoal != nil && set.members.count > goal
+    }
+
+    /// Removes surplus replicas and brings `minMembers` in line with the goal.
+    mutating func resizeSets() {
+        var budget = Self.concurrentResizes
+        var due: [SetState] = []
+        for state in lead?.sets.states ?? [] where !state.isFrozen {
+            let set = state.record.configuration
+            let isSettling = state.idleSince.map { time.now - $0 < Limits.grant } ?? false
+            if state.isChanging || isSettling {
+                budget -= 1
+            } else if !state.isWaiting,
+                hasSurplus(set)
+                    || set.minMembers != nextMinMembers(of: set, count: set.members.count)
+            {
+                due.append(state)
+            }
+        }
+        guard !due.isEmpty else { return }
+        let moves = openMoves
+        for state in due where budget > 0 {
+            guard let kept = keptMembers(of: state, source: moves[state.id]?.from) else { continue }
+            propose(kept, for: state.record)
+            budget -= 1
+        }
+    }
+
+    /// At most `goal` members, or nil if too few are sound. `source` is the disk that a plan moves
+    /// the set away from.
+    private mutating func keptMembers(of state: SetState, source: DiskID?) -> [DiskID]? {
+        guard let view = lead?.view else { return nil }
+        let set = state.record.configuration
+        var kept = set.members.filter { replica(state.id, $0)?.hasRot == false }
+        guard kept.count >= min(goal, set.members.count) else { return nil }
+        while kept.count > goal {
+            let leaving =
+                kept.first { $0 == source || namespace.isDraining($0) }
+                ?? kept.first { view.disk($0).map { view.isIsolated($0.server) } ?? false }
+                ?? kept.first {
+                    kept.contains(set.primary) && !view.connects(set.primary, to: [$0])
+                }
+            let surplus =
+                leaving
+                ?? PlacementPolicy.chooseSurplus(
+                    of: kept, primary: set.primary, in: view, random: &random)
+            kept.removeAll { $0 == surplus }
+        }
+        return kept
+    }
+}
