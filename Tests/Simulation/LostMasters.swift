@@ -68,12 +68,8 @@ extension ReplicasScenario {
         for client in clients { client.isStopping = true }
         settle("before the loss of the masters")
         guard world.failure == nil, let bytes = keeper.reader?.dump else { return }
-        var rest = bytes[...]
         do throws(DumpFault) {
-            var dump = try MetadataDump { count in
-                defer { rest = rest.dropFirst(count) }
-                return Array(rest.prefix(count))
-            }
+            var dump = try MetadataDump(bytes: bytes)
             try dump.startOver()
             replaceMasters(by: dump)
         } catch {
@@ -101,25 +97,45 @@ extension ReplicasScenario {
         let nodes = world.nodes.prefix(masters)
         for node in nodes { world.crash(node, power: true) }
         world.run(until: world.now + .milliseconds(Int64(random.below(4_000))))
-        let addresses = Self.addresses(masters)
+        world.startMasters(masters, from: dump, segmentSize: Self.masterSegment, random: &random)
+    }
+}
+
+extension MetadataDump {
+    init(bytes: [UInt8]) throws(DumpFault) {
+        var rest = bytes[...]
+        try self.init { count in
+            defer { rest = rest.dropFirst(count) }
+            return Array(rest.prefix(count))
+        }
+    }
+}
+
+extension World {
+    /// Starts the first `count` nodes, which are stopped masters, on new disks made from a dump.
+    func startMasters(
+        _ count: Int, from dump: MetadataDump, segmentSize: Int, random: inout SeededRandom
+    ) {
+        let addresses = ReplicasScenario.addresses(count)
         for (node, address) in zip(nodes, addresses) {
-            node.disk = SimDisk(capacity: Self.masterCapacity, random: random.fork())
+            node.disk = SimDisk(capacity: ReplicasScenario.masterCapacity, random: random.fork())
             var folder = MasterFolder(
-                dump, id: address.id, masters: addresses, disk: Self.masterDisk(node.place),
-                segmentSize: Self.masterSegment, inventory: node.disk.start())
+                dump, id: address.id, masters: addresses,
+                disk: ReplicasScenario.masterDisk(node.place),
+                segmentSize: segmentSize, inventory: node.disk.start())
             var effects = folder.start()
             while !effects.isEmpty {
                 let effect = effects.removeFirst()
                 node.disk.issue(effect)
-                guard let result = node.disk.complete(effect.operation, at: world.now) else {
+                guard let result = node.disk.complete(effect.operation, at: now) else {
                     break
                 }
                 effects += folder.completed(effect.operation, result)
             }
             guard folder.isDone else {
-                return world.fail("load", "\(node.name): \(folder.failure ?? "not done")")
+                return fail("load", "\(node.name): \(folder.failure ?? "not done")")
             }
-            world.start(node)
+            start(node)
         }
     }
 }

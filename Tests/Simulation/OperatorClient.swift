@@ -20,6 +20,8 @@ final class OperatorClient: SimClient {
     private var queue: [Change] = []
     private var plans: UInt64 = 0
     private var wantsMap = false
+    /// If set, it switches the goal between 2 and 3, and returns to this one when it stops.
+    var finalGoal: Int?
     /// The dump that it takes.
     var reader: DumpReader?
     /// What it did, for the probes.
@@ -30,6 +32,7 @@ final class OperatorClient: SimClient {
             wantsMap = false
             // All of them: of a change without an answer nobody knows whether it happened.
             queue = servers.map { .operate(.drain($0, isDraining: false)) }
+            if let finalGoal { order(.setGoal(UInt8(finalGoal))) }
             if plans > 0 { queue.append(.operate(.setRebalance(id: plans, .cancelled))) }
         }
     }
@@ -87,9 +90,10 @@ final class OperatorClient: SimClient {
 
     private func choose() {
         let server = servers[random.below(servers.count)]
-        switch random.below(10) {
+        switch random.below(finalGoal == nil ? 10 : 13) {
         case 0..<3: queue = [.operate(.drain(server, isDraining: true))]
         case 3..<5: queue = [.operate(.drain(server, isDraining: false))]
+        case 10...: order(.setGoal(UInt8(2 + random.below(2))))
         case 5..<8: wantsMap = true
         default:
             let states: [RebalanceState] = [.paused, .running, .cancelled]
@@ -162,6 +166,8 @@ final class OperatorClient: SimClient {
         switch request.body {
         case .change(.operate(.drain(_, let isDraining))):
             done.insert(isDraining ? "server-drained" : "server-undrained")
+        case .change(.operate(.setGoal(let goal))) where Int(goal) != finalGoal:
+            done.insert("goal-changed")
         case .change(.operate(.startRebalance)): done.insert("plan-started")
         default: break
         }

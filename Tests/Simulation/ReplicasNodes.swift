@@ -23,6 +23,8 @@ extension ReplicasScenario {
         var aloneTime = Interval.seconds(60)
         var snapshotEntries = Limits.snapshotEntries
         var grayPause = Interval.milliseconds(250)
+        /// Appended to the host names of chunk servers.
+        var domain = ""
         var scrub: ScrubConfiguration
         var cleaner: CleanerConfiguration
 
@@ -84,7 +86,8 @@ extension ReplicasScenario {
         let disk = DiskID(rawValue: UInt64(1 + number))
         let configuration = ChunkServerConfiguration(
             cell: cell, server: id, disk: disk, name: "cs\(number)", rack: "",
-            address: PeerAddress(network: "c\(number)", socket: "", machine: "host\(number)"),
+            address: PeerAddress(
+                network: "c\(number)" + sizes.domain, socket: "", machine: "host\(number)"),
             masters: (1...masters).map { MasterID(rawValue: UInt16($0)) },
             segmentSize: sizes.segment, checkpointInterval: sizes.checkpoint, scrub: sizes.scrub,
             cleaner: sizes.cleaner, index: IndexConfiguration(openGroups: 1, openPages: 2))

@@ -103,6 +103,7 @@ final class ReplicasScenario: Scenario, WorldObserver {
                     number: dataClients, world: world, masters: masters,
                     servers: (0..<servers).map { ServerID(rawValue: UInt64(11 + $0)) },
                     random: &random))
+            if !isFull { operators[0].finalGoal = goal }
         }
         world.observer = self
         world.describeFrame = Self.describe

@@ -14,6 +14,10 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case full
     /// A disk that becomes very slow.
     case gray
+    /// Links between chunk servers that stay broken, plans, and changes of the goal.
+    case links
+    /// 20,000 sets on three disks.
+    case sets
     /// Clients that have directories for themselves.
     case rights
     /// Processes that use a cell through the real client.
@@ -74,6 +78,8 @@ package func simulate(
         case .replicas: ReplicasScenario(isFull: false, random: &random)
         case .full: ReplicasScenario(isFull: true, random: &random)
         case .gray: GrayScenario(random: &random)
+        case .links: LinksScenario(seed: seed, random: &random)
+        case .sets: ManySetsScenario(random: &random)
         case .rights: RightsScenario(random: &random)
         case .files: FilesScenario(random: &random)
         case .keys where seed % 4 == 0: RightsScenario(withKeys: true, random: &random)

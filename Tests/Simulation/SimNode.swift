@@ -125,6 +125,8 @@ package final class SimNode {
     package var crashesAfter: Int?
     package var crashLosesPower = false
     package internal(set) var alarms = 0
+    /// How long events collect before a step.
+    var stepDelay = Interval.zero
     var inbox: [NodeEvent] = []
     var isStepPlanned = false
     var plannedWake: Instant?

@@ -126,6 +126,18 @@ package final class World {
         }
     }
 
+    /// Runs until `open` returns nothing. The check fails if that takes longer than `limit`.
+    func expect(
+        _ check: String, within limit: Interval, every step: Interval = .milliseconds(250),
+        open: () -> [String]
+    ) {
+        let deadline = now + limit
+        while failure == nil, case let left = open(), !left.isEmpty {
+            guard now < deadline else { return fail(check, "\(left.prefix(3))") }
+            run(until: now + step)
+        }
+    }
+
     private func handle(_ event: Event) {
         switch event {
         case .deliver(let delivery): arrive(delivery)
@@ -246,7 +258,7 @@ extension World {
     func planStep(_ node: SimNode) {
         guard !node.isStepPlanned, !node.isPaused else { return }
         node.isStepPlanned = true
-        let delay = Interval.microseconds(Int64(5 + random.below(40)))
+        let delay = node.stepDelay + .microseconds(Int64(5 + random.below(40)))
         queue.plan(.step(node: node.place, run: node.run), at: now + delay)
     }
 

@@ -40,6 +40,10 @@ extension World {
 
     /// Some frames are coded to bytes and back.
     private func throughCoding(_ frame: Frame) -> Frame {
+        guard frame.isWithinLimits else {
+            fail("frame size", "\(frame.kind): \(frame.head.count) + \(frame.payloadLength) bytes")
+            return frame
+        }
         guard network.random.chance(1, of: 8) else { return frame }
         do {
             return try FrameHeader(frame.header[...]).frame(
@@ -133,7 +137,11 @@ extension World {
         if let grant = grants[delivery.from] {
             hand(.guest(delivery.connection, grant: grant), to: node)
         }
-        if !grants.isEmpty, frame.kind == .report {
+        // This client does not answer recalls of buffered writes, as in protocol version 5.
+        if isClient, body(delivery.from) is MetadataClient {
+            hand(.connected(peer, version: Hello.withKeys), to: node)
+        }
+        if !isClient, frame.kind == .report {
             hand(.connected(peer, version: nodes[delivery.from].release), to: node)
         }
         hand(.frame(from: peer, frame), to: node)

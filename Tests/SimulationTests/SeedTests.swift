@@ -75,7 +75,7 @@ private func expectNoFailure(
                 "write-acknowledged", "second-epoch", "restarted", "disk-broke", "scrub-passed",
                 "scrub-found", "scrub-repaired", "copies-compared", "members-lost",
                 "went-on-alone", "clocks-went-wild", "loss-accepted", "read-lost",
-                "former-copy-taken",
+                "former-copy-taken", "goal-changed",
             ])
     }
 
@@ -94,6 +94,22 @@ private func expectNoFailure(
     func gray() async throws {
         try await expectNoFailure(
             "gray", from: 1, count: 8, probes: ["backup-evicted", "primary-moved"])
+    }
+
+    @Test("Sets reach their goal and plans end although links stay broken (C22 to C24)")
+    func links() async throws {
+        try await expectNoFailure(
+            "links", from: 1, count: 30,
+            probes: [
+                "one-way", "server-isolated", "link-unprobed", "moved-at-goal-1", "move-abandoned",
+                "move-redirected", "goal-raised", "goal-lowered",
+            ])
+    }
+
+    @Test("A cell with 20,000 sets on three disks restarts, and every message fits a frame")
+    func manySets() async throws {
+        let result = try await simulate(["--scenario", "sets"])
+        #expect(result.status == 0, "\(result.output)")
     }
 
     @Test("Full disks refuse only what has no space, and take deletes and new data again (C20)")

@@ -1,8 +1,8 @@
 // simulate: runs seeds of a scenario, and replays one with its trace.
 //
-//   simulate [--scenario log|masters|replicas|full|gray|rights|files] [--seed N] [--count K]
-//            [--quiet] [--stop] [--trace [--from SECONDS]]
+//   simulate [--scenario NAME] [--seed N] [--count K] [--quiet] [--stop] [--trace [--from SECONDS]]
 //
+// `ScenarioName` lists the scenarios.
 // --quiet prints failures and sums only; --stop ends with the first failure.
 // Prints a digest of each run's stream of events. A failure prints one block, and the exit code
 // is 1; wrong usage is 2.

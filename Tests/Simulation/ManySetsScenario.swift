@@ -1,0 +1,127 @@
+// Scenario "sets": three disks with long host names hold 20,000 sets, and all servers restart.
+//
+//  frame size   no message exceeds a frame (checked by World in every scenario)
+//  coding       every report, order and map page decodes, so no list exceeds its bound
+//  serving      all sets serve with three members, before and after the restart
+
+import Base
+import Consensus
+import Master
+import Namespace
+import Node
+import Store
+import Wire
+
+/// See the head of this file.
+final class ManySetsScenario: Scenario, WorldObserver {
+    private static let count = 20_000
+    let world: World
+    private var random: SeededRandom
+    private(set) var probes: [String] = []
+
+    init(random: inout SeededRandom) {
+        var sizes = ReplicasScenario.Sizes(isFull: false, random: &random)
+        (sizes.segment, sizes.checkpoint, sizes.drift) = (8 << 20, 4 << 20, 0)
+        (sizes.scrub, sizes.cleaner) = (.init(), .init())
+        sizes.domain = "." + String(repeating: "x", count: 60)
+        var nodes = ReplicasScenario.masterNodes(1, goal: 3, sizes, &random)
+        for place in 1...3 {
+            nodes.append(
+                ReplicasScenario.chunkServer(place - 1, place: place, masters: 1, sizes, &random).0)
+        }
+        // A step costs time in proportion to the number of sets.
+        for node in nodes { node.stepDelay = .milliseconds(40) }
+        world = World(nodes: nodes, clients: 0, random: &random)
+        self.random = random.fork()
+        world.observer = self
+    }
+
+    func run() {
+        do throws(DumpFault) {
+            world.startMasters(1, from: try dump(of: state()), random: &random)
+        } catch { return world.fail("dump", "\(error)") }
+        for node in world.nodes.dropFirst() { world.start(node) }
+        awaitService()
+        guard world.failure == nil else { return }
+        for node in world.nodes { world.crash(node, power: true) }
+        for node in world.nodes { world.start(node) }
+        awaitService()
+    }
+
+    private func state() -> Namespace {
+        var state = Namespace(rootMode: 0o755, rootUser: 0, rootGroup: 0)
+        func apply(_ action: Command.Action) {
+            _ = state.apply(Command(time: .zero, action: action), slot: Slot(rawValue: 1))
+        }
+        let disks = (1...3).map { DiskID(rawValue: $0) }
+        for disk in disks {
+            let server = ServerRecord(
+                id: ServerID(rawValue: 10 + disk.rawValue), name: "", rack: "",
+                address: PeerAddress(network: "", socket: "", machine: ""))
+            let record = DiskRecord(
+                id: disk, server: server.id, incarnation: Incarnation(rawValue: 0), capacity: 0)
+            apply(.registerServer(server, disks: [record]))
+        }
+        for number in 1...Self.count {
+            apply(.createSet(members: disks, primary: disks[number % 3], minMembers: 2))
+            apply(.setFull(SetID(rawValue: UInt64(number))))
+        }
+        return state
+    }
+
+    private func dump(of state: Namespace) throws(DumpFault) -> MetadataDump {
+        let masters = ReplicasScenario.addresses(1).map {
+            MasterMember(id: $0.id, address: $0.address)
+        }
+        var head = ByteWriter(capacity: 0)
+        Membership(founders: masters).encode(into: &head)
+        ConfigurationStart(first: 1).encode(into: &head)
+        var plan = SnapshotPlan(slot: Slot(rawValue: 1), entry: .none, head: head.bytes)
+        var encoder = SnapshotEncoder(state)
+        var blocks: [UInt8] = []
+        while true {
+            switch encoder.advance(items: Limits.snapshotItems) {
+            case .more: break
+            case .block(let block):
+                plan.blocks.append(.init(length: UInt32(block.count), hash: ShortHash(of: block)))
+                blocks += block
+            case .end:
+                let header = DumpHeader(cell: ReplicasScenario.cell, plan: plan, written: .zero)
+                return try MetadataDump(bytes: header.bytes + plan.bytes + blocks)
+            }
+        }
+    }
+
+    private func awaitService() {
+        world.expect("serving", within: .seconds(60), every: .seconds(1)) {
+            guard let leader = world.nodes[0].core as? MasterCore else { return ["no master"] }
+            var last = SetID(rawValue: 0)
+            while true {
+                let page = leader.map(after: last)
+                if let set = page.sets.first(where: {
+                    !$0.isServing || $0.configuration.members.count < 3
+                }) {
+                    return ["\(set)"]
+                }
+                let frame = MetadataReply.map(page).frame()
+                guard frame.isWithinLimits, (try? MetadataReply(frame)) != nil else {
+                    return ["the map page after set \(last) is invalid"]
+                }
+                last = page.sets.last?.id ?? last
+                if page.isLast { return last.rawValue < Self.count ? ["only \(last) sets"] : [] }
+            }
+        }
+    }
+
+    func sends(_ node: SimNode, _ frame: Frame, to peer: Peer) {
+        do throws(DecodeError) {
+            if frame.kind == .orders { _ = try ServerOrders(frame) }
+            if frame.kind == .report, try ServerReport(frame).sets.count >= ServerReport.fullPage {
+                probes = ["report-paged"]
+            }
+        } catch { world.fail("coding", "\(node.name): \(frame.kind): \(error)") }
+    }
+    func stepped(_ node: SimNode) {}
+    func fault(_ number: Int) {}
+    func halted(_ node: SimNode, _ reason: String) { world.fail("halt", "\(node.name): \(reason)") }
+}
