@@ -8,7 +8,7 @@
 //
 // Invariant: a client's report never removes a member.
 
-import Base
+package import Base
 import Namespace
 import Node
 import Placement
@@ -92,7 +92,7 @@ extension MasterCore {
         var copies: [StalledCopy] = []
         var plan: UInt32 = 0
         for state in lead.sets.states {
-            let stalled = state.watch.stalledTime(time.now)
+            let stalled = state.watch.stalledTime
             guard stalled >= CopyWatch.timeout else { continue }
             if moves[state.id] != nil { plan = max(plan, stalled.wholeSeconds) }
             guard let target = state.watch.lastFailure?.target else { continue }
@@ -136,9 +136,7 @@ extension MasterCore {
         let isDecided = present.allSatisfy { member in
             view.disk(member).flatMap { lead?.sets.links.isDecided($0.server) } ?? false
         }
-        guard isDecided, state.task != nil || !silentMembers(of: state.record).isEmpty else {
-            return nil
-        }
+        guard isDecided, state.task != nil || isBlocked(state) else { return nil }
         let options = hubs(of: state, reaching: []).map { hub in
             (members: present.filter { view.connects(hub, to: [$0]) }, primary: hub)
         }
@@ -149,7 +147,7 @@ extension MasterCore {
 
     /// Moves the primary of a set off servers that a client cannot reach, if another member can
     /// take over. Callers may repeat the call with every report.
-    mutating func movePrimary(of set: SetID, awayFrom servers: Set<ServerID>) {
+    package mutating func movePrimary(of set: SetID, awayFrom servers: Set<ServerID>) {
         guard let current = lead?.sets[set]?.record.configuration,
             let home = namespace.disk(current.primary)?.server, servers.contains(home)
         else { return }

@@ -14,7 +14,7 @@ struct Scenario {
     /// Of the machine, against the one that the list's bounds are for.
     static let slowness = 2.5
     /// The scenarios that were seen to hold.
-    private static let all = rotating + ["A20", "A30", "A39", "GROW", "LOAD"]
+    private static let all = rotating + ["A20", "A30", "A39", "GROW", "LINK", "LOAD"]
     /// Those that were seen to hold again and again beside other work, and take a minute at most.
     private static let rotating = [
         "A1", "A2", "A3", "A4", "A5", "A6", "A7", "A8", "A9", "A10", "A11", "A12", "A13", "A14",

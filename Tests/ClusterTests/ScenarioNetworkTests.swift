@@ -46,21 +46,52 @@ import Testing
     }
 
     @Test(
-        "A11: a client loses the primary only: its writes wait, nobody is dropped on its word",
+        "LINK: sets regain all replicas while links stay broken, and health names the servers",
+        .enabled(if: Scenario.isChosen("LINK")), arguments: [false, true])
+    func permanentCut(isIsolated: Bool) throws {
+        try Scenario.runOnHosts("LINK") { scenario, network in
+            let (cell, before) = (scenario.cell, try scenario.place())
+            let peers = network.others(before.primary).filter { $0.hasPrefix("chunkserver") }
+            try network.cut(
+                isIsolated ? peers : [before.backups[0]], [before.primary], oneWay: true)
+            let start = now()
+            try eventually("the set is rebuilt", limit: 60) {
+                let place = try scenario.place()
+                return place.epoch > before.epoch && place.backups.count == 2
+            }
+            try scenario.workload.progress(limit: 30)
+            let code = isIsolated ? "SERVER_UNREACHABLE" : "LINK_BROKEN"
+            try eventually("health reports \(code) and no degraded set", limit: 60) {
+                let health = try cell.attempt(["health"]).output
+                return health.contains(code) && health.contains(before.primary)
+                    && !health.contains("SET_")
+            }
+            print("    LINK: all sets are complete \(seconds(now() - start)) after the cut")
+            let explanation = try cell.martlet("explain", before.primary).output
+            #expect(explanation.contains("\(before.backups[0]) cannot reach \(before.primary)"))
+            try network.heal()
+            try eventually("the warning clears", limit: 30) {
+                try !cell.attempt(["health"]).output.contains(code)
+            }
+        }
+    }
+
+    @Test(
+        "A11: a client loses the primary only: a backup takes over, and no member leaves",
         .enabled(if: Scenario.isChosen("A11")))
     func clientFromPrimary() throws {
         try Scenario.runOnHosts("A11") { scenario, network in
             let before = try scenario.place()
             try network.cut(["client-1"], [before.primary])
-            sleep(10)
-            #expect(try scenario.workload.stalls().write > 5)
+            try eventually("another member is the primary", limit: 15 * Scenario.slowness) {
+                try scenario.place().primary != before.primary
+            }
+            try scenario.workload.progress(limit: 10 * Scenario.slowness)
             #expect(try scenario.workload.stalls().read < 5 * Scenario.slowness)
-            #expect(try scenario.place() == before)
+            let after = try scenario.place()
+            #expect(Set(after.backups + [after.primary]) == Set(before.backups + [before.primary]))
+            #expect(after.epoch == before.epoch + 1)
             try network.heal()
-            let healed = now()
-            try scenario.workload.progress(limit: 3 * Scenario.slowness)
-            print("    A11: writes went on \(seconds(now() - healed)) after the network")
-            #expect(try scenario.place() == before)
         }
     }
 

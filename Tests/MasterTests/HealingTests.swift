@@ -54,6 +54,50 @@ extension MasterGroup {
     }
 }
 
+@Suite struct PrimaryTests {
+    @Test("Clients with different faults move a primary at most once per member")
+    func noFlapping() throws {
+        let (group, set) = try MasterGroup.withSet(servers: 3)
+        var primaries: [DiskID] = []
+        for _ in 0..<20 {
+            let current = try #require(group.map(set.set)?.configuration)
+            #expect(current.members == set.members)
+            if primaries.last != current.primary { primaries.append(current.primary) }
+            let home = group.servers[group.place(current.primary)].id
+            group.cores[0]?.movePrimary(of: set.set, awayFrom: [home])
+            group.run(milliseconds: 1_000)
+        }
+        #expect(primaries.sorted() == set.members)
+    }
+
+    @Test("A new leader soon evicts a server that failed together with the old leader")
+    func failover() throws {
+        let (group, set) = try MasterGroup.withSet(servers: 3)
+        group.servers[group.place(set.primary)].isUp = false
+        group.crash(0)
+        group.start(0)
+        group.run(milliseconds: 6_000)
+        #expect(group.map(set.set)?.configuration.members == set.backups)
+    }
+
+    @Test("Lowering the goal keeps a sound replica and frees the others at once (C24)")
+    func surplus() throws {
+        let (group, set) = try MasterGroup.withSet(servers: 3)
+        for index in group.servers.indices { group.servers[index].sets[set.set]?.hasRot = true }
+        let session = try #require(group.openSession(1))
+        group.run(milliseconds: 200)
+        #expect(group.change(session, 1, .operate(.setGoal(1))) == .done)
+        group.run(milliseconds: 1_000)
+        #expect(group.map(set.set)?.configuration == set)
+        group.servers[group.place(set.backups[1])].sets[set.set]?.hasRot = false
+        group.run(milliseconds: 1_000)
+        let after = try #require(group.map(set.set))
+        #expect(after.configuration.members == [set.backups[1]])
+        #expect(after.configuration.minMembers == 1)
+        #expect(after.copies.count { $0.stored > 0 } == 1)
+    }
+}
+
 @Suite struct DamageTests {
     @Test(
         "Damaged members of which none is away go on together; not where records are unknown",

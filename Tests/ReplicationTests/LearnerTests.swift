@@ -117,6 +117,19 @@ extension ReplicaWorld {
         #expect(content(world, 3) == content(world, 0))
     }
 
+    @Test("Reads need a lease from a counted learner, which may already be a member (C11)")
+    func lease() throws {
+        var world = try withoutTheFourth()
+        fill(&world)
+        for isReachable in [true, false] {
+            if !isReachable { world.members[3].replica = nil }
+            world.now = world.now + Limits.grant
+            world.step(0, .wantLease)
+            for _ in 0..<4 { world.deliverAll() }
+            #expect(world.members[0].replica?.hasLease(now: world.now) == isReachable)
+        }
+    }
+
     @Test("Once it counts, a write waits for the learner too (C9)")
     func counts() throws {
         var world = try withoutTheFourth()
