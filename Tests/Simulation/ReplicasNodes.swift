@@ -22,6 +22,7 @@ extension ReplicasScenario {
         /// Of the masters, as in production unless a scenario is about it.
         var aloneTime = Interval.seconds(60)
         var snapshotEntries = Limits.snapshotEntries
+        var spaceHeadroom: UInt64 = 8 << 20
         var grayPause = Interval.milliseconds(250)
         /// Appended to the host names of chunk servers.
         var domain = ""
@@ -74,7 +75,7 @@ extension ReplicasScenario {
                         seed: UInt64(node.run) << 8 | UInt64(place), segmentSize: masterSegment,
                         repairDelay: sizes.repairDelay, trashTime: sizes.trashTime,
                         grayPause: sizes.grayPause, aloneTime: sizes.aloneTime,
-                        snapshotEntries: sizes.snapshotEntries))
+                        snapshotEntries: sizes.snapshotEntries, spaceHeadroom: sizes.spaceHeadroom))
             }
         }
     }

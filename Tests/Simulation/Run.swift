@@ -16,7 +16,7 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case gray
     /// Links between chunk servers that stay broken, plans, and changes of the goal.
     case links
-    /// 20,000 sets on three disks.
+    /// Three disks with 20,000 sets (even seeds) or 5,000 sets (odd seeds).
     case sets
     /// Clients that have directories for themselves.
     case rights
@@ -24,6 +24,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case files
     /// As `files` or `rights`, by clients with keys of their own.
     case keys
+    /// The durability and consistency guarantees of the manual.
+    case promises
 }
 
 /// How a run ended.
@@ -79,9 +81,10 @@ package func simulate(
         case .full: ReplicasScenario(isFull: true, random: &random)
         case .gray: GrayScenario(random: &random)
         case .links: LinksScenario(seed: seed, random: &random)
-        case .sets: ManySetsScenario(random: &random)
+        case .sets: ManySetsScenario(count: seed % 2 == 0 ? 20_000 : 5_000, random: &random)
         case .rights: RightsScenario(random: &random)
         case .files: FilesScenario(random: &random)
+        case .promises: PromisesScenario(random: &random)
         case .keys where seed % 4 == 0: RightsScenario(withKeys: true, random: &random)
         case .keys: FilesScenario(withKeys: true, random: &random)
         }

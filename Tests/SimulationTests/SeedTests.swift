@@ -106,9 +106,11 @@ private func expectNoFailure(
             ])
     }
 
-    @Test("A cell with 20,000 sets on three disks restarts, and every message fits a frame")
+    @Test("A cell with thousands of sets on three disks restarts, and every message fits a frame")
     func manySets() async throws {
-        let result = try await simulate(["--scenario", "sets"])
+        // 5,000 sets already overflow one report. The full run has 20,000.
+        let seed = ProcessInfo.processInfo.environment["MARTLET_ALL"] == nil ? "1" : "2"
+        let result = try await simulate(["--scenario", "sets", "--seed", seed])
         #expect(result.status == 0, "\(result.output)")
     }
 
@@ -144,6 +146,11 @@ private func expectNoFailure(
         try await expectNoFailure(
             "keys", from: 600_000, count: 40,
             probes: ["synced", "many-reads", "changed-here", "stranger-synced", "revoked"])
+    }
+
+    @Test("The client keeps the manual's durability and consistency guarantees")
+    func promises() async throws {
+        try await expectNoFailure("promises", from: 700_000, count: 40, probes: [])
     }
 
     /// Each process has hash seeds of its own.
