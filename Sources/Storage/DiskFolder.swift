@@ -172,11 +172,21 @@ struct DiskFolder {
 final class OwnedDescriptor: Sendable {
     let number: Int32
 
+    /// Waits up to ten seconds for a free descriptor: a burst of connections is no disk failure.
     init(_ path: String, _ flags: Int32) throws(StorageError) {
-        number = open(path, flags | O_CLOEXEC, 0o600)
-        guard number >= 0 else {
-            throw .system(call: "open", path: path, errno: errno)
+        var retries = 0
+        var result = open(path, flags | O_CLOEXEC, 0o600)
+        while result < 0 {
+            let code = errno
+            guard code == EMFILE || code == ENFILE, retries < 1_000 else {
+                throw .system(call: "open", path: path, errno: code)
+            }
+            if retries > 0 { usleep(10_000) }
+            retries += 1
+            FileCache.closeIdleFiles()
+            result = open(path, flags | O_CLOEXEC, 0o600)
         }
+        number = result
     }
     deinit { close(number) }
 

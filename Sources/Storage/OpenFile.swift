@@ -11,6 +11,8 @@ import Store
 
 /// One open file; see above for who may call what.
 final class OpenFile: @unchecked Sendable {
+    /// Descriptors that one file keeps open at most.
+    static let descriptors = 2
     private let path: String
     private let access: DiskAccess
     private var isDirect: Bool { access != .cached }
@@ -18,9 +20,10 @@ final class OpenFile: @unchecked Sendable {
     /// Writes to it are durable when they return; opened when first needed.
     private var durable: OwnedDescriptor?
     /// Something was written that no sync covers.
-    private(set) var isDirty = false
+    private var isDirty = false
     /// Its name is not durable yet.
-    private(set) var isNew: Bool
+    private var isNew: Bool
+    var needsSync: Bool { isDirty || isNew }
 
     /// Opens a file; makes it where it is not there and `create` is true.
     init(_ path: String, _ access: DiskAccess, create: Bool) throws(StorageError) {
@@ -46,7 +49,9 @@ final class OpenFile: @unchecked Sendable {
         isNew = true
         guard ftruncate(plain.number, 0) == 0 else { return errno }
         guard size > 0 else { return 0 }
-        guard let cached = try? OwnedDescriptor(path, O_RDWR) else { return errno }
+        let cached: OwnedDescriptor
+        do { cached = try OwnedDescriptor(path, O_RDWR) } catch { return error.code }
+        defer { withExtendedLifetime(cached) {} }
         var failure = EINTR
         while failure == EINTR { failure = posix_fallocate(cached.number, 0, off_t(size)) }
         return failure
@@ -65,8 +70,7 @@ final class OpenFile: @unchecked Sendable {
         }
         var descriptor = plain.number
         if durable {
-            guard let other = durableDescriptor() else { return errno }
-            descriptor = other
+            do { descriptor = try durableDescriptor() } catch { return error.code }
         }
         return pool.with { buffer in
             withExtendedLifetime(pieces) {
@@ -78,12 +82,11 @@ final class OpenFile: @unchecked Sendable {
     }
     /// Must be called before writes that are not durable by themselves.
     func markDirty() { isDirty = true }
-    private func durableDescriptor() -> Int32? {
-        if durable == nil {
-            let flags = O_RDWR | O_DSYNC | (isDirect ? directFlag : 0)
-            durable = try? OwnedDescriptor(path, flags)
-        }
-        return durable?.number
+    private func durableDescriptor() throws(StorageError) -> Int32 {
+        if let durable { return durable.number }
+        let opened = try OwnedDescriptor(path, O_RDWR | O_DSYNC | (isDirect ? directFlag : 0))
+        durable = opened
+        return opened.number
     }
 
     /// Makes all writes durable, and the name in `folder` too. Gives an errno, 0 for success.

@@ -10,6 +10,8 @@
 //     with the same failure; the file is never synced again (S4). Want of space is no failure of
 //     the disk: whoever asked decides what becomes of it (contract 5).
 //  3. Each operation is answered once.
+//  4. The error of a sync that only serves to evict a file is never lost: it stops the disk, or,
+//     for want of space, fails the file's next sync.
 
 import Base
 import Glibc
@@ -46,7 +48,8 @@ package final class PosixDisk: Sendable {
         var isClosing = false
     }
     private struct Files {
-        var open: [DiskFile: OpenFile] = [:]
+        /// Files whose eviction sync found no space (invariant 4).
+        var unreported: Set<DiskFile> = []
         var failure: DiskFailure?
         /// When it was last said that there is no space.
         var saidFull = 0
@@ -57,6 +60,7 @@ package final class PosixDisk: Sendable {
     /// What was there at the start.
     package let inventory: DiskInventory
     private let folder: DiskFolder
+    private let cache: FileCache
     private let completion: Completion
     private let logger: Logger
     private let changes = Monitor(Changes())
@@ -67,18 +71,19 @@ package final class PosixDisk: Sendable {
 
     /// Opens a folder, making it where it is not there. `capacity` bounds what may be used, in
     /// bytes. `completion` is called on the disk's threads, once for each operation.
+    /// `openFiles` bounds the cache of open files, as does the descriptor limit of the process.
     package init(
-        folder path: String, capacity: UInt64? = nil, logger: Logger,
+        folder path: String, capacity: UInt64? = nil, openFiles: Int = 1_024, logger: Logger,
         completion: @escaping Completion
     ) throws(StorageError) {
         folder = try DiskFolder(path)
         inventory = try folder.inventory(limit: capacity)
+        cache = FileCache(folder, limit: openFiles)
         self.completion = completion
         self.logger = logger
         if folder.access == .cached {
             logger.notice("\(path): no O_DIRECT here; writing through the page cache")
         }
-        Self.raiseFileLimit()
         threads.withLock { threads in
             for _ in 0..<Self.changeThreads { threads.append(DiskThread { self.change() }) }
             for _ in 0..<Self.readThreads { threads.append(DiskThread { self.read() }) }
@@ -119,18 +124,8 @@ package final class PosixDisk: Sendable {
             return threads
         }
         for thread in running { thread.join() }
-        files.withLock { $0.open = [:] }
+        cache.close()
         folder.release()
-    }
-
-    /// The next segments of a big disk need a descriptor each.
-    private static func raiseFileLimit() {
-        let resource = __rlimit_resource_t(RLIMIT_NOFILE.rawValue)
-        var limit = rlimit()
-        guard getrlimit(resource, &limit) == 0 else { return }
-        limit.rlim_cur = limit.rlim_max
-        // Not fatal: a disk with few segments does without.
-        setrlimit(resource, &limit)
     }
 }
 
@@ -148,8 +143,8 @@ extension PosixDisk {
         }
     }
     private func read(_ file: DiskFile, _ offset: Int, _ length: Int) -> DiskResult {
-        switch open(file, create: false) {
-        case .success(let open): open.read(at: offset, length: length)
+        switch with(file, for: .read, { .success($0.read(at: offset, length: length)) }) {
+        case .success(let result): result
         case .failure(let failure): .failed(failure)
         }
     }
@@ -168,9 +163,31 @@ extension PosixDisk {
             case .lane(let file, let effects):
                 carryOut(effects, on: file)
                 release(file)
+                syncOverdueFiles()
             case nil:
                 return
             }
+        }
+    }
+    /// Makes files evictable. It takes their lanes, so that no write runs beside the sync.
+    private func syncOverdueFiles() {
+        for file in cache.overdue {
+            let isFree = changes.withLock { changes in
+                guard changes.lanes[file] == nil else { return false }
+                changes.lanes[file] = []
+                return true
+            }
+            guard isFree else { continue }
+            // Another thread takes over the lane that this one has just released.
+            changes.change { $0.ready.isEmpty ? 0 : 1 }
+            if cache.needsSync(file) {
+                let outcome = sync(file)
+                if case .failure(.noSpace) = outcome {
+                    files.withLock { _ = $0.unreported.insert(file) }
+                }
+                finish([], outcome, "sync", file)
+            }
+            release(file)
         }
     }
     private static func takeLane(_ changes: inout Changes) -> Job {
@@ -204,7 +221,9 @@ extension PosixDisk {
                 sync(file, &unsynced)
                 finish([operation], create(file, size: size), "create", file)
             case .write(let operation, _, let offset, let pieces, let durable):
-                let alone = effects.count == 1 && durable
+                let alone =
+                    effects.count == 1 && durable
+                    && !files.withLock { $0.unreported.contains(file) }
                 let result = write(file, offset: offset, pieces: pieces, alone: alone)
                 if case .success(let isDurable) = result, durable, !isDurable {
                     unsynced.append(operation)
@@ -251,17 +270,19 @@ extension PosixDisk {
             defer { files.failure = files.failure ?? failure }
             return files.failure == nil
         }
-        guard isFirst else { return }
-        logger.critical("\(call) of \(folder.path(of: file)) failed: \(failure); the disk stops")
+        guard isFirst, case .system(let number) = failure else { return }
+        let error = StorageError.system(call: call, path: folder.path(of: file), errno: number)
+        logger.critical("\(error); the disk stops")
     }
 
     private func create(_ file: DiskFile, size: Int) -> Result<Void, DiskFailure> {
-        open(file, create: true).flatMap { open in
+        with(file, for: .create) { open in
+            files.withLock { _ = $0.unreported.remove(file) }
             let failure = open.reset(size: size)
             if failure != 0 {
                 // A part of a file would be taken for one at the next start.
-                files.withLock { _ = $0.open.removeValue(forKey: file) }
                 unlink(folder.path(of: file))
+                cache.forget(file)
             }
             return result(failure != 0 ? failure : open.sync(folder: folder.folder(of: file)))
         }
@@ -270,11 +291,11 @@ extension PosixDisk {
     private func write(
         _ file: DiskFile, offset: Int, pieces: [ArraySlice<UInt8>], alone: Bool
     ) -> Result<Bool, DiskFailure> {
-        open(file, create: true).flatMap { open in
+        with(file, for: .create) { open in
             let length = pieces.reduce(0) { $0 + $1.count }
             guard length > Limits.diskWrite else {
                 let isDurable =
-                    alone && length <= Self.smallWrite && !open.isDirty && !open.isNew
+                    alone && length <= Self.smallWrite && !open.needsSync
                 if !isDurable { open.markDirty() }
                 let failure = open.write(
                     pieces, from: 0, length: length, at: offset, durable: isDurable, pool: pool)
@@ -292,41 +313,33 @@ extension PosixDisk {
     }
     private func sync(_ file: DiskFile, _ operations: inout [DiskOperation]) {
         guard !operations.isEmpty else { return }
-        let outcome = open(file, create: false).flatMap { open in
-            result(open.sync(folder: folder.folder(of: file)))
-        }
-        finish(operations, outcome, "sync", file)
+        let isLost = files.withLock { $0.unreported.remove(file) != nil }
+        finish(operations, sync(file).flatMap { result(isLost ? ENOSPC : 0) }, "sync", file)
         operations = []
+    }
+    private func sync(_ file: DiskFile) -> Result<Void, DiskFailure> {
+        with(file, for: .change) { result($0.sync(folder: folder.folder(of: file))) }
     }
     private func remove(_ operation: DiskOperation, _ file: DiskFile) {
         if let failure = files.withLock({ $0.failure }) {
             return completion(operation, .failed(failure))
         }
-        files.withLock { _ = $0.open.removeValue(forKey: file) }
-        let isGone = unlink(folder.path(of: file)) == 0 || errno == ENOENT
-        guard isGone, fsync(folder.folder(of: file).number) == 0 else {
+        let path = folder.path(of: file)
+        guard unlink(path) == 0 || errno == ENOENT else {
             return completion(operation, .failed(.system(errno: errno)))
         }
-        completion(operation, .done)
+        cache.forget(file)
+        files.withLock { _ = $0.unreported.remove(file) }
+        let isDurable = fsync(folder.folder(of: file).number) == 0
+        completion(operation, isDurable ? .done : .failed(.system(errno: errno)))
     }
 
-    private func open(_ file: DiskFile, create: Bool) -> Result<OpenFile, DiskFailure> {
-        files.withLock { files in
-            if let failure = files.failure { return .failure(failure) }
-            if let open = files.open[file] { return .success(open) }
-            var access = DiskAccess.cached
-            if case .segment = file { access = folder.access }
-            do throws(StorageError) {
-                let open = try OpenFile(
-                    folder.path(of: file), access, create: create)
-                files.open[file] = open
-                return .success(open)
-            } catch {
-                guard case .system(_, _, let number) = error else {
-                    preconditionFailure("only system calls open files")
-                }
-                return .failure(DiskFailure(number))
-            }
+    private func with<Value>(
+        _ file: DiskFile, for use: FileCache.Use, _ body: (OpenFile) -> Result<Value, DiskFailure>
+    ) -> Result<Value, DiskFailure> {
+        if let failure = files.withLock({ $0.failure }) { return .failure(failure) }
+        do { return try cache.with(file, for: use, body) } catch {
+            return .failure(DiskFailure(error.code))
         }
     }
     private func result(_ number: Int32) -> Result<Void, DiskFailure> {

@@ -1,11 +1,16 @@
 // Why a disk's folder could not be opened.
 
+import Glibc
+
 /// Why a disk's folder could not be opened.
 package enum StorageError: Error, Hashable, Sendable, CustomStringConvertible {
     /// A system call failed on a path.
     case system(call: String, path: String, errno: Int32)
     /// Another live process has the folder open; its process id, 0 where it is not known.
     case inUse(path: String, process: Int32)
+
+    /// The errno of the failed call.
+    var code: Int32 { if case .system(_, _, let number) = self { number } else { EWOULDBLOCK } }
 
     /// For people.
     package var description: String {

@@ -12,10 +12,20 @@ import Testing
 final class TestFolder: Sendable {
     let path = "/tmp/martlet-disk-\(getpid())-\(UInt32.random(in: 0...UInt32.max))"
 
-    deinit {
-        for name in ["segments/00000001", "segments/00000002", "segments/00000009"] {
-            unlink("\(path)/\(name)")
+    func segment(_ number: Int) -> String {
+        "\(path)/segments/" + "\(100_000_000 + number)".dropFirst()
+    }
+    /// Descriptors of this process that refer to its segments.
+    var openSegments: Int {
+        (0..<4_096).count { descriptor in
+            var target = [UInt8](repeating: 0, count: 256)
+            return readlink("/proc/self/fd/\(descriptor)", &target, 256) > 0
+                && target.starts(with: "\(path)/segments/".utf8)
         }
+    }
+
+    deinit {
+        for number in 0..<100 { unlink(segment(number)) }
         for name in ["lock", "superblock", "checkpoint-0", "checkpoint-1"] {
             unlink("\(path)/\(name)")
         }
@@ -30,9 +40,10 @@ final class TestDisk: Sendable {
     private let order = Mutex<[DiskOperation]>([])
     private let disk = Mutex<PosixDisk?>(nil)
 
-    init(_ folder: TestFolder, capacity: UInt64? = nil) throws(StorageError) {
+    init(_ folder: TestFolder, capacity: UInt64? = nil, openFiles: Int = 64) throws(StorageError) {
         let opened = try PosixDisk(
-            folder: folder.path, capacity: capacity, logger: Logger(label: "test")
+            folder: folder.path, capacity: capacity, openFiles: openFiles,
+            logger: Logger(label: "test")
         ) { [self] operation, result in
             order.withLock { $0.append(operation) }
             results.withLock { $0[operation, default: []].append(result) }
@@ -241,6 +252,57 @@ struct DiskTests {
         #expect(disk.run(write) == .done)
         let read = disk.run(.read(number(12), .segment(1), offset: 0, length: 4_096))
         #expect(read == .bytes(bytes))
+    }
+
+    @Test("A disk keeps few files open, whether their writes were synced or not")
+    func boundedDescriptors() throws {
+        let folder = TestFolder()
+        let disk = try TestDisk(folder, openFiles: 4)
+        defer { disk.close() }
+        for index in 0..<60 as Range<UInt64> {
+            let (file, bytes) = (DiskFile.segment(UInt32(index)), pages(1, UInt8(index))[...])
+            disk.start(.create(number(index), file, size: 4_096))
+            disk.start(
+                .write(
+                    number(100 + index), file, offset: 0, pieces: [bytes], durable: index % 3 == 0))
+        }
+        for index in 0..<60 as Range<UInt64> {
+            #expect(disk.result(100 + index) == .done)
+            let file = DiskFile.segment(UInt32(index))
+            let read = disk.run(.read(number(200 + index), file, offset: 0, length: 4_096))
+            #expect(read == .bytes(pages(1, UInt8(index))[...]))
+        }
+        // Each of the four threads may still be syncing a file; a file has two descriptors.
+        #expect(folder.openSegments <= 2 * (4 + 4))
+        #expect(disk.run(.sync(number(300), .segment(1))) == .done)
+    }
+
+    @Test("A file is synced before it is evicted, and a failure of that sync stops the disk")
+    func evictionError() throws {
+        let folder = TestFolder()
+        let disk = try TestDisk(folder, openFiles: 4)
+        defer { disk.close() }
+        // The null device accepts writes and refuses fdatasync.
+        #expect(symlink("/dev/null", folder.path + "/checkpoint-0") == 0)
+        var result = DiskResult.done
+        for index in 0..<5_000 as Range<UInt64> where result == .done {
+            let file = index == 0 ? DiskFile.checkpoint(0) : .segment(UInt32(index % 10))
+            result = disk.run(
+                .write(number(index), file, offset: 0, pieces: [pages(1, 1)[...]], durable: false))
+        }
+        #expect(result == .failed(.system(errno: EINVAL)))
+    }
+
+    @Test("A failure to open a file's second descriptor has the errno of open")
+    func openError() throws {
+        let folder = TestFolder()
+        let disk = try TestDisk(folder)
+        defer { disk.close() }
+        #expect(disk.run(.create(number(1), .segment(1), size: 4_096)) == .done)
+        unlink(folder.segment(1))
+        let write = DiskEffect.write(
+            number(2), .segment(1), offset: 0, pieces: [pages(1, 1)[...]], durable: true)
+        #expect(disk.run(write) == .failed(.system(errno: ENOENT)))
     }
 
     @Test("Too much space asked for fails")

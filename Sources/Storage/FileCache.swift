@@ -1,0 +1,146 @@
+// The open files of one disk: a bounded cache that closes the least recently used file first.
+//
+// Invariants:
+//  1. A file that is in use or has unsynced writes stays open. The kernel may forget a write-back
+//     error once the last descriptor is closed, so the disk syncs such a file before its eviction.
+//  2. The disks of a process share half of its descriptor limit equally; the rest is for sockets.
+//  3. No system call runs under `state`, so a hanging disk does not block other disks' lookups.
+
+import Glibc
+import Store
+import Synchronization
+
+/// Safe to use from any thread.
+final class FileCache: Sendable {
+    private struct Entry {
+        let file: OpenFile
+        var users = 0
+        var lastUse: UInt64 = 0
+    }
+    private struct State {
+        var entries: [DiskFile: Entry] = [:]
+        /// Files with unsynced writes, least recently written first.
+        var unsynced: [DiskFile] = []
+        var capacity = 0
+        var clock: UInt64 = 0
+
+        mutating func pin(_ name: DiskFile) -> OpenFile? {
+            clock += 1
+            entries[name]?.users += 1
+            entries[name]?.lastUse = clock
+            return entries[name]?.file
+        }
+        /// Returns the evicted files, which the caller closes by dropping them.
+        mutating func evict(downTo count: Int) -> [OpenFile] {
+            let pinned = Set(unsynced)
+            let idle = entries.filter { $0.value.users == 0 && !pinned.contains($0.key) }
+            return idle.sorted { $0.value.lastUse < $1.value.lastUse }
+                .prefix(max(0, entries.count - count))
+                .compactMap { entries.removeValue(forKey: $0.key)?.file }
+        }
+        /// Evicts an eighth more than necessary, which amortizes the sort.
+        mutating func trim() -> [OpenFile] {
+            entries.count > capacity ? evict(downTo: capacity - capacity / 8) : []
+        }
+    }
+    private static let all = Mutex<[FileCache]>([])
+
+    private let folder: DiskFolder
+    private let limit: Int
+    private let state = Mutex(State())
+    /// Serializes `open(2)` with `forget`, so that an unlinked file never enters the cache.
+    private let opening = Mutex(())
+
+    /// Keeps at most `limit` idle files open. The cache counts against the process until `close`.
+    init(_ folder: DiskFolder, limit: Int) {
+        self.folder = folder
+        self.limit = limit
+        Self.redistribute { $0.append(self) }
+    }
+    func close() {
+        Self.redistribute { $0.removeAll { $0 === self } }
+        _ = state.withLock { exchange(&$0.entries, with: [:]) }
+    }
+
+    private static func redistribute(_ change: (inout [FileCache]) -> Void) {
+        let files = raiseDescriptorLimit() / 2 / OpenFile.descriptors
+        _ = all.withLock { caches in
+            change(&caches)
+            let share = max(2, files / max(1, caches.count))
+            return caches.flatMap { cache in
+                cache.state.withLock { state in
+                    state.capacity = min(cache.limit, share)
+                    return state.trim()
+                }
+            }
+        }
+    }
+    /// Returns the limit in force, which stays as it is if the kernel refuses to raise it.
+    private static func raiseDescriptorLimit() -> Int {
+        let resource = __rlimit_resource_t(RLIMIT_NOFILE.rawValue)
+        var limit = rlimit()
+        if getrlimit(resource, &limit) == 0 {
+            limit.rlim_cur = limit.rlim_max
+            setrlimit(resource, &limit)
+        }
+        return Int(getdtablesize())
+    }
+    /// Closes the idle files of all disks, for a process that ran out of descriptors.
+    static func closeIdleFiles() {
+        for cache in all.withLock({ $0 }) { _ = cache.state.withLock { $0.evict(downTo: 0) } }
+    }
+
+    /// Only the thread that carries out a file's changes may use `change` and `create`.
+    enum Use { case read, change, create }
+
+    /// Calls `body` with the open file. Throws if the file cannot be opened.
+    func with<Value>(
+        _ name: DiskFile, for use: Use, _ body: (OpenFile) -> Value
+    ) throws(StorageError) -> Value {
+        let file = try pin(name, create: use == .create)
+        let value = body(file)
+        _ = state.withLock { state -> [OpenFile] in
+            guard state.entries[name]?.file === file else { return [] }
+            state.entries[name]?.users -= 1
+            if use != .read {
+                state.unsynced.removeAll { $0 == name }
+                if file.needsSync { state.unsynced.append(name) }
+            }
+            return state.trim()
+        }
+        return value
+    }
+
+    private func pin(_ name: DiskFile, create: Bool) throws(StorageError) -> OpenFile {
+        if let file = state.withLock({ $0.pin(name) }) { return file }
+        return try opening.withLock { (_) throws(StorageError) in
+            if let file = state.withLock({ $0.pin(name) }) { return file }
+            var access = DiskAccess.cached
+            if case .segment = name { access = folder.access }
+            let file = try OpenFile(folder.path(of: name), access, create: create)
+            state.withLock { state in
+                state.entries[name] = Entry(file: file)
+                _ = state.pin(name)
+            }
+            return file
+        }
+    }
+
+    /// The files that the disk must sync to keep half of the cache evictable.
+    var overdue: [DiskFile] {
+        state.withLock { Array($0.unsynced.dropLast(min($0.capacity / 2, Self.unsyncedLimit))) }
+    }
+    private static let unsyncedLimit = 64
+
+    func needsSync(_ name: DiskFile) -> Bool { state.withLock { $0.unsynced.contains(name) } }
+
+    /// Drops a file after it was unlinked.
+    func forget(_ name: DiskFile) {
+        _ = opening.withLock { _ in
+            state.withLock { state in
+                state.unsynced.removeAll { $0 == name }
+                return state.entries.removeValue(forKey: name)?.file
+            }
+        }
+    }
+}
