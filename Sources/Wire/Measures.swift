@@ -23,6 +23,7 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
     case chosenSlot = "martlet_log_chosen_slot"
     case appliedSlot = "martlet_log_applied_slot"
     case masterFree = "martlet_master_disk_free_bytes"
+    case health = "martlet_health"
     // The one that leads
     case masterUp = "martlet_master_up"
     case serverUp = "martlet_chunkserver_up"
@@ -92,6 +93,8 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
         case .chosenSlot: "The last slot of the log that is known to be chosen."
         case .appliedSlot: "The last slot of the log that was applied."
         case .masterFree: "Bytes that are free for the log of this master."
+        case .health:
+            "Findings of `martlet health` by code: 0 none or muted, 1 warning, 2 critical."
         case .masterUp: "1 if the leader hears of the master."
         case .serverUp: "1 if the leader hears of the chunk server."
         case .resting: "1 if the chunk server is in maintenance."

@@ -4,7 +4,7 @@
 //
 // Invariants:
 //  1. Only what `questions` names is ever run, and each of it only reads.
-//  2. Nobody without the key to look gets anything but the empty pages.
+//  2. Nobody without the key to look gets anything but the empty pages and the metrics.
 //  3. At most `bound` questions are open; each has a deadline.
 
 import Base
@@ -39,6 +39,7 @@ final class WebPages: Sendable {
     private let keys: KeyRing
     private let open = Atomic<Int>(0)
     private let queue = JobQueue<Question>()
+    private let health: WebHealthMetrics
 
     /// Of a cell with these masters; its key is in a file, where its questions find it.
     init(masters: [String], keyPath: String, keys: KeyRing) {
@@ -47,6 +48,7 @@ final class WebPages: Sendable {
             "\(Self.deadline)",
         ]
         self.keys = keys
+        health = WebHealthMetrics { [cell] in Self.answer(["health"] + cell).body }
         // For as long as the process lives.
         _ = ThreadGroup(count: Self.threads) { [queue] in
             while let question = queue.take() { question.reply(Self.answer(question.words)) }
@@ -57,6 +59,7 @@ final class WebPages: Sendable {
     func answer(_ request: WebRequest, _ reply: @escaping @Sendable (WebReply) -> Void) {
         switch request.path {
         case "/": reply(Self.page("text/html", PackageResources.index_html))
+        case "/metrics": health.answer(reply)
         case "/page.css": reply(Self.page("text/css", PackageResources.page_css))
         case "/page.js": reply(Self.page("text/javascript", PackageResources.page_js))
         case let path where path.hasPrefix("/api/"): ask(path.dropFirst(5), request, reply)

@@ -104,7 +104,7 @@ private final class Watch {
                 members.compactMap { cell.address(of: $0) } + [metrics], folder: cell.folder)
             // Longer than the patience of any.
             usleep(3_000_000)
-            try eventually("all is quiet") { try watch.firing().isEmpty }
+            try eventually("all is quiet", limit: 60) { try watch.firing().isEmpty }
 
             try lose(cell, watch)
             try watch.expect("SlowDisk") {
@@ -128,13 +128,16 @@ private final class Watch {
                     try writeFile(cell.mount + "/large", noise(200 << 20, seed: 2), sync: true)
                 }
             }
+            try eventually("a critical finding fires", limit: 60) {
+                try watch.firing().contains("MartletHealthCritical")
+            }
             #expect(watch.fired == Watch.all)
         }
     }
 
     /// Servers go one after the other, and come back.
     private func lose(_ cell: Cell, _ watch: Watch) throws {
-        try watch.expect("MasterDown") { try cell.kill("master-2") }
+        try watch.expect("MasterDown", "HealthWarning") { try cell.kill("master-2") }
         try watch.expect("NoLeader") { try cell.kill("master-3") }
         try cell.up()
         try watch.expect("ChunkServerDown", "TooFewCopies") { try cell.kill("chunkserver-3") }

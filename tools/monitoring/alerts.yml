@@ -1,16 +1,35 @@
 # Alerts of a Martlet cell for Prometheus. `martlet health` says more: the cause and what to run.
+# Give each cell its own job.
 groups:
   - name: martlet
     rules:
       - alert: MartletNoLeader
-        expr: sum(martlet_master_leads) < 1 or absent(martlet_master_leads)
+        # The second term covers a cell whose masters are all down while another cell is up.
+        expr: >-
+          sum by (job) (martlet_master_leads) < 1
+          or (count by (job) (up and last_over_time(martlet_master_leads[1d])) unless count by (job) (martlet_master_leads))
+          or absent(martlet_master_leads)
         for: 15s
         labels: {severity: critical}
         annotations:
           summary: No master leads, everything that needs names waits
           next: start masters until a majority is up (martlet health)
+      - alert: MartletHealthCritical
+        expr: max by (job, code) (martlet_health) == 2
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "martlet health reports {{ $labels.code }}"
+          next: martlet health
+      - alert: MartletHealthWarning
+        expr: max by (job, code) (martlet_health) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "martlet health reports {{ $labels.code }}"
+          next: martlet health
       - alert: MartletWritesWait
-        expr: sum(martlet_replica_sets{state="waiting"}) > 0
+        expr: sum by (job) (martlet_replica_sets{state="waiting"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -38,7 +57,7 @@ groups:
           summary: "{{ $labels.chunkserver }} is not heard"
           next: start it again, or martlet explain {{ $labels.chunkserver }}
       - alert: MartletTooFewCopies
-        expr: sum(martlet_replica_sets{state="under_replicated"}) > 0 unless sum(martlet_chunkserver_maintenance) > 0
+        expr: sum by (job) (martlet_replica_sets{state="under_replicated"}) > 0 unless sum by (job) (martlet_chunkserver_maintenance) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
