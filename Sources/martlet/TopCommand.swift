@@ -78,6 +78,20 @@ struct TopCommand: ParsableCommand {
         }
     }
 
+    /// Divides lines among tables with these numbers of rows. Each gets up to three; then the first
+    /// one gets all it needs, and the others share the rest.
+    private static func share(_ lines: Int, among rows: [Int]) -> [Int] {
+        var room = rows.map { min($0, 3, max(1, lines / rows.count)) }
+        var left: Int { max(0, lines - room.reduce(0, +)) }
+        room[0] = min(rows[0], room[0] + left)
+        while left > 0, room != rows {
+            for index in room.indices where left > 0 && room[index] < rows[index] {
+                room[index] += 1
+            }
+        }
+        return room
+    }
+
     private static func text(_ sample: TopSample, _ order: Order, _ height: Int) -> [String] {
         func sorted(_ rows: [TopSample.Row]) -> [TopSample.Row] {
             rows.sorted { left, right in
@@ -112,14 +126,14 @@ struct TopCommand: ParsableCommand {
         ]
         /// As many rows as the screen has room for.
         func add(_ head: [String], _ rows: [[String]], _ room: Int) {
-            let shown = rows.prefix(max(1, room))
+            let shown = rows.prefix(rows.count <= room ? room : room - 1)
             let more = rows.count > shown.count ? ["… \(rows.count - shown.count) more"] : []
             lines += table([head] + shown).split(separator: "\n").map(String.init) + more + [""]
         }
-        // Of each part two lines are its head and the blank one; one may say that there is more.
-        let room = max(3, height - lines.count - 9)
-        let clients = min(sample.clients.count, max(1, room / 4))
-        let requests = min(sample.requests.count, max(1, room / 3))
+        // Three headings and two blank lines.
+        let room = share(
+            height - lines.count - 5,
+            among: [sample.servers.count, sample.requests.count, sample.clients.count])
         add(
             ["SERVER", "STATE", "USE", "REQ/S", "IN/S", "OUT/S", "P99", "SYNC P99", "CPU"],
             sorted(sample.servers).map { row in
@@ -129,7 +143,7 @@ struct TopCommand: ParsableCommand {
                     bytes(row.received), bytes(row.sent), time(row.times.latency()),
                     time(row.syncs.latency()), "\(Int(row.processTime)) %",
                 ]
-            }, room - clients - requests)
+            }, room[0])
         add(
             ["OPERATION", "REQ/S", "P50", "P99"],
             sorted(sample.requests).map { row in
@@ -137,13 +151,13 @@ struct TopCommand: ParsableCommand {
                     row.name, rate(row.requests), time(row.times.latency(50)),
                     time(row.times.latency()),
                 ]
-            }, requests)
+            }, room[1])
         add(
             ["CLIENT", "REQ/S", "BYTES/S"],
             sorted(sample.clients).map {
                 [$0.name.printable, rate($0.requests), bytes($0.received)]
             },
-            clients)
+            room[2])
         return lines.dropLast()
     }
 }

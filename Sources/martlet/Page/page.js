@@ -49,8 +49,9 @@ const percent = (part, whole) => (whole > 0 ? Math.min(100, (part * 100) / whole
 const time = (text) => new Date(text).toLocaleString();
 const milliseconds = (value) => (value === null ? "–" : (value < 10 ? value.toFixed(1) : Math.round(value)) + " ms");
 
-function bar(value, label) {
-  const kind = value >= 95 ? " bad" : value >= 85 ? " warn" : "";
+const usageBar = (value) => bar(value, "used", value >= 95 ? " bad" : value >= 85 ? " warn" : "");
+const progressBar = (value, label) => bar(value, label, value >= 100 ? " good" : "");
+function bar(value, label, kind) {
   const fill = make("i");
   fill.style.width = value + "%";
   return make("div", { class: "bar" + kind, role: "img", "aria-label": label + " " + Math.round(value) + " %" }, fill);
@@ -85,17 +86,37 @@ function table(heads, rows, none) {
     make("tbody", {}, rows.map((row) => make("tr", {}, row.map((value) => cell("td", value)))))));
 }
 
+const critical = {
+  NO_QUORUM: "The masters have no quorum", DATA_LOST: "Data is lost", WRITES_FAIL: "Writes fail",
+  SETS_HELD: "The restore is not finished", MASTERS_LOST_STATE: "The masters lost state",
+  SET_UNAVAILABLE: "Data is unavailable", SET_NOT_SERVING: "Writes are blocked", NO_PLACE: "New data cannot be placed",
+};
+function headline(health) {
+  const causes = health.findings.filter((finding) => finding.severity === "CRITICAL").map((finding) => critical[finding.id] || finding.id);
+  return { OK: "✓ All is well", WARNING: "! Something needs a look", CRITICAL: "✕ " + causes.join(". ") }[health.health] || "? Health is unknown";
+}
+
+// `top` waits for every server, so a page takes the previous sample if the next one is late.
+const noLoad = { servers: [], operations: [], clients: [] };
+let lastLoad = noLoad;
+let nextLoad = null;
+async function askLoad() {
+  nextLoad ??= ask("top").catch(() => noLoad).then((sample) => { lastLoad = sample; nextLoad = null; });
+  await Promise.race([nextLoad, new Promise((resolve) => setTimeout(resolve, 1500))]);
+  return lastLoad;
+}
+
 const pages = {
   async ""() {
     // Health has something to say just when the others have not.
     const [health, status, top] = await Promise.all([ask("health"),
-      ask("status").catch(() => null), ask("top").catch(() => ({ servers: [], operations: [] }))]);
+      ask("status").catch(() => null), askLoad()]);
     const kind = { OK: "good", WARNING: "warn" }[health.health] || "bad";
-    const words = { OK: "✓ All is well", WARNING: "! Something needs a look", CRITICAL: "✕ Data is lost, or programs wait" };
     const findings = health.findings.map((finding) => make("div", { class: "card finding " + (finding.severity === "CRITICAL" ? "bad" : "warn") },
       make("b", {}, finding.id), make("p", {}, finding.cause),
       make("p", { class: "faint" }, "next: ", make("code", {}, finding.next)),
-      finding.files.map((file) => make("p", {}, file.path || ""))));
+      [...new Set(finding.files.map((file) => file.path))].filter((path) => path && !finding.cause.includes(path))
+        .slice(0, 20).map((path) => make("p", {}, path))));
     const requests = top.servers.reduce((sum, server) => sum + server.requests_per_second, 0);
     const slowest = Math.max(0, ...top.operations.map((operation) => operation.p99_ms || 0));
     for (const [list, value] of [[trend.requests, requests], [trend.p99, slowest]]) {
@@ -105,18 +126,19 @@ const pages = {
     const used = status ? percent(status.used, status.capacity) : 0;
     const lacking = health.redundancy ? health.redundancy.sets_lacking : 0;
     return [
-      make("div", { class: "card banner " + kind }, make("div", {}, make("b", {}, words[health.health] || "? Nobody knows"),
-        make("div", {}, make("span", {}, health.findings.length === 0 ? "Nothing was found." : health.findings.length + " findings, the worst first.")))),
+      make("div", { class: "card banner " + kind }, make("div", {}, make("b", {}, headline(health)),
+        make("div", {}, make("span", {}, health.findings.length === 0 ? "Nothing was found." : health.findings.length === 1 ? "1 finding." : health.findings.length + " findings, the worst first.")))),
       findings,
       health.muted.length > 0 ? make("p", { class: "faint" }, "muted: " + health.muted.join(", ")) : null,
       status && make("h2", {}, "The cell"),
       status && make("div", { class: "cards" },
-        card("Space", bytes(status.capacity - status.used) + " free", bar(used, "used"), make("span", { class: "faint" }, bytes(status.used) + " of " + bytes(status.capacity))),
+        card("Raw space", bytes(status.capacity - status.used) + " free", usageBar(used), make("span", { class: "faint" }, bytes(status.used) + " of " + bytes(status.capacity) + " used; room for about "
+          + bytes(Math.max(0, status.capacity - status.used) / status.goal) + " of files at goal " + status.goal)),
         card("Copies", lacking === 0 ? "all there" : count(lacking) + " sets lack some",
           make("span", { class: "faint" }, lacking === 0 ? count(status.sets.total) + " sets" : bytes(health.redundancy.bytes_to_copy) + " to copy")),
         card("Content", bytes(status.file_bytes), make("span", { class: "faint" }, count(status.files) + " files, " + count(status.directories) + " directories")),
-        card("Requests a second", count(requests), line(trend.requests, "requests a second")),
-        card("Time of 99 % of requests", milliseconds(slowest), line(trend.p99, "milliseconds")),
+        card("Requests a second", top === noLoad ? "–" : count(requests), line(trend.requests, "requests a second")),
+        card("Time of 99 % of requests", milliseconds(top === noLoad ? null : slowest), line(trend.p99, "milliseconds")),
         card("Clients", count(status.sessions), make("a", { href: "#/clients" }, "who they are"))),
     ];
   },
@@ -134,7 +156,7 @@ const pages = {
         make("a", { href: "#/servers" }, "all servers"),
       ];
     }
-    const [status, top] = await Promise.all([ask("status"), ask("top")]);
+    const [status, top] = await Promise.all([ask("status"), askLoad()]);
     const load = new Map(top.servers.map((server) => [server.name, server]));
     const hosts = new Map();
     const place = (rack, address, box) => {
@@ -150,7 +172,7 @@ const pages = {
       place(server.rack, server.address, make("div", { class: "card" },
         make("a", { href: "#/servers/" + encodeURIComponent(server.name) }, server.name), " ",
         make("span", { class: server.up ? "good" : "bad" }, server.up ? "● up" : "○ down for " + server.silent_seconds + " s"),
-        bar(percent(used, capacity), "used"),
+        usageBar(percent(used, capacity)),
         make("div", { class: "faint" }, bytes(used) + " of " + bytes(capacity)),
         now && server.up ? make("div", { class: "faint" }, count(now.requests_per_second) + " requests/s, in " + bytes(now.received_per_second || 0) + "/s, sync " + milliseconds(now.sync_p99_ms)) : null));
     }
@@ -167,7 +189,7 @@ const pages = {
   async copies() {
     const [plan, health] = await Promise.all([ask("rebalance"), ask("health")]);
     const redundancy = health.redundancy || {};
-    const tasks = plan.under_way.map((task) => make("div", { class: "card" }, "set " + task.set, bar(task.percent, "copied"), make("div", { class: "faint" }, task.text)));
+    const tasks = plan.under_way.map((task) => make("div", { class: "card" }, "set " + task.set, progressBar(task.percent, "copied"), make("div", { class: "faint" }, task.text)));
     return [
       make("h1", {}, "Copies that are made"),
       make("p", {}, redundancy.sets_lacking > 0
@@ -176,18 +198,20 @@ const pages = {
       tasks.length > 0 ? make("div", { class: "cards" }, tasks) : make("p", { class: "faint" }, "Nothing is being copied."),
       make("h2", {}, "The last plan of moves"),
       plan.plan === null ? make("p", { class: "faint" }, "There never was one.") : make("div", { class: "card" }, "plan " + plan.plan + ": " + plan.state,
-        bar(percent(plan.done + plan.skipped, plan.moves), "done"), make("div", { class: "faint" }, count(plan.done) + " of " + count(plan.moves) + " moves done, " + count(plan.skipped) + " not needed any more")),
+        progressBar(percent(plan.done + plan.skipped, plan.moves), "done"), make("div", { class: "faint" }, count(plan.done) + " of " + count(plan.moves) + " moves done, " + count(plan.skipped) + " skipped")),
     ];
   },
 
   async clients() {
-    const [clients, top] = await Promise.all([ask("clients"), ask("top")]);
+    const [clients, top] = await Promise.all([ask("clients"), askLoad()]);
     const load = new Map(top.clients.map((client) => [client.name, client]));
-    return [make("h1", {}, "Clients"), table(["client", "heard", { number: "requests/s" }, { number: "bytes/s" }, { number: "directories" }, { number: "locks" }],
+    return [make("h1", {}, "Clients"), table(["client", "address", "key", "heard", { number: "requests/s" }, { number: "bytes/s" }, { number: "directories" }, { number: "locks" }, "problems"],
       clients.map((client) => {
         const now = load.get(client.client);
-        return [{ wide: client.client }, client.silent_seconds + " s ago", { number: now ? count(now.requests_per_second) : "0" },
-          { number: now ? bytes(now.bytes_per_second) : "–" }, { number: count(client.directories) }, { number: count(client.locks) }];
+        const problems = (client.unreachable ?? []).map((server) => "cannot reach " + server);
+        if (client.lost_files > 0) problems.push("lost writes to " + count(client.lost_files) + " files");
+        return [{ wide: client.client }, client.address ?? "–", client.key ?? "–", client.silent_seconds + " s ago", { number: now ? count(now.requests_per_second) : "0" },
+          { number: now ? bytes(now.bytes_per_second) : "–" }, { number: count(client.directories) }, { number: count(client.locks) }, { wide: problems.join("; ") }];
       }), "Nobody uses the cell now.")];
   },
 
@@ -244,6 +268,10 @@ async function draw(mine, isAgain) {
     const isHere = link.getAttribute("href") === "#/" + page;
     if (isHere) link.setAttribute("aria-current", "page");
     else link.removeAttribute("aria-current");
+  }
+  if (!isAgain) {
+    state.textContent = "";
+    main.replaceChildren(make("p", { class: "faint", role: "status" }, "Loading…"));
   }
   let content;
   try {
