@@ -64,6 +64,21 @@ struct DentryTable: Sequence, Sendable {
     private var leaves: [Leaf] = []
     private(set) var count = 0
 
+    /// The entries that lead to these inodes. Scans the whole table.
+    func entries(of inodes: Set<InodeID>) -> [Dentry] {
+        let slots = inodes.map(\.slot)
+        guard let low = slots.min(), let high = slots.max() else { return [] }
+        var found: [Dentry] = []
+        for leaf in leaves {
+            // The range test spares most entries the hash.
+            for (index, entry) in leaf.entries.enumerated()
+            where (low...high).contains(entry.inode.slot) && inodes.contains(entry.inode) {
+                found.append(leaf.entry(index))
+            }
+        }
+        return found
+    }
+
     /// The leaf that has the cookie, if any has; the first one for cookies before all.
     private func leafIndex(_ cookie: UInt64) -> Int {
         // Where no name was removed, leaves are full.

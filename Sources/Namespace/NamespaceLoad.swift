@@ -100,6 +100,8 @@ extension Namespace {
             default: break
             }
         }
+        // The goal may have been raised after the dump.
+        policy.isGoalConfirmed = false
         take(Load(count: count))
         loadedSets = OrderedTable()
         for record in setTable { loadedSets.insert(LoadedSet(set: record.key)) }

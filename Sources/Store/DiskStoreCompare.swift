@@ -77,15 +77,17 @@ extension DiskStore {
     package func contentEnd(of chunk: ChunkID, from start: UInt32) -> UInt32 {
         guard let state = chunks[chunk] else { return start }
         var end = Int(start)
-        for block in Int(start) / Limits.block..<Limits.blocksPerChunk {
-            let layers = state.entries(block).map {
-                $0.position..<$0.position + Int($0.visible)
+        for page in state.pages.dropFirst(end / Limits.block / IndexPage.blocks) {
+            for entry in page.entries.sorted(by: { $0.position < $1.position }) {
+                guard entry.position <= end else { return UInt32(end) }
+                end = max(end, entry.position + Int(entry.visible))
             }
-            for layer in layers.sorted(by: { $0.lowerBound < $1.lowerBound })
-            where layer.lowerBound <= end { end = max(end, layer.upperBound) }
-            if end < (block + 1) * Limits.block { break }
         }
         return UInt32(end)
+    }
+    /// Where the truncations with these numbers cut a chunk; nil if the disk does not have it.
+    package func truncationOffsets(of chunk: ChunkID, in numbers: Range<UInt32>) -> [UInt32]? {
+        chunks[chunk]?.trims.filter { numbers.contains($0.truncation) }.map(\.from)
     }
     /// Stored bytes of blocks of a chunk.
     package func storedBytes(_ chunk: ChunkID, _ blocks: Range<Int>) -> Int {

@@ -65,8 +65,9 @@ struct Fsck: ParsableCommand {
                 left = Self.findings(picture)
             }
         }
-        print(json ? json(found, left, picture) : text(found, left, picture))
-        if !left.isEmpty { return .left }
+        let restore = try DamagedByRestore(fileSystem, all: true)
+        print(json ? json(found, left, restore, picture) : text(found, left, restore, picture))
+        if !left.isEmpty || !restore.isClean { return .left }
         return found.isEmpty ? .clean : .corrected
     }
 
@@ -79,8 +80,8 @@ struct Fsck: ParsableCommand {
     /// Whether the cell, or a plan, makes it good without an operator.
     private static func isRepairable(_ kind: CheckFinding.Kind) -> Bool {
         switch kind {
-        case .missing, .newer, .unknown, .over: false
-        case .absent, .damaged, .stale, .unavailable, .under, .misplaced, .orphan: true
+        case .missing, .newer, .unknown: false
+        case .absent, .damaged, .stale, .unavailable, .under, .over, .misplaced, .orphan: true
         }
     }
 
@@ -137,13 +138,21 @@ struct Fsck: ParsableCommand {
     }
 
     private func text(
-        _ found: [CheckFinding], _ left: [CheckFinding], _ picture: CellPicture
+        _ found: [CheckFinding], _ left: [CheckFinding], _ restore: DamagedByRestore,
+        _ picture: CellPicture
     ) -> String {
         let trash = Self.trash(picture)
+        let files = (restore.lost + restore.suspect).map {
+            "\($0.isCertain ? "lost" : "note")  \($0.name.shown): \($0.problem)\n"
+        }
+        let losses =
+            (restore.count == 0 ? "" : "; \(restore.count) files lost data")
+            + (restore.progress.map { "; " + $0 } ?? "")
         let head =
-            "\(picture.sets.count) sets checked"
+            files.joined() + "\(picture.sets.count) sets checked"
             + (trash == 0 ? "" : " (\(trash) former copies are kept in the trash)")
         if left.isEmpty {
+            guard restore.isClean else { return head + losses }
             return head + (found.isEmpty ? ": clean" : ": \(found.count) findings, all corrected")
         }
         var rows = [["SET", "FINDING", "WHAT", "WAITS FOR"]]
@@ -155,11 +164,12 @@ struct Fsck: ParsableCommand {
             ])
         }
         return table(rows) + "\n\n" + head + ": \(left.count) findings"
-            + (repair ? " left of \(found.count)" : "")
+            + (repair ? " left of \(found.count)" : "") + losses
     }
 
     private func json(
-        _ found: [CheckFinding], _ left: [CheckFinding], _ picture: CellPicture
+        _ found: [CheckFinding], _ left: [CheckFinding], _ restore: DamagedByRestore,
+        _ picture: CellPicture
     ) -> String {
         let all = found + left.filter { !found.contains($0) }
         let list = all.map { finding in
@@ -178,8 +188,15 @@ struct Fsck: ParsableCommand {
         }
         return JSON.object([
             ("schema", .integer(1)), ("sets", .integer(Int64(picture.sets.count))),
-            ("clean", .bool(left.isEmpty)), ("trash", .integer(Int64(Self.trash(picture)))),
+            ("clean", .bool(left.isEmpty && restore.isClean)),
+            ("trash", .integer(Int64(Self.trash(picture)))),
             ("findings", .array(list)),
+            ("files", .array((restore.lost + restore.suspect).map(\.json))),
+            ("unchecked_files", .unsigned(restore.unchecked)),
         ]).encoded(indented: true)
     }
+}
+
+extension DamagedByRestore {
+    fileprivate var isClean: Bool { count == 0 && unchecked == 0 }
 }

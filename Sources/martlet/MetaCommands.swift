@@ -266,7 +266,8 @@ struct MetaLoad: ParsableCommand {
             LocalFile.syncDirectory(place.folder)
         }
         print(
-            "made \(places.count) of \(masters.count) masters, as of slot \(dump.header.mark.slot)"
+            "restored " + places.map { "master \($0.id)" }.joined(separator: ", ")
+                + " from slot \(dump.header.mark.slot)"
                 + "\nnext: make and start all masters, start every chunk server, make sure that "
                 + "no old master runs; then: martlet meta adopt")
     }
@@ -356,7 +357,7 @@ struct MetaLoad: ParsableCommand {
 struct MetaAdopt: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "adopt",
-        abstract: "Let the data of a cell that was loaded from a dump go on where its disks are.",
+        abstract: "Bring replica sets online after a metadata restore.",
         discussion: """
             Run it when every chunk server that the cell had is up, and no master that is older \
             than the load. A set goes on when all disks have reported and all its copies are \
@@ -380,7 +381,10 @@ struct MetaAdopt: ParsableCommand {
             let picture = try CellPicture(fileSystem)
             let held = picture.sets.filter { $0.held != nil }
             guard let first = held.first, let reason = first.held else {
-                return print("\(picture.sets.count) sets go on")
+                return print(
+                    "\(picture.sets.count) replica sets were adopted\n"
+                        + "next: martlet fsck lists the files whose data was deleted after the dump"
+                )
             }
             guard Clock.now < end else {
                 throw CommandFailure(

@@ -22,6 +22,7 @@ struct Verify: ParsableCommand {
         var path: String
         var offset: UInt64
         var set: SetID
+        /// Empty if the problem concerns all replicas.
         var disk: String
         var what: String
     }
@@ -29,7 +30,9 @@ struct Verify: ParsableCommand {
         var files: UInt64 = 0
         var blocks: UInt64 = 0
         var copies: UInt64 = 0
-        var problems: [Problem] = []
+        /// The problems of each file that has any.
+        var problems: [[Problem]] = []
+        var lost: [InodeID: RestoreLoss] = [:]
         /// Files with several links are read once.
         var seen: Set<InodeID> = []
     }
@@ -40,6 +43,9 @@ struct Verify: ParsableCommand {
         defer { fileSystem.close() }
         let picture = try CellPicture(fileSystem)
         var sum = Sum()
+        let restore = try DamagedByRestore(fileSystem, all: true)
+        for loss in restore.lost { sum.lost[loss.inode] = loss }
+        if let progress = restore.progress { write(error: "martlet: \(progress)") }
         for path in paths {
             let found = try path.resolve(in: fileSystem, followLast: path.meansDirectory)
             try Self.verify(found, path.text, fileSystem, picture, &sum)
@@ -47,15 +53,11 @@ struct Verify: ParsableCommand {
         if json {
             print(Self.json(sum).encoded(indented: true))
         } else {
-            for problem in sum.problems {
-                print(
-                    "\(problem.path.shown): bytes from \(problem.offset): set \(problem.set) on "
-                        + "\(problem.disk): \(problem.what)")
-            }
+            for problems in sum.problems { print(Self.line(problems)) }
             print(
                 "\(sum.files) files, \(sum.blocks) blocks, \(sum.copies) copies read: "
                     + (sum.problems.isEmpty
-                        ? "all sound and alike" : "\(sum.problems.count) problems"))
+                        ? "all sound and alike" : "problems in \(sum.problems.count) files"))
         }
         if !sum.problems.isEmpty {
             throw CommandFailure(
@@ -96,18 +98,38 @@ struct Verify: ParsableCommand {
         file: Attributes, _ path: String, _ fileSystem: FileSystem, _ picture: CellPicture,
         _ sum: inout Sum
     ) throws(CommandFailure) {
-        var found = sum
-        found.files += 1
+        sum.files += 1
+        if let loss = sum.lost[file.inode] {
+            // Its missing chunks may read as holes, on which all replicas agree.
+            let problem = Problem(
+                path: path, offset: loss.offset, set: loss.set, disk: "", what: loss.problem)
+            return sum.problems.append([problem])
+        }
+        var found: [Problem] = []
         try attempt(path) { () throws(FileError) in
             let open = try fileSystem.open(file.inode, options: OpenOptions(read: true)).0
             defer { fileSystem.release(open) }
             try fileSystem.verify(open) { block in
-                found.blocks += 1
-                found.copies += UInt64(block.copies.count)
-                if !block.areAlike { found.problems += problems(block, path, picture) }
+                sum.blocks += 1
+                sum.copies += UInt64(block.copies.count)
+                if !block.areAlike { found += problems(block, path, picture) }
             }
         }
-        sum = found
+        if !found.isEmpty { sum.problems.append(found) }
+    }
+
+    /// Summarizes the problems of one file: the first one of each disk.
+    private static func line(_ problems: [Problem]) -> String {
+        let first = problems[0]
+        guard !first.disk.isEmpty else { return "\(first.path.shown): \(first.what)" }
+        var disks: Set<String> = []
+        let examples = problems.filter { disks.insert($0.disk).inserted }
+        let blocks = Set(problems.map(\.offset)).count
+        return "\(first.path.shown): \(blocks) \(blocks == 1 ? "block" : "blocks") from byte "
+            + "\(first.offset): "
+            + examples.prefix(4).map { "set \($0.set) on \($0.disk): \($0.what)" }.joined(
+                separator: "; ")
+            + (examples.count > 4 ? "; \(examples.count - 4) more disks" : "")
     }
 
     /// What is wrong with the copies of a block; where nothing but their content differs, that.
@@ -132,7 +154,7 @@ struct Verify: ParsableCommand {
     }
 
     private static func json(_ sum: Sum) -> JSON {
-        let problems = sum.problems.map { problem in
+        let problems = sum.problems.joined().map { problem in
             JSON.object([
                 ("id", .string(problem.path)), ("offset", .unsigned(problem.offset)),
                 ("set", .unsigned(problem.set.rawValue)), ("chunkserver", .string(problem.disk)),

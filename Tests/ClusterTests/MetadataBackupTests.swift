@@ -5,7 +5,69 @@ import Base
 import Glibc
 import Testing
 
+extension Cell {
+    /// Replaces the masters of a stopped cell by those of a dump, and brings the cell online.
+    func restoreMasters(from dump: String) throws {
+        for master in names(in: path) where master.hasPrefix("master-") {
+            try run(["rm", "-r", "\(path)/\(master)/disk"])
+        }
+        try martlet("meta", "load", dump)
+        try up()
+        try martlet("meta", "adopt", "--deadline", "90")
+        try settled()
+    }
+}
+
 @Suite(.serialized) struct MetadataBackupTests {
+    @Test("After a restore, files that lost data are named until they are removed or rewritten")
+    func lostFiles() throws {
+        try Cell.with { cell in
+            func shell(_ script: String) throws {
+                try run(["sh", "-ec", "cd \"$0\"; " + script, cell.mount])
+                try cell.martlet("sync", cell.mount)
+            }
+            try shell(
+                """
+                mkdir d; for f in kept removed emptied cut; do seq 50000 >d/$f; done
+                for f in sparse-kept sparse-cut; do seq 50000 >d/$f; truncate -s 99999 d/$f
+                truncate -s 100M d/$f; done
+                """)
+            try cell.martlet("meta", "dump", cell.folder + "/dump")
+            try shell("cd d; truncate -s 9 cut sparse-cut; rm removed; echo new >emptied")
+            let metrics = "http://\(cell.address(of: try cell.leader()) ?? "")/metrics"
+            try eventually("the chunks are dropped") {
+                try run(["curl", "-s", metrics]).output.contains("martlet_pending_drops 0")
+            }
+            try cell.martlet("down", cell.path)
+            try cell.restoreMasters(from: cell.folder + "/dump")
+            try cell.martlet("mv", "/d", "/e")
+            let lost = ["/e/removed", "/e/emptied", "/e/cut", "/e/sparse-cut"]
+            try expectNamed(lost, cell)
+            let verified = try cell.attempt(["verify"] + lost + ["/e/kept"])
+            #expect(verified.status == 4 && verified.output.count { $0 == "\n" } == lost.count + 1)
+            try cell.martlet("master", "transfer")
+            try expectNamed(lost, cell)
+            try cell.up(["--mount", cell.mount])
+            try shell("cd e; rm removed sparse-cut; echo new >emptied; seq 50000 1<>cut")
+            try eventually("the finding ends") {
+                try !cell.attempt(["health"]).output.contains("DATA_LOST")
+            }
+            #expect(try !cell.attempt(["fsck"]).output.contains("/e/"))
+        }
+    }
+
+    private func expectNamed(_ paths: [String], _ cell: Cell) throws {
+        for (command, status, word) in [("health", 2, "DATA_LOST"), ("fsck", 4, "lost data")] {
+            try eventually("\(command) names exactly the lost files") {
+                let outcome = try cell.attempt([command])
+                return outcome.status == status && !outcome.output.contains("kept:")
+                    && (paths + [word, "\(paths.count) files"]).allSatisfy {
+                        outcome.output.contains($0)
+                    }
+            }
+        }
+    }
+
     @Test(
         "A34: all masters from an old dump: what it has is read, nothing is deleted, ids are new",
         .enabled(if: Scenario.isChosen("A34")))

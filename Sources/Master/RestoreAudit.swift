@@ -1,0 +1,239 @@
+// Finds the files whose data was deleted between a metadata dump and its restore (decision 0014).
+//
+// The leader walks the inode table once and asks the primaries' indexes about every chunk that
+// predates the restore. It then cycles over the files that were not found intact, and probes those
+// again that were unanswered or have changed. This is soft state: each leader starts over.
+//
+// Invariants:
+//  1. At most `AuditRequest.limit` probes are in flight, and each step does bounded work.
+//  2. A file counts as unchecked until primaries have answered for it.
+//  3. A cell that was never restored sends nothing.
+
+package import Base
+package import Namespace
+package import Node
+package import Wire
+
+package struct RestoreAudit: Sendable {
+    private enum Verdict { case unchecked, intact, suspect, lost }
+    private struct Finding {
+        var slot: Int
+        var verdict = Verdict.unchecked
+        /// The file's ctime when it was probed.
+        var changed = Timestamp.zero
+        /// The index of the first affected chunk.
+        var chunk: UInt32 = 0
+    }
+    /// Inode slots or findings that one step looks at.
+    private static let stride = 4_096
+    private static let scanPause = Interval.milliseconds(10)
+    private static let recheckPause = Interval.milliseconds(250)
+    private static let timeout = Interval.seconds(1)
+
+    /// Inode slots that were not visited yet; nil before the first step.
+    private var unvisited: Range<Int>?
+    /// Ascending by slot.
+    private var findings: [Finding] = []
+    private var counts: [Verdict: Int] = [:]
+    private var recheckCursor = 0
+
+    /// The files being probed, each with its index in `findings` if it has one.
+    private var batch: [(file: RestoredFile, finding: Int?)] = []
+    private var unsent: ArraySlice<ChunkProbe> = []
+    private var inFlight: Set<ChunkProbe> = []
+    private var results: [ChunkID: ChunkPresence] = [:]
+    private var sentAt = Instant.zero
+
+    package init() {}
+
+    /// Returns the requests to send. `versions` has the protocol versions of connected peers.
+    package mutating func step(
+        _ namespace: Namespace, versions: [Peer: UInt16], now: Instant
+    ) -> [(Peer, Frame)] {
+        guard namespace.restoredBelow > 0, inFlight.isEmpty || now - sentAt >= Self.timeout
+        else { return [] }
+        inFlight = []
+        if unsent.isEmpty {
+            finishBatch(namespace)
+            let isScanning = uncheckedCount(namespace) > 0
+            let awaitsOperator = namespace.heldCount > 0 && namespace.adoption == .notOrdered
+            guard !awaitsOperator, now - sentAt >= (isScanning ? Self.scanPause : Self.recheckPause)
+            else { return [] }
+            if unvisited?.isEmpty == true { recheck(namespace) } else { scan(namespace) }
+        }
+        sentAt = now
+        var requests: [ServerID: [ChunkProbe]] = [:]
+        for probe in unsent.prefix(AuditRequest.limit) where !namespace.isHeld(probe.set) {
+            guard let primary = namespace.set(probe.set)?.configuration.primary,
+                let server = namespace.disk(primary)?.server,
+                versions[.server(server), default: 0] >= Hello.withDiagnostics
+            else { continue }
+            requests[server, default: []].append(probe)
+            inFlight.insert(probe)
+        }
+        unsent = unsent.dropFirst(AuditRequest.limit)
+        return requests.sorted { $0.key < $1.key }.map {
+            (.server($0.key), AuditRequest(probes: $0.value).frame())
+        }
+    }
+
+    /// When `step` has work to do without a reply.
+    package var wakeTime: Instant? {
+        guard unvisited?.isEmpty == false || !unsent.isEmpty else { return nil }
+        return sentAt + (inFlight.isEmpty ? Self.scanPause : Self.timeout)
+    }
+
+    package mutating func receive(_ reply: AuditReply) {
+        for (probe, result) in zip(reply.probes, reply.results)
+        where inFlight.remove(probe) != nil {
+            results[probe.chunk] = result
+        }
+    }
+
+    // MARK: Choosing files
+
+    private mutating func scan(_ namespace: Namespace) {
+        var slots = unvisited ?? namespace.inodeSlots
+        for _ in 0..<Self.stride {
+            guard unsent.count < AuditRequest.limit, let slot = slots.popFirst() else { break }
+            if let file = namespace.restoredFile(at: slot) { add(file, finding: nil, namespace) }
+        }
+        unvisited = slots
+    }
+
+    private mutating func recheck(_ namespace: Namespace) {
+        if recheckCursor == findings.count {
+            if counts.removeValue(forKey: .intact) != nil {
+                findings.removeAll { $0.verdict == .intact }
+            }
+            recheckCursor = 0
+        }
+        var work = 0
+        while work < Self.stride, recheckCursor < findings.count {
+            let finding = findings[recheckCursor]
+            let file = namespace.restoredFile(at: finding.slot)
+            if let file, finding.verdict == .unchecked || file.changed != finding.changed {
+                add(file, finding: recheckCursor, namespace)
+            } else if file == nil {
+                record(Finding(slot: finding.slot, verdict: .intact), at: recheckCursor)
+            }
+            work += file?.chunks.count ?? 1
+            recheckCursor += 1
+        }
+    }
+
+    private mutating func add(_ file: RestoredFile, finding: Int?, _ namespace: Namespace) {
+        batch.append((file, finding))
+        // A truncation that the dump knew can explain a hole only in a sparse file.
+        let known = file.isDense ? 0 : file.truncation &- Limits.loadedTruncations
+        let end = namespace.restoredBelow
+        unsent += file.chunks.map { place in
+            ChunkProbe(
+                set: place.set, chunk: place.chunk, length: file.length(of: place.chunk),
+                lostTruncations: min(known, end - 1) + 1..<end)
+        }
+    }
+
+    // MARK: Verdicts
+
+    private mutating func finishBatch(_ namespace: Namespace) {
+        guard !batch.isEmpty else { return }
+        for (file, index) in batch {
+            var finding = judge(file)
+            // A truncation may have overtaken the probes.
+            if finding.verdict != .intact,
+                namespace.restoredFile(at: finding.slot)?.truncation != file.truncation
+            {
+                finding.verdict = .unchecked
+            }
+            if let index {
+                if finding.verdict == .unchecked { continue }
+                if finding.verdict == .suspect, findings[index].verdict == .lost {
+                    finding.verdict = .lost
+                }
+                record(finding, at: index)
+            } else if finding.verdict != .intact {
+                findings.append(finding)
+                counts[finding.verdict, default: 0] += 1
+            }
+        }
+        batch = []
+        unsent = []
+        results = [:]
+    }
+
+    private mutating func record(_ finding: Finding, at index: Int) {
+        counts[findings[index].verdict, default: 0] -= 1
+        counts[finding.verdict, default: 0] += 1
+        findings[index] = finding
+    }
+
+    private func judge(_ file: RestoredFile) -> Finding {
+        let found = file.chunks.map { results[$0.chunk] ?? .unknown }
+        func finding(_ verdict: Verdict, at index: Int = 0) -> Finding {
+            Finding(
+                slot: Int(file.inode.slot), verdict: verdict, changed: file.changed,
+                chunk: file.chunks[index].chunk.index)
+        }
+        if let index = found.firstIndex(where: { $0 == .destroyed || $0 == .absent && file.isDense }
+        ) {
+            return finding(.lost, at: index)
+        }
+        if found.contains(.unknown) { return finding(.unchecked) }
+        if found.allSatisfy({ $0 == .absent }) {
+            // Creating a file places its first chunk; only a write places a later one.
+            let wasWritten = !file.isSparse || file.chunks.contains { $0.chunk.index > 0 }
+            return finding(wasWritten ? .lost : .suspect)
+        }
+        // A server-side copy of a sparse file can have holes without being marked sparse.
+        guard file.isDense, let index = found.firstIndex(of: .partial) else {
+            return finding(.intact)
+        }
+        return finding(.suspect, at: index)
+    }
+
+    // MARK: Result
+
+    private func uncheckedCount(_ namespace: Namespace) -> Int {
+        (unvisited ?? namespace.inodeSlots).count + counts[.unchecked, default: 0]
+            + batch.count { $0.finding == nil }
+    }
+
+    /// One page of affected files. The first page has the cursor 0.
+    package func losses(after cursor: UInt64, in namespace: Namespace) -> RestoreLosses {
+        guard namespace.restoredBelow > 0 else { return RestoreLosses() }
+        var page = RestoreLosses(
+            lost: UInt64(counts[.lost, default: 0]), unchecked: UInt64(uncheckedCount(namespace)))
+        var (start, end) = (0, findings.count)
+        while start < end {
+            let middle = (start + end) / 2
+            if findings[middle].slot <= cursor { start = middle + 1 } else { end = middle }
+        }
+        for index in (start..<findings.count).prefix(16 * Self.stride) {
+            guard page.files.count < RestoreLosses.page else { break }
+            let finding = findings[index]
+            page.next = index + 1 < findings.count ? UInt64(finding.slot) : nil
+            guard finding.verdict == .lost || finding.verdict == .suspect,
+                let file = namespace.restoredFile(at: finding.slot),
+                let place = file.chunks.first(where: { $0.chunk.index == finding.chunk })
+            else { continue }
+            page.files.append(
+                RestoreLoss(
+                    inode: file.inode, path: [], set: place.set,
+                    offset: UInt64(finding.chunk) * UInt64(Limits.chunk),
+                    length: file.length(of: place.chunk), isCertain: finding.verdict == .lost))
+        }
+        let paths = namespace.paths(of: page.files.map(\.inode), limit: RestoreLoss.pathLimit)
+        for (index, path) in paths.enumerated() { page.files[index].path = path }
+        return page
+    }
+}
+
+extension RestoredFile {
+    /// Every byte of the file was written.
+    fileprivate var isDense: Bool { tracksHoles && !isSparse }
+
+    fileprivate func length(of chunk: ChunkID) -> UInt32 {
+        UInt32(min(size - UInt64(chunk.index) * UInt64(Limits.chunk), UInt64(Limits.chunk)))
+    }
+}

@@ -1,0 +1,150 @@
+// The audit after a metadata restore, against a scripted chunk server.
+
+import Base
+import Master
+import Namespace
+import Node
+import Testing
+import Wire
+
+private final class RestoredCell {
+    private var namespace = Namespace()
+    private var audit = RestoreAudit()
+    private let (server, disk) = (ServerID(rawValue: 1), DiskID(rawValue: 1))
+    private let (set, incarnation) = (SetID(rawValue: 1), Incarnation(rawValue: 1))
+    private var session = SessionID.none
+    private var number = RequestNumber(rawValue: 0)
+    private var now = Instant.zero
+    /// What the server says about the chunks of each file.
+    var presence: [InodeID: ChunkPresence] = [:]
+    var version = Hello.withDiagnostics
+    var isSilent = false
+    private(set) var probes = 0
+
+    init() {
+        let address = PeerAddress(network: "", socket: "s", machine: "m")
+        let record = DiskRecord(id: disk, server: server, incarnation: incarnation, capacity: 1)
+        apply(
+            .registerServer(
+                ServerRecord(id: server, name: "s", rack: "", address: address), disks: [record]))
+        apply(.createSet(members: [disk], primary: disk, minMembers: 1))
+    }
+
+    @discardableResult private func apply(_ action: Command.Action) -> Outcome {
+        namespace.apply(Command(time: .zero, action: action), slot: namespace.applied.next)
+    }
+    @discardableResult func change(_ change: Change) -> Outcome {
+        if !namespace.hasSession(session),
+            case .session(let id, _) = apply(.openSession(nonce: number.rawValue + 1, label: ""))
+        {
+            (session, number) = (id, RequestNumber(rawValue: 0))
+        }
+        number = number.next
+        return apply(.client(session, number: number, firstIncomplete: number, change))
+    }
+
+    @discardableResult
+    func add(
+        _ name: String, _ found: ChunkPresence, isSparse: Bool = false, chunks: Int = 1
+    ) throws -> InodeID {
+        change(
+            .create(
+                Creation(
+                    parent: .root, name: Array(name.utf8), kind: .file, mode: 0o644, user: 0,
+                    group: 0, device: 0, target: [], set: set)))
+        let inode = try namespace.lookup(.root, Array(name.utf8)).inode
+        change(.allocate(inode, first: 0, sets: Array(repeating: set, count: chunks)))
+        let end = FileEnd(
+            inode: inode, end: UInt64(chunks * Limits.chunk), truncation: namespace.restoredBelow,
+            modified: .zero, isSparse: isSparse)
+        change(.extend([end]))
+        presence[inode] = found
+        return inode
+    }
+
+    func restore() throws {
+        #expect(namespace.startOver() == nil)
+        apply(.operate(.adopt(withoutMissing: false)))
+        var next = try #require(namespace.set(set)).configuration
+        let base = next.epoch
+        next.epoch = Epoch(rawValue: base.rawValue + Limits.loadedEpochs)
+        #expect(apply(.adoptSet(next, base: base, incarnations: [incarnation])) == .set(next))
+    }
+
+    /// Runs the audit for ten seconds and joins all pages of its result.
+    func run() throws -> RestoreLosses {
+        for _ in 0..<100 {
+            now = now + .milliseconds(100)
+            for (_, frame) in audit.step(namespace, versions: [.server(server): version], now: now)
+            {
+                let asked = try AuditRequest(frame).probes
+                probes += asked.count
+                let reply = AuditReply(
+                    probes: asked, results: asked.map { presence[$0.chunk.inode] ?? .unknown })
+                if !isSilent { audit.receive(try AuditReply(reply.frame())) }
+            }
+        }
+        var all = audit.losses(after: 0, in: namespace)
+        while let next = all.next {
+            let page = audit.losses(after: next, in: namespace)
+            #expect(page.files.count <= RestoreLosses.page)
+            all.files += page.files
+            all.next = page.next
+        }
+        return all
+    }
+}
+
+extension RestoreLosses {
+    fileprivate var names: [String] {
+        files.map { String(decoding: $0.path, as: UTF8.self) + ($0.isCertain ? "" : "?") }
+    }
+}
+
+struct RestoreAuditTests {
+    @Test("Missing data is a loss, unless the file may always have had a hole there")
+    func verdicts() throws {
+        let cell = RestoredCell()
+        try cell.add("whole", .complete)
+        try cell.add("dropped", .destroyed)
+        try cell.add("forgotten", .absent)
+        try cell.add("holes", .partial, isSparse: true)
+        try cell.add("only-holes", .absent, isSparse: true)
+        try cell.add("image", .absent, isSparse: true, chunks: 2)
+        #expect(try cell.run() == RestoreLosses() && cell.probes == 0)
+        try cell.restore()
+        try cell.add("new", .absent)
+        #expect(try cell.run().names == ["/dropped", "/forgotten", "/only-holes?", "/image"])
+        #expect(cell.probes == 7, "unchanged files are probed once")
+    }
+
+    @Test("A loss ends with removal or a complete rewrite, but not with a partial one")
+    func endOfLoss() throws {
+        let cell = RestoredCell()
+        let files = try ["removed", "emptied", "rewritten", "patched"].map {
+            try cell.add($0, .absent)
+        }
+        try cell.restore()
+        #expect(try cell.run().lost == 4)
+        cell.change(.unlink(parent: .root, name: Array("removed".utf8), holders: []))
+        cell.change(.truncate(files[1], size: 0))
+        cell.presence = [files[2]: .complete, files[3]: .partial]
+        for file in files[2...] { cell.change(.truncate(file, size: 100)) }
+        let result = try cell.run()
+        #expect(result.names == ["/patched"] && result.lost == 1)
+    }
+
+    @Test("Files stay unchecked while their server is too old or silent; then all are listed")
+    func unanswered() throws {
+        let cell = RestoredCell()
+        for index in 0..<1_500 { try cell.add("\(index)", .absent) }
+        try cell.restore()
+        cell.version -= 1
+        #expect(try cell.run() == RestoreLosses(unchecked: 1_500) && cell.probes == 0)
+        (cell.version, cell.isSilent) = (Hello.withDiagnostics, true)
+        #expect(try cell.run() == RestoreLosses(unchecked: 1_500))
+        cell.isSilent = false
+        let result = try cell.run()
+        #expect(result.names == (0..<1_500).map { "/\($0)" } && result.unchecked == 0)
+    }
+}
