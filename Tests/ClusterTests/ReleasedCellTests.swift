@@ -9,17 +9,17 @@ import Testing
         cd "$0" && export LC_ALL=C TZ=UTC
         find . -mindepth 1 -print0 | sort -z | xargs -0 stat -c '%N %f %u %g %h %t:%T %y'
         find . -type f -print0 | sort -z | xargs -0 sha256sum
-        find . -mindepth 1 -print0 | sort -z | xargs -0 getfattr -hd -m '^user\\.' -e hex
+        find . -mindepth 1 -print0 | sort -z | xargs -0 getfattr -hd -m - -e hex
         """
 
     @Test(
         "A cell of an earlier release has every name, attribute and byte, and can be written",
-        arguments: ["7078c47"])
-    func opens(release: String) throws {
+        arguments: ["7078c47.tar.gz", "057c5a5.tar.xz"])
+    func opens(archive: String) throws {
         let cell = try Cell()
         defer { cell.remove() }
         let folder = #filePath.split(separator: "/").dropLast(2).joined(separator: "/")
-        try run(["tar", "-xzf", "/\(folder)/Released/\(release).tar.gz", "-C", cell.folder])
+        try run(["tar", "-xf", "/\(folder)/Released/\(archive)", "-C", cell.folder])
         let expected = readText(cell.folder + "/expected")
         try #require(expected.contains("./large"))
         try cell.martlet("meta", "verify", cell.folder + "/meta.dump")
@@ -34,8 +34,24 @@ import Testing
             let differences = Set(listed.split(separator: "\n"))
                 .symmetricDifference(expected.split(separator: "\n"))
             #expect(listed == expected, "\(round) start: \(differences.sorted().prefix(10))")
+            if !archive.hasPrefix("7078c47") { try expectKeyAndSettings(cell) }
             try writeFile(new, Array(round.utf8), sync: true)
             try cell.martlet("down", cell.path)
         }
+        try cell.restoreMasters(from: cell.folder + "/meta.dump")
+        try cell.up(["--mount", cell.mount])
+        #expect(try run(["sh", "-c", Self.list, cell.mount]).output == expected, "from its dump")
+        try eventually("the audit finds no loss") {
+            let json = try cell.attempt(["fsck", "--json"]).output
+            return number("unchecked_files", in: json) == 0 && !json.contains("\"path\"")
+        }
+    }
+
+    /// The stored client key is read-only and confined to /tree.
+    private func expectKeyAndSettings(_ cell: Cell) throws {
+        let key = cell.path + "/reader.key"
+        #expect(try cell.martlet("ls", "--key", key, "/deep").output.contains("small-1"))
+        #expect(try cell.attempt(["mkdir", "--key", key, "/refused"]).status != 0)
+        #expect(try cell.martlet("settings", "--json").output.contains("420"))
     }
 }
