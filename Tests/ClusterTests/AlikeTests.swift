@@ -44,6 +44,18 @@ import Testing
         }
     }
 
+    @Test("Descriptors, mappings and locks on three mounts behave as on a local disk")
+    func coherence() throws {
+        try Cell.with { cell in
+            let others = [cell.folder + "/second", cell.folder + "/third"]
+            for point in others { try cell.mount(point) }
+            let count = getenv("MARTLET_ALL") == nil ? 16 : 160
+            let command = [sources + "/tools/check-coherence", "--count", "\(count)", cell.folder]
+            let outcome = try Running(command + [cell.mount] + others).wait(limit: 900)
+            #expect(outcome.status == 0, "\(outcome.output)\(outcome.errors)")
+        }
+    }
+
     @Test("Programs and random calls go on as on a local disk while any server is killed")
     func killedServers() throws {
         try Cell.with { cell in
