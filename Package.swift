@@ -55,11 +55,13 @@ let package = Package(
     name: "martlet",
     products: [.executable(name: "martlet", targets: ["martlet"])],
     dependencies: [
+        // Warnings are errors here, so a deprecation in a later minor release would stop the build.
         // Sources/Transport/SharedBytes.swift uses what only this minor release is known to have.
         .package(url: "https://github.com/apple/swift-nio", .upToNextMinor(from: "2.101.0")),
-        .package(url: "https://github.com/apple/swift-nio-ssl", from: "2.37.0"),
-        .package(url: "https://github.com/apple/swift-log", from: "1.16.0"),
-        .package(url: "https://github.com/apple/swift-argument-parser", from: "1.8.0"),
+        .package(url: "https://github.com/apple/swift-nio-ssl", .upToNextMinor(from: "2.37.0")),
+        .package(url: "https://github.com/apple/swift-log", .upToNextMinor(from: "1.16.0")),
+        .package(
+            url: "https://github.com/apple/swift-argument-parser", .upToNextMinor(from: "1.8.0")),
     ],
     targets: [
         // System libraries: a module map and a shim, no C files.
