@@ -202,6 +202,7 @@ package struct ChunkServerCore: NodeCore {
         case (.orders, .master(let master)) where phase == .serving:
             takeOrders(frame, from: master)
         case (.linkProbe, .master), (.linkProbe, .server): forwardProbe(frame, from: peer)
+        case (.auditRequest, .master) where phase == .serving: answerAudit(frame, from: peer)
         case (.permits, .master):
             if let secret = try? PermitSecret(frame) { permits.learn(secret, now: now) }
         default: break
