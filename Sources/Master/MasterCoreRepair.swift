@@ -447,6 +447,7 @@ extension MasterCore {
     /// every member serves it (C14, S6). One that left by a failure stays in the trash for a while.
     func discardOrders(for server: ServerID) -> [SetConfiguration] {
         let disks = lead?.server(server)?.disks ?? []
+        let goal = goal
         var orders: [SetConfiguration] = []
         for state in lead?.sets.states ?? [] where orders.count < Limits.reportedSets {
             let current = state.record.configuration

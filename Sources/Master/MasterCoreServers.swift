@@ -74,6 +74,13 @@ struct ServerState: Sendable {
         }
     }
 
+    /// Whether to request all sets again. A request restarts a full report of many pages, so it is
+    /// repeated only rarely once it has answered a report.
+    func mayAskForAll(_ now: Instant) -> Bool {
+        guard let asked, askedIn > 0 else { return true }
+        return hasReportedAll && now - asked >= Limits.evictionGrace
+    }
+
     /// Whether something later of the disk was heard: of a later run, or a later report of this.
     func hasHeard(_ report: DiskReport, number: UInt64) -> Bool {
         guard let known = disks.first(where: { $0.disk == report.disk }) else { return false }
@@ -128,6 +135,9 @@ extension Leadership {
 }
 
 extension MasterCore {
+    /// A round visits every set. With more sets than this, reports wait for the periodic round.
+    private static let promptSets = 1_024
+
     mutating func receiveReport(_ frame: Frame, from server: ServerID) {
         let report: ServerReport
         do throws(DecodeError) {
@@ -160,7 +170,7 @@ extension MasterCore {
         note(report, number: frame.request)
         for set in report.sets { note(set, report) }
         confirm(report)
-        lead?.isDirty = true
+        if lead?.sets.states.count ?? 0 <= Self.promptSets { lead?.isDirty = true }
         lead?.update(server) { state in
             state.report = frame.request
             state.fences = report.fences
@@ -323,15 +333,15 @@ extension MasterCore {
         var orders = ServerOrders(
             isLeader: true, leader: configuration.id, wantsAllSets: false, configurations: [],
             drops: [], cuts: [], masters: located)
-        let asked = lead?.server(server)?.asked
-        let mayAsk = asked.map { time.now - $0 >= Limits.serverHeartbeat } ?? true
+        let mayAsk = lead?.server(server)?.mayAskForAll(time.now) ?? true
         if lead?.server(server)?.askedIn == 0, namespace.heldCount > 0 {
             orders.wantsAllSets = true
         }
+        let disks = namespace.diskRecords.filter { $0.server == server }.map(\.id)
         var outdated: [SetID] = []
         for state in lead?.sets.states ?? [] where !state.isFrozen {
             let configuration = state.record.configuration
-            for disk in configuration.members where namespace.disk(disk)?.server == server {
+            for disk in configuration.members where disks.contains(disk) {
                 let replica = replica(configuration.set, disk)
                 if replica == nil, mayAsk { orders.wantsAllSets = true }
                 if replica?.epoch != configuration.epoch, outdated.last != state.id {

@@ -126,7 +126,8 @@ extension MasterCore {
         watchWornDisks()
         chooseJournals()
         watchFormat()
-        for index in lead?.sets.states.indices ?? 0..<0 { look(at: index) }
+        let upDisks = Set(namespace.diskRecords.filter(isUp).map(\.id))
+        for index in lead?.sets.states.indices ?? 0..<0 { look(at: index, upDisks) }
         refreshView()
         resizeSets()
         repairSets()
@@ -150,11 +151,11 @@ extension MasterCore {
     }
 
     /// Judges one set, and proposes its next epoch where that is due.
-    private mutating func look(at index: Int) {
+    private mutating func look(at index: Int, _ upDisks: Set<DiskID>) {
         guard !hold(at: index), let state = lead?.sets.states[index] else { return }
         let configuration = state.record.configuration
         let disks = configuration.members.compactMap { namespace.disk($0) }
-        let isUp = disks.allSatisfy { self.isUp($0) }
+        let isUp = disks.allSatisfy { upDisks.contains($0.id) }
         let incarnations = disks.map(\.incarnation)
         let isCurrent = incarnations == state.record.incarnations
         let replicas = configuration.members.compactMap { replica(state.id, $0) }
@@ -174,7 +175,7 @@ extension MasterCore {
             set.idleSince = isIdle ? set.idleSince ?? now : nil
         }
         guard !state.isFrozen, !state.isChanging else { return }
-        let survivor = survivor(of: configuration)
+        let survivor = isUp ? nil : survivor(of: configuration)
         let aloneSince = survivor.map { _ in state.aloneSince ?? time.now }
         let needsOperator = state.needsOperator && survivor != nil
         lead?.sets.update(at: index) { set in
