@@ -16,6 +16,8 @@ import Wire
 final class ChangeList: Sendable {
     private struct State {
         var inodes: [InodeID] = []
+        /// Files whose pages the kernel is dropping now.
+        var dropping: [InodeID] = []
         var isFollowed = false
         var checkedAt = Instant.zero
         var isClosed = false
@@ -44,11 +46,28 @@ final class ChangeList: Sendable {
             let next = state.wait(atMost: .seconds(60)) { state -> InodeID?? in
                 if state.isClosed { return .some(nil) }
                 guard !state.inodes.isEmpty else { return nil }
+                state.dropping.append(state.inodes[0])
                 return .some(state.inodes.removeFirst())
             }
             if let next { return next }
         }
     }
+    func finish(_ inode: InodeID) {
+        state.update { state in
+            if let index = state.dropping.firstIndex(of: inode) { state.dropping.remove(at: index) }
+        }
+    }
+
+    /// Makes the kernel write and drop its pages of these files. The wait is bounded, because a
+    /// page can be locked by a call that waits for the caller.
+    func dropPages(of inodes: [InodeID]) {
+        for inode in inodes { add(inode) }
+        let files = Set(inodes)
+        state.wait(atMost: Limits.lockPark) {
+            files.isDisjoint(with: $0.inodes + $0.dropping) ? () : nil
+        }
+    }
+
     func close() { state.update { $0.isClosed = true } }
 }
 
@@ -150,9 +169,14 @@ extension DataPath {
 }
 
 extension FileSystem {
-    /// Waits for the next file that another client changed and of which a kernel may keep pages;
-    /// nil when the client closes. From the first call on, open files are looked at for changes.
-    package func nextChange() -> InodeID? { data.news.next() }
+    /// Calls `drop` for each file whose pages the kernel must drop, until the client closes. From
+    /// the first call on, open files are checked for changes of other clients.
+    package func followChanges(_ drop: (InodeID) -> Void) {
+        while let inode = data.news.next() {
+            drop(inode)
+            data.news.finish(inode)
+        }
+    }
 
     /// Around a read for a kernel, and the answer to it.
     package func serveKernel(_ file: OpenFile, _ read: () -> Void) {
@@ -170,7 +194,7 @@ extension FileSystem {
     package func keep(_ file: OpenFile) { file.node.state.withLock { $0.isKept = true } }
     /// Whether a kernel may keep content of the file that was read or written here.
     package func isKept(_ file: OpenFile) -> Bool { file.node.state.withLock { $0.isKept } }
-    /// What a kernel keeps of the file is wrong: `nextChange` tells it.
+    /// What a kernel keeps of the file is wrong: `followChanges` tells it.
     package func retract(_ file: OpenFile) { data.news.add(file.inode) }
 
     /// Whether the kernel may have dirty mapped pages of the file, which this client has not seen.

@@ -384,6 +384,8 @@ final class LockKeeper: Sendable {
     /// its request for each file that is not confirmed.
     private func flush(_ inodes: [InodeID], _ session: ClientSession) {
         let patience = Patience(deadline: BootClock.now() + Self.returnTime, cancellation: ending)
+        data.news.dropPages(
+            of: inodes.filter { table.node($0)?.state.withLock { $0.mappers > 0 } ?? false })
         let flushed = inodes.filter { inode in
             table.node(inode).map { (try? data.settle($0, patience)) != nil } ?? true
         }

@@ -15,11 +15,13 @@ final class LossLog: Sendable {
         /// Each kind of call reports a loss once.
         var failsSync = false
         var failsDirectorySync = false
-        var failsRemoval = false
+        /// Destructive changes fail until then. The time starts with the first refusal.
+        var removalsResume: Instant?
         /// Directories with a loss that their own `fsync` has not reported.
         var directories: Set<InodeID> = []
     }
     private static let capacity = 16_384
+    private static let removalPause = Interval.seconds(5)
 
     private let names: NameHints
     private let state = Mutex(State())
@@ -36,7 +38,8 @@ final class LossLog: Sendable {
         let (path, parent) = (names.path(of: inode), names.parent(of: inode))
         state.withLock { state in
             state.error = error == .noSpace ? error : .io
-            (state.failsSync, state.failsDirectorySync, state.failsRemoval) = (true, true, true)
+            (state.failsSync, state.failsDirectorySync) = (true, true)
+            state.removalsResume = Instant(nanoseconds: .max)
             if let parent, state.directories.count < Self.capacity {
                 state.directories.insert(parent)
             }
@@ -62,16 +65,22 @@ final class LossLog: Sendable {
                 fails = state.directories.remove(directory) != nil || state.failsDirectorySync
             } else {
                 fails = state.failsSync
-                state.failsSync = false
+                (state.failsSync, state.removalsResume) = (false, nil)
             }
-            (state.failsDirectorySync, state.failsRemoval) = (false, false)
+            state.failsDirectorySync = false
             return fails ? state.error : nil
         }
     }
 
-    /// Fails the first destructive change after a loss that no call has reported. The lost file
-    /// may have been the replacement for the content that the change destroys (K19).
+    /// Briefly refuses destructive changes after a loss, unless a sync of the mount has reported
+    /// it. The lost files may have been the replacement for the content to be destroyed (K19).
     func checkRemoval() throws(FileError) {
-        if state.withLock({ exchange(&$0.failsRemoval, with: false) }) { throw .io }
+        let isRefused = state.withLock { state in
+            guard let resume = state.removalsResume else { return false }
+            let now = BootClock.now()
+            state.removalsResume = now < resume ? min(resume, now + Self.removalPause) : nil
+            return now < resume
+        }
+        if isRefused { throw .io }
     }
 }

@@ -27,8 +27,9 @@ struct FileWriters: Sendable {
         var writers: [SessionID: UInt64] = [:]
         /// By requesting session.
         var recalls: [SessionID: Recall] = [:]
-        /// No lost write has left data beyond the end of the file.
-        var isTailClean = false
+        /// The number of expired sessions when the file was known to have no data beyond its end.
+        /// Any session that expires later may have written to it, registered or not.
+        var cleanAtFence: UInt64?
     }
     private struct Writer: Sendable {
         var files: Set<InodeID> = []
@@ -61,14 +62,19 @@ struct FileWriters: Sendable {
 
     mutating func end(_ session: SessionID) {
         for inode in writers[session]?.files.sorted() ?? [] {
-            files[inode]?.isTailClean = false
+            suspectTail(inode)
             remove(session, from: inode)
         }
         writers[session] = nil
     }
 
-    func isTailClean(_ inode: InodeID) -> Bool { files[inode]?.isTailClean ?? false }
-    mutating func markTailClean(_ inode: InodeID) { files[inode]?.isTailClean = true }
+    func isTailClean(_ inode: InodeID, fence: UInt64) -> Bool {
+        files[inode]?.cleanAtFence == fence
+    }
+    mutating func markTailClean(_ inode: InodeID, fence: UInt64) {
+        files[inode]?.cleanAtFence = fence
+    }
+    mutating func suspectTail(_ inode: InodeID) { files[inode]?.cleanAtFence = nil }
 
     /// Starts or continues a recall. Returns true while `session` must wait for other writers.
     /// Without a `timeout`, it waits for a silent writer until that writer's session ends.
@@ -91,7 +97,7 @@ struct FileWriters: Sendable {
         recall.writers.removeAll { file.writers[$0, default: .max] >= number }
         if recall.writers.isEmpty { return false }
         if let timeout, now - recall.started >= timeout {
-            file.isTailClean = false
+            file.cleanAtFence = nil
             return false
         }
         recall.retried = now

@@ -63,6 +63,10 @@ extension MasterCore {
             if let refusal = refusal(of: request, change) ?? caution(against: change)
                 ?? turn(before: request)
             {
+                // The data of a refused size update stays beyond the end of its file.
+                if case .extend(let files, _) = change {
+                    for file in files { lead?.writers.suspectTail(file.inode) }
+                }
                 return reply(refusal, to: address)
             }
             if (lead?.changes.count ?? 0) + (lead?.early.count ?? 0) >= Self.queueBound {

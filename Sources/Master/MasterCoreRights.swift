@@ -125,7 +125,7 @@ extension MasterCore {
     /// the recall. The caller's kernel locks the parent directory during a lookup.
     func delegatedEntry(_ query: QueuedQuery) -> Attributes? {
         guard case .lookup(let parent, let name) = query.query,
-            versions[query.address.peer, default: 0] >= Hello.withDiagnostics,
+            versions[query.address.peer, default: .max] >= Hello.withDiagnostics,
             namespace.foreignRight(over: [parent], of: query.session) == nil
         else { return nil }
         return try? namespace.lookup(parent, name)
@@ -147,6 +147,8 @@ extension MasterCore {
     mutating func awaitsWriters(of inode: InodeID, for session: SessionID, timeout: Interval? = nil)
         -> Bool
     {
+        // A new leader learns of the writers when it learns of the directory leases.
+        if lead?.shared.isUnknown(now: time.now) == true { return true }
         guard lead?.writers.mustWait(session, for: inode, timeout: timeout, now: time.now) == true
         else { return false }
         lead?.wakeWatches(time.now)
@@ -161,7 +163,12 @@ extension MasterCore {
         else { return nil }
         if size == Change.currentSize {
             if namespace.format < 3 { return .failed(.notSupported) }
-            if lead?.writers.isTailClean(inode) == true { return .done }
+            let append = FileLock(inode: inode, flavour: .append, owner: 0)
+            if lead?.writers.isTailClean(inode, fence: namespace.fenceVersion) == true,
+                namespace.obstacle(to: append, of: session) == nil
+            {
+                return .done
+            }
         }
         return awaitsWriters(of: inode, for: session) ? .retry : nil
     }
@@ -174,12 +181,13 @@ extension MasterCore {
             // The creator uses it under a delegation, without further requests.
             noteUse(of: [directory.inode], by: session)
         case (_, .created(let file, _)):
-            guard versions[peer, default: 0] >= Hello.withDiagnostics,
+            guard versions[peer, default: .max] >= Hello.withDiagnostics,
                 lead?.files.holders(of: file.inode).contains(session) == true
             else { return }
             lead?.writers.add(session, to: file.inode)
-            lead?.writers.markTailClean(file.inode)
-        case (.truncate(let inode, Change.currentSize), .opened): lead?.writers.markTailClean(inode)
+            lead?.writers.markTailClean(file.inode, fence: namespace.fenceVersion)
+        case (.truncate(let inode, Change.currentSize), .opened):
+            lead?.writers.markTailClean(inode, fence: namespace.fenceVersion)
         case (_, .extended(let outcomes)):
             let areHoldersKnown = lead?.files.unknown(now: time.now).isEmpty ?? true
             for case .done(let file) in outcomes {

@@ -122,7 +122,7 @@ extension FuseOperations {
         // Two, as one may have to wait for a page whose content does not come.
         for _ in 0..<2 {
             startThread { [self] in
-                while let inode = fileSystem.nextChange() { pages.drop(inode) }
+                fileSystem.followChanges { pages.drop($0) }
             }
         }
     }

@@ -58,7 +58,7 @@ extension FakeCell {
         let two = try cell.client()
         let heard = Mutex<[InodeID]>([])
         let thread = BackgroundThread {
-            while let inode = two.nextChange() { heard.withLock { $0.append(inode) } }
+            two.followChanges { inode in heard.withLock { $0.append(inode) } }
         }
         let file = try one.make("a")
         try one.write(file, [1, 1, 1], at: 0)

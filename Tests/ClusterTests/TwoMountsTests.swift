@@ -239,6 +239,22 @@ import Testing
             """)
     }
 
+    @Test("Buffered and mapped writes do not overwrite another mount's later truncation (K20)")
+    func truncationAfterWrites() throws {
+        try run(
+            """
+            import mmap
+            f = os.open(a + '/file', os.O_CREAT | os.O_RDWR)
+            for is_mapped in (False, True):
+                os.pwrite(f, b'earlier bytes', 0)
+                memory = mmap.mmap(f, 0)
+                if is_mapped: memory[0] = 1
+                put(b + '/file', b'later')
+                memory.close(); os.fsync(f)
+                assert open(b + '/file', 'rb').read() == b'later', is_mapped
+            """)
+    }
+
     @Test("Dirty mapped pages count as data for SEEK_DATA, SEEK_HOLE and st_blocks")
     func mappedHoles() throws {
         try run(
