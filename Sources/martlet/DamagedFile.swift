@@ -38,7 +38,7 @@ struct DamagedFile {
 
     /// What servers say is damaged now. What other copies repair is so for a moment only.
     static func all(
-        _ picture: CellPicture, _ fileSystem: FileSystem
+        _ picture: CellPicture, _ fileSystem: FileSystem, withPaths: Bool = true
     ) throws(CommandFailure) -> [DamagedFile] {
         var found: [DamagedFile] = []
         for server in picture.servers {
@@ -50,6 +50,7 @@ struct DamagedFile {
                 }
             }
         }
+        guard withPaths else { return found }
         var wanted = Set(found.map(\.place.chunk.inode))
         var paths: [InodeID: String] = [:]
         var directories: [(InodeID, String)] = [(.root, "/")]

@@ -28,12 +28,14 @@ struct Health: ParsableCommand {
     @OptionGroup var cell: CellOptions
     @Flag(help: "Print JSON.")
     var json = false
+    @Flag(help: "Name damaged files by inode, without searching for their paths.")
+    var noPaths = false
 
     mutating func run() throws {
         do throws(CommandFailure) {
             let fileSystem = try cell.connect("health")
             let picture = try CellPicture(fileSystem)
-            let files = try DamagedFile.all(picture, fileSystem)
+            let files = try DamagedFile.all(picture, fileSystem, withPaths: !noPaths)
             let restore = try DamagedByRestore(fileSystem)
             fileSystem.close()
             let short = try Self.shortMasters(picture.status, cell.target())

@@ -48,7 +48,7 @@ final class WebPages: Sendable {
             "\(Self.deadline)",
         ]
         self.keys = keys
-        health = WebHealthMetrics { [cell] in Self.answer(["health"] + cell).body }
+        health = WebHealthMetrics { [cell] in Self.answer(["health", "--no-paths"] + cell).body }
         // For as long as the process lives.
         _ = ThreadGroup(count: Self.threads) { [queue] in
             while let question = queue.take() { question.reply(Self.answer(question.words)) }
