@@ -201,7 +201,7 @@ func adoptionWithoutMissing() throws {
     let (old, _, bytes) = try filled()
     var dump = try read(bytes)
     try dump.startOver()
-    let group = MasterGroup(masters: 3, goal: 2, segmentSize: 64 << 10, trashTime: .zero)
+    let group = MasterGroup(masters: 3, segmentSize: 64 << 10, trashTime: .zero)
     group.servers = old.servers
     let set = try #require(old.servers[0].sets.keys.sorted().first)
     let known = try #require(group.servers[2].sets[set]?.epoch)
@@ -220,8 +220,13 @@ func adoptionWithoutMissing() throws {
     group.servers[2].isUp = true
     group.run(milliseconds: 5_000)
     #expect(group.alarms.contains { $0.contains("nobody knew when the set was adopted: kept") })
-    #expect(group.servers[2].discards.isEmpty)
-    #expect(group.servers.allSatisfy { $0.fills.allSatisfy { $0.learner.disk.rawValue != 30 } })
+    // The dump's goal is 3. Only the other sets may use the returned disk.
+    let refilled = group.servers.flatMap(\.fills).map(\.set)
+    #expect(!refilled.isEmpty && !refilled.contains(set))
+    // With goal 2 the set is complete, so an ordinary stray replica would be deleted.
+    #expect(group.change(session, 2, .operate(.setGoal(2))) == .done)
+    group.run(milliseconds: 1_000)
+    #expect(!group.servers[2].discards.contains { $0.set == set })
 }
 
 @Test("An accepted loss does not come back with a dump (decision 0020)")
