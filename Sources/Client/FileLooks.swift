@@ -169,10 +169,18 @@ extension DataPath {
 }
 
 extension FileSystem {
+    /// The time that the kernel gets to apply a reply with a new size.
+    private static let replyTime = Interval.milliseconds(50)
+
     /// Calls `drop` for each file whose pages the kernel must drop, until the client closes. From
     /// the first call on, open files are checked for changes of other clients.
     package func followChanges(_ drop: (InodeID) -> Void) {
         while let inode = data.news.next() {
+            // An invalidation makes the kernel discard attributes that are on their way to it.
+            // A read would then end at the old size.
+            if let reported = table.node(inode)?.state.withLock({ $0.reportedSize.at }) {
+                try? Patience(deadline: nil).pause(reported + Self.replyTime - BootClock.now())
+            }
             drop(inode)
             data.news.finish(inode)
         }

@@ -11,6 +11,9 @@ extension FileSystem {
         let node = table.node(attributes.inode)
         let shown = node?.state.update { state in
             state.adopt(attributes)
+            if state.reportedSize.bytes != state.size {
+                state.reportedSize = (state.size, BootClock.now())
+            }
             return state.shown
         }
         return accesses.overlaid(shown ?? attributes)

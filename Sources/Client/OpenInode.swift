@@ -116,6 +116,8 @@ final class OpenInode: Sendable {
         var isKept = false
         /// It must not, and does not know since then.
         var newsSince: Instant?
+        /// The size in the last attributes that a caller got, and when it first got that size.
+        var reportedSize = (bytes: UInt64.max, at: Instant.zero)
         /// Reads of a kernel that has not had the answer.
         var kernelReads = 0
         /// Errors of which some handle was told; a new one hears of the others (K6).

@@ -24,19 +24,20 @@ package struct DirectoryNodes: Sendable {
         /// Nil for the root, and for a directory that was found through a file handle.
         var place: Place?
         var lookups: UInt64 = 0
-        var changedAt: Instant?
     }
 
     /// Aliases use the top six bits of the slot number; no master can hold 2^34 inodes.
     private static let aliasShift: UInt64 = 34
     private static let aliasCount: UInt64 = 63
-    /// For this long after a call that took a kernel lock, another such call is likely.
+    /// A thread may hold kernel locks for this long after its last call.
     private static let busyTime = Interval.seconds(1)
 
     private var nodes: [UInt64: Node] = [1: Node(lookups: .max / 2)]
     private var numbers: [Place: UInt64] = [:]
     private var aliases: [InodeID: [UInt64]] = [:]
-    private var renamedAt: Instant?
+    private var lastCall: (thread: Int32, time: Instant)?
+    /// The time of the last call by a thread other than that of `lastCall`.
+    private var otherCallAt: Instant?
 
     /// The kernel knows only the root.
     package init() {}
@@ -59,10 +60,7 @@ package struct DirectoryNodes: Sendable {
     /// The node number for a directory that the kernel knows under another parent.
     package func number(ofMoved inode: InodeID, callerMayRename: Bool, now: Instant) -> UInt64 {
         let known = knownNumbers(of: inode).last ?? inode.rawValue
-        let parentChangedAt = nodes[known]?.place.flatMap { nodes[$0.parent]?.changedAt }
-        let isBusy = [renamedAt, parentChangedAt].contains { time in
-            time.map { now - $0 < Self.busyTime } ?? false
-        }
+        let isBusy = otherCallAt.map { now - $0 < Self.busyTime } ?? false
         guard callerMayRename || isBusy else { return known }
         let candidates = (0...Self.aliasCount).map { inode.rawValue | $0 << Self.aliasShift }
         return candidates.first { nodes[$0] == nil } ?? known
@@ -93,14 +91,14 @@ package struct DirectoryNodes: Sendable {
         return true
     }
 
-    /// A call that locks the directory has arrived.
-    package mutating func noteChange(in parent: UInt64, now: Instant) {
-        nodes[parent]?.changedAt = now
+    /// A lookup or a rename has arrived.
+    package mutating func noteCall(by thread: Int32, now: Instant) {
+        if lastCall?.thread != thread { otherCallAt = lastCall?.time }
+        lastCall = (thread, now)
     }
 
     /// Follows a rename through this mount, after which the kernel moves the dentries itself.
-    package mutating func rename(_ old: Place, to new: Place, isExchange: Bool, now: Instant) {
-        renamedAt = now
+    package mutating func rename(_ old: Place, to new: Place, isExchange: Bool) {
         let (moved, replaced) = (numbers[old], numbers[new])
         if let moved { move(moved, to: new) }
         if isExchange, let replaced { move(replaced, to: old) }

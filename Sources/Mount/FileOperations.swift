@@ -131,7 +131,7 @@ extension FuseOperations {
         let exclusive = info.pointee.flags & O_EXCL != 0
         let caller = request.caller
         let created = request.attempt { (cancellation) throws(FileError) in
-            let made = try changing(parent, cancellation) {
+            let made = try inDirectory(parent, cancellation) {
                 (directory) throws(FileError) -> (OpenFile, Attributes)? in
                 try require([.write, .search], on: parent, request, cancellation)
                 // A file without a name (O_TMPFILE) comes with one that no other has.

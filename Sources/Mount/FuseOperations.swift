@@ -50,6 +50,7 @@ final class FuseOperations: Sendable {
     }
 
     func lookup(_ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>) {
+        noteCall(request)
         var isCurrent = true
         let found = request.attempt { (cancellation) throws(FileError) -> Attributes? in
             do throws(FileError) {
@@ -148,7 +149,7 @@ final class FuseOperations: Sendable {
         let caller = request.caller
         let made = request.attempt { (cancellation) throws(FileError) in
             guard let kind = FileKind(typeBits: mode) else { throw .invalid }
-            return try changing(parent, cancellation) { (directory) throws(FileError) in
+            return try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
                 let name = try self.name(name)
                 let made = try fileSystem.makeNode(
@@ -168,7 +169,7 @@ final class FuseOperations: Sendable {
     ) {
         let caller = request.caller
         let made = request.attempt { (cancellation) throws(FileError) in
-            try changing(parent, cancellation) { (directory) throws(FileError) in
+            try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
                 return try fileSystem.makeSymlink(
                     directory, try self.name(name),
@@ -184,7 +185,7 @@ final class FuseOperations: Sendable {
         _ name: UnsafePointer<CChar>
     ) {
         let linked = request.attempt { (cancellation) throws(FileError) in
-            try changing(parent, cancellation) { (directory) throws(FileError) in
+            try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
                 return try fileSystem.link(
                     inode(number), directory, try self.name(name), cancellation)
@@ -195,7 +196,7 @@ final class FuseOperations: Sendable {
 
     func unlink(_ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>) {
         let done: Void? = request.attempt { (cancellation) throws(FileError) in
-            try changing(parent, cancellation) { (directory) throws(FileError) in
+            try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
                 try fileSystem.unlink(directory, try self.name(name), cancellation)
             }
@@ -205,7 +206,7 @@ final class FuseOperations: Sendable {
 
     func rmdir(_ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>) {
         let done: Void? = request.attempt { (cancellation) throws(FileError) in
-            try changing(parent, cancellation) { (directory) throws(FileError) in
+            try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
                 try fileSystem.removeDirectory(directory, try self.name(name), cancellation)
             }
@@ -219,12 +220,13 @@ final class FuseOperations: Sendable {
         _ newParent: fuse_ino_t, _ newName: UnsafePointer<CChar>, flags: UInt32
     ) {
         let done: Void? = request.attempt { (cancellation) throws(FileError) in
+            noteCall(request)
             // The bits are those of the kernel.
             guard let bits = UInt8(exactly: flags) else { throw .invalid }
             let flags = RenameFlags(rawValue: bits)
             let (user, group) = request.caller
             let whiteout = flags.contains(.whiteout) ? Whiteout(user: user, group: group) : nil
-            try changing(parent, cancellation) { (directory) throws(FileError) in
+            try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
                 try require(name: newName, in: newParent, request, cancellation)
                 try fileSystem.rename(
@@ -234,7 +236,7 @@ final class FuseOperations: Sendable {
             let old = DirectoryNodes.Place(parent, try self.name(name))
             let new = DirectoryNodes.Place(newParent, try self.name(newName))
             nodes.withLock {
-                $0.rename(old, to: new, isExchange: flags.contains(.exchange), now: BootClock.now())
+                $0.rename(old, to: new, isExchange: flags.contains(.exchange))
             }
         }
         if done != nil { request.replyDone() }

@@ -169,13 +169,10 @@ extension FuseOperations {
         return stored == 0 && file.size > 0 && fileSystem.mayBeMapped(file.inode) ? 1 : stored
     }
 
-    /// Like `inDirectory`, for a call during which the kernel locks the directory.
-    func changing<Value>(
-        _ parent: fuse_ino_t, _ cancellation: Cancellation,
-        _ body: (InodeID) throws(FileError) -> Value
-    ) throws(FileError) -> Value {
-        nodes.withLock { $0.noteChange(in: parent, now: BootClock.now()) }
-        return try inDirectory(parent, cancellation, body)
+    /// Records a call during which the kernel may hold a directory lock or the rename mutex.
+    func noteCall(_ request: FuseRequest) {
+        let thread = fuse_req_ctx(request.raw).pointee.pid
+        nodes.withLock { $0.noteCall(by: thread, now: BootClock.now()) }
     }
 
     /// Does something with names in a directory. In one that is gone there are none; but where

@@ -20,7 +20,8 @@ import Testing
                 == directory.rawValue)
         let alias = nodes.number(ofMoved: directory, callerMayRename: true, now: .zero)
         #expect(alias != directory.rawValue && DirectoryNodes.inode(of: alias) == directory)
-        nodes.noteChange(in: 1, now: .zero)
+        nodes.noteCall(by: 10, now: .zero)
+        nodes.noteCall(by: 11, now: .zero)
         #expect(nodes.number(ofMoved: directory, callerMayRename: false, now: .zero) == alias)
         for _ in 0..<2 { nodes.add(alias, at: new) }
         _ = nodes.forget(alias, count: 1)
@@ -35,7 +36,7 @@ import Testing
         let other = InodeID(slot: 10, generation: 0)
         nodes.add(directory.rawValue, at: old)
         nodes.add(other.rawValue, at: new)
-        nodes.rename(old, to: new, isExchange: isExchange, now: .zero)
+        nodes.rename(old, to: new, isExchange: isExchange)
         #expect(nodes.number(of: directory, at: new) == directory.rawValue)
         #expect(nodes.number(of: other, at: old) == (isExchange ? other.rawValue : nil))
     }
