@@ -319,6 +319,9 @@ package struct SegmentLog: Sendable {
         var outputs = made + makeRoom(for: length, headers: headers, now)
         if phase == .ready, hasRoom(for: length, headers: headers) {
             outputs.append(.disk(writeGroup(count: count, start: start, length: length)))
+        } else if queue.isEmpty {
+            // There is no room for the mark. Postpone it, or `wakeTime` stays in the past.
+            lastGroup = now
         }
         return outputs
     }
