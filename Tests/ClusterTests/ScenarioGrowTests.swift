@@ -40,8 +40,8 @@ import Testing
         try Scenario.run("UPGRADE", program: Scenario.older ?? "") { scenario in
             let cell = scenario.cell
             cell.program = Cell.program
-            let newKey = ["key", "new", "guest", "-o", cell.folder + "/guest.key"]
-            #expect(try cell.attempt(newKey).status == 9)
+            let newSetting = ["settings", "trash-hours", "1"]
+            #expect(try cell.attempt(newSetting).status == 9)
             for server in cell.members where server != "mount" {
                 try cell.settled()
                 try cell.kill(server)
@@ -50,8 +50,9 @@ import Testing
             }
             try scenario.expectStalls(write: 5, read: 5)
             try eventually("new formats are in use") {
-                try cell.attempt(newKey).status == 0
+                try cell.attempt(newSetting).status == 0
             }
+            #expect(try cell.martlet("status").output.contains("goal 3"))
             try cell.martlet("maintenance", "start", "chunkserver-1", "--for", "1s")
             // Mounts of the older release go on with the old key.
             try cell.martlet("key", "rotate")
