@@ -97,7 +97,8 @@ extension DataPath {
             let marks = page.map { node in
                 node.state.withLock {
                     FileEnd(
-                        inode: node.inode, end: 0, truncation: $0.map.truncation,
+                        inode: node.inode, end: $0.missedAt < $0.provenAt ? 0 : 1,
+                        truncation: $0.map.truncation,
                         modified: $0.validatedChange)
                 }
             }

@@ -161,7 +161,8 @@ extension DataPath {
                 }
                 content = assemble(own, span.block, size: view.size, of: node)
                 if content == nil { blame(id, of: node) }
-                finish(id, span.block, keep: content, view.tag, of: node)
+                // Only the leader can confirm that a missing block is a hole.
+                finish(id, span.block, keep: own.isEmpty ? nil : content, view.tag, of: node)
                 if content == nil { content = try readAround(span.block, of: node, patience) }
             }
             guard let content else { continue }

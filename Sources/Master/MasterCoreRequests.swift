@@ -253,6 +253,11 @@ extension MasterCore {
 
     private func look(_ file: FileEnd, by session: SessionID) -> FileEndOutcome {
         let outcome = namespace.look(file)
+        if file.end > 0, case .done(let attributes) = outcome,
+            lead?.audit.hasLostData(attributes) == true
+        {
+            return .failed(.io)
+        }
         guard case .done(let attributes) = outcome, file.modified != .zero,
             lead?.writes.isWritten(attributes, after: file.modified, notBy: session) == true,
             let layout = try? namespace.layout(file.inode, first: 0, count: 0)

@@ -199,17 +199,30 @@ package struct RestoreAudit: Sendable {
             + batch.count { $0.finding == nil }
     }
 
+    private func firstFinding(after slot: UInt64) -> Int {
+        var (start, end) = (0, findings.count)
+        while start < end {
+            let middle = (start + end) / 2
+            if findings[middle].slot <= slot { start = middle + 1 } else { end = middle }
+        }
+        return start
+    }
+
+    /// Whether the file is known to have lost data. A missing block of it is not a hole.
+    package func hasLostData(_ file: Attributes) -> Bool {
+        guard let finding = findings[..<firstFinding(after: file.inode.slot)].last else {
+            return false
+        }
+        return finding.slot == file.inode.slot && finding.verdict == .lost
+            && finding.changed == file.changed
+    }
+
     /// One page of affected files. The first page has the cursor 0.
     package func losses(after cursor: UInt64, in namespace: Namespace) -> RestoreLosses {
         guard namespace.restoredBelow > 0 else { return RestoreLosses() }
         var page = RestoreLosses(
             lost: UInt64(counts[.lost, default: 0]), unchecked: UInt64(uncheckedCount(namespace)))
-        var (start, end) = (0, findings.count)
-        while start < end {
-            let middle = (start + end) / 2
-            if findings[middle].slot <= cursor { start = middle + 1 } else { end = middle }
-        }
-        for index in (start..<findings.count).prefix(16 * Self.stride) {
+        for index in (firstFinding(after: cursor)..<findings.count).prefix(16 * Self.stride) {
             guard page.files.count < RestoreLosses.page else { break }
             let finding = findings[index]
             page.next = index + 1 < findings.count ? UInt64(finding.slot) : nil

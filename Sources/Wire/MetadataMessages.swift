@@ -21,7 +21,9 @@ package enum MetadataQuery: Hashable, Sendable {
     case layout(InodeID, first: UInt32, count: UInt32)
     /// -> extended: for each file what it is now: `done` if it still has this truncation number,
     /// else `outdated`. It is also `outdated` if another session may have written to it since
-    /// its change time was `modified`, unless that is zero. At most `Limits.extendedFiles`
+    /// its change time was `modified`, unless that is zero. `end` is 1 if a read found a block
+    /// missing; a file that lost data in a restore then fails with `io`. At most
+    /// `Limits.extendedFiles`
     case look([FileEnd])
     /// -> opened; the leader remembers that the session has the file open (K13)
     case open(InodeID)

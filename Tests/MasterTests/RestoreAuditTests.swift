@@ -8,8 +8,8 @@ import Testing
 import Wire
 
 private final class RestoredCell {
-    private var namespace = Namespace()
-    private var audit = RestoreAudit()
+    private(set) var namespace = Namespace()
+    private(set) var audit = RestoreAudit()
     private let (server, disk) = (ServerID(rawValue: 1), DiskID(rawValue: 1))
     private let (set, incarnation) = (SetID(rawValue: 1), Incarnation(rawValue: 1))
     private var session = SessionID.none
@@ -132,6 +132,10 @@ struct RestoreAuditTests {
         for file in files[2...] { cell.change(.truncate(file, size: 100)) }
         let result = try cell.run()
         #expect(result.names == ["/patched"] && result.lost == 1)
+        let failing = try files[1...].map {
+            cell.audit.hasLostData(try cell.namespace.attributes(of: $0))
+        }
+        #expect(failing == [false, false, true])
     }
 
     @Test("Files stay unchecked while their server is too old or silent; then all are listed")
