@@ -240,6 +240,9 @@ extension Namespace {
     fileprivate func answers(
         _ query: MetadataQuery, of session: SessionID, with reply: MetadataReply
     ) -> Bool {
+        if case .open(let inode) = query, isForeignOrphan(inode, for: session) {
+            return reply == .outcome(.failed(.stale))
+        }
         do throws(FileError) {
             switch (query, reply) {
             case (.obstacle(let lock), _):
