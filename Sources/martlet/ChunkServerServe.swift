@@ -62,6 +62,10 @@ struct ChunkServerServe: ParsableCommand {
         if let host, !(1...59).contains(host.utf8.count) || host.shown != host {
             throw ValidationError("--host is a name of 1 to 59 printable characters")
         }
+        // Reports allow 300 bytes, and the number of a disk is appended to the name.
+        guard (name ?? "").utf8.count <= 296, rack.utf8.count <= 300 else {
+            throw ValidationError("--name can have 296 bytes and --rack 300; choose a shorter one")
+        }
         guard (1...365).contains(scrubDays) else {
             throw ValidationError("--scrub-days is a number of days, 1 to 365")
         }
