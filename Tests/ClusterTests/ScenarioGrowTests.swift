@@ -41,7 +41,7 @@ import Testing
             let cell = scenario.cell
             cell.program = Cell.program
             let newSetting = ["settings", "trash-hours", "1"]
-            #expect(try cell.attempt(newSetting).status == 9)
+            #expect(try cell.attempt(newSetting).errors.contains("upgrade all masters first"))
             for server in cell.members where server != "mount" {
                 try cell.settled()
                 try cell.kill(server)
@@ -81,8 +81,8 @@ import Testing
                 return false
             }
             try scenario.expectStalls(write: 3, read: 3)
-            try cell.kill(victim)
             if try !state(victim, cell).isEmpty {
+                try cell.kill(victim)
                 try cell.martlet("chunkserver", "remove", victim)
             }
             scenario.isShrunk = true

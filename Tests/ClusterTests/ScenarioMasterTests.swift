@@ -197,8 +197,11 @@ import Testing
             try eventually("changes go on") { try change(1) == 0 }
             #expect(try change(200) == 0)
             #expect(try cell.attempt(["fsck"]).status == 0)
-            let report = try cell.martlet("health").output
-            #expect(!report.contains("_DOWN"), "\(report)")
+            // Disks of this size always cause a warning.
+            let report = try cell.attempt(["health"]).output
+            #expect(
+                report.contains("MASTER_DISK_NEARLY_FULL") && !report.contains("_DOWN"), "\(report)"
+            )
         }
     }
 

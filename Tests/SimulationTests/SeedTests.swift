@@ -150,7 +150,12 @@ private func expectNoFailure(
 
     @Test("The client keeps the manual's durability and consistency guarantees")
     func promises() async throws {
-        try await expectNoFailure("promises", from: 700_000, count: 40, probes: [])
+        try await expectNoFailure(
+            "promises", from: 700_000, count: 80,
+            probes: [
+                "brokenLink", "crash", "faults", "fullCell", "loss-reported", "openFile", "replace",
+                "staleTail", "twoWriters",
+            ])
     }
 
     /// Each process has hash seeds of its own.
