@@ -48,10 +48,11 @@ final class PromisesProgram: SimProgram, @unchecked Sendable {
         return Array(bytes[..<count])
     }
 
-    /// The content of a file; nil if the name does not exist.
-    func get(_ number: Int, in directory: InodeID) throws -> [UInt8]? {
+    /// The content of a file; nil if the name does not exist. `delay` separates lookup and open.
+    func get(_ number: Int, in directory: InodeID, delay: Interval = .zero) throws -> [UInt8]? {
         do {
             let inode = try files.lookup(directory, Self.name(number)).inode
+            sleep(delay)
             let file = try files.open(inode, options: OpenOptions(read: true)).0
             defer { files.release(file) }
             return try read(file)

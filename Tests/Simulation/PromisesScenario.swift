@@ -382,7 +382,7 @@ final class PromisesScenario: Scenario, WorldObserver, @unchecked Sendable {
     }
 
     private func openWhileReplaced() {
-        // In the root, no directory lease or delegation hides the race.
+        // The root is never delegated.
         directory = .root
         perform(writer) { [self] _ in try put(0) }
         for thread in 1...2 {
@@ -396,15 +396,17 @@ final class PromisesScenario: Scenario, WorldObserver, @unchecked Sendable {
         }
         perform(observer) { [self] program in
             // A lookup from a lease can be stale once; the kernel then repeats the path walk.
-            var retries = 0
-            for _ in 0..<100 {
+            var wasStale = false
+            for _ in 0..<30 {
                 do {
-                    expect(
-                        try program.get(0, in: .root) == Program.content(0), "replaced",
-                        "a partial version")
-                } catch FileError.stale { retries += 1 }
+                    let found = try program.get(0, in: .root, delay: .milliseconds(10))
+                    expect(found == Program.content(0), "replaced", "a partial version")
+                    wasStale = false
+                } catch FileError.stale {
+                    expect(!wasStale, "replaced", "two opens in a row were stale")
+                    wasStale = true
+                }
             }
-            expect(retries <= 1, "replaced", "\(retries) opens were stale")
         }
     }
 
