@@ -19,6 +19,8 @@ struct Departures: Sendable {
     /// Disks that are remembered.
     private static let bound = 4_096
     private var times: [DiskID: Timestamp] = [:]
+    /// The most members that a set had before one of them left.
+    private(set) var widestMembership = 0
 
     /// Looks at a command before it is applied.
     mutating func note(_ command: Command, _ state: Namespace) {
@@ -27,6 +29,7 @@ struct Departures: Sendable {
         else { return }
         for disk in next.members { times[disk] = nil }
         guard next.members.count < old.members.count else { return }
+        widestMembership = max(widestMembership, old.members.count)
         if times.count > Self.bound { times = [:] }
         for disk in old.members where !next.members.contains(disk) && times[disk] == nil {
             times[disk] = command.time
@@ -51,6 +54,8 @@ extension MasterCore {
     func caution(against change: Change) -> Outcome? {
         guard case .operate(let operation) = change else { return nil }
         if let refusal = refusal(ofFormat: operation) { return refusal }
+        // The leader seeds the policy right after it has raised the format.
+        if operation.format >= CellFacts.policyFormat, !namespace.policy.isSeeded { return .retry }
         let gone: [ServerID] =
             switch operation {
             case .removeServer(let server): [server]
@@ -80,7 +85,7 @@ extension MasterCore {
                 !disks.contains { $0.id == member } && isUsable(member)
                     && replica(state.id, member).map { !$0.hasRot } ?? false
             }
-            guard there < configuration.goal else { return false }
+            guard there < goal else { return false }
             return !isHeard
                 || disks.contains { disk in
                     current.members.contains(disk.id)
@@ -96,7 +101,7 @@ extension MasterCore {
         let records = namespace.serverRecords
         let lost = records.first { old in
             guard let state = lead.server(old.id), !state.isUp,
-                silence(of: old.id).length >= configuration.repairDelay,
+                silence(of: old.id).length >= initialRepairDelay,
                 records.contains(where: { isUp($0.id) && $0.hasPlace(of: old) }),
                 !holdsCopy(old.id)
             else { return false }

@@ -51,6 +51,9 @@ struct ServerState: Sendable {
     var askedIn: UInt64 = 0
     /// It has told of all its sets since then.
     var hasReportedAll = false
+    /// The last set whose configuration it was sent. The next page starts after it, so that sets
+    /// that cannot start do not crowd out the others.
+    var lastConfigured = SetID(rawValue: 0)
 
     init(id: ServerID) { self.id = id }
 
@@ -69,6 +72,13 @@ struct ServerState: Sendable {
             disks.insert(report, at: index)
             isRefused = false
         }
+    }
+
+    /// Whether to request all sets again. A request restarts a full report of many pages, so it is
+    /// repeated only rarely once it has answered a report.
+    func mayAskForAll(_ now: Instant) -> Bool {
+        guard let asked, askedIn > 0 else { return true }
+        return hasReportedAll && now - asked >= Limits.evictionGrace
     }
 
     /// Whether something later of the disk was heard: of a later run, or a later report of this.
@@ -125,9 +135,8 @@ extension Leadership {
 }
 
 extension MasterCore {
-    /// Orders of one message.
-    private static let dropsPerMessage = 128
-    private static let cutsPerMessage = 1_024
+    /// A round visits every set. With more sets than this, reports wait for the periodic round.
+    private static let promptSets = 1_024
 
     mutating func receiveReport(_ frame: Frame, from server: ServerID) {
         let report: ServerReport
@@ -161,12 +170,12 @@ extension MasterCore {
         note(report, number: frame.request)
         for set in report.sets { note(set, report) }
         confirm(report)
-        lead?.isDirty = true
+        if lead?.sets.states.count ?? 0 <= Self.promptSets { lead?.isDirty = true }
         lead?.update(server) { state in
             state.report = frame.request
             state.fences = report.fences
             if state.askedIn > 0, frame.request > state.askedIn,
-                report.sets.count < Limits.reportedSets
+                report.sets.count < ServerReport.fullPage
             {
                 state.hasReportedAll = true
             }
@@ -310,6 +319,9 @@ extension MasterCore {
             lead?.update(server) { state in
                 state.toldFences = orders.fences.version
                 state.report = 0
+                if let last = orders.configurations.last {
+                    state.lastConfigured = last.configuration.set
+                }
                 guard orders.wantsAllSets else { return }
                 state.asked = now
                 if state.askedIn == 0 { state.askedIn = report }
@@ -321,32 +333,34 @@ extension MasterCore {
         var orders = ServerOrders(
             isLeader: true, leader: configuration.id, wantsAllSets: false, configurations: [],
             drops: [], cuts: [], masters: located)
-        let asked = lead?.server(server)?.asked
-        let mayAsk = asked.map { time.now - $0 >= Limits.serverHeartbeat } ?? true
+        let mayAsk = lead?.server(server)?.mayAskForAll(time.now) ?? true
         if lead?.server(server)?.askedIn == 0, namespace.heldCount > 0 {
             orders.wantsAllSets = true
         }
+        let disks = namespace.diskRecords.filter { $0.server == server }.map(\.id)
+        var outdated: [SetID] = []
         for state in lead?.sets.states ?? [] where !state.isFrozen {
             let configuration = state.record.configuration
-            for disk in configuration.members where namespace.disk(disk)?.server == server {
+            for disk in configuration.members where disks.contains(disk) {
                 let replica = replica(configuration.set, disk)
                 if replica == nil, mayAsk { orders.wantsAllSets = true }
-                guard replica?.epoch != configuration.epoch,
-                    orders.configurations.last?.configuration != configuration,
-                    orders.configurations.count < Limits.reportedSets,
-                    let view = namespace.setView(configuration.set, isUp: isUp)
-                else { continue }
-                orders.configurations.append(view)
+                if replica?.epoch != configuration.epoch, outdated.last != state.id {
+                    outdated.append(state.id)
+                }
             }
         }
+        let last = lead?.server(server)?.lastConfigured ?? SetID(rawValue: 0)
+        let rotated = outdated.filter { $0 > last } + outdated.filter { $0 <= last }
+        orders.configurations = rotated.lazy.compactMap { namespace.setView($0, isUp: isUp) }
+            .prefix(fitting: ServerOrders.bytesPerList)
         orders.isRemoved = namespace.hasRemoved(server)
-        orders.drops = pendingDrops(of: server, limit: Self.dropsPerMessage)
-        orders.cuts = pendingCuts(of: server, limit: Self.cutsPerMessage)
+        orders.drops = pendingDrops(of: server, limit: ServerOrders.dropsPerPage)
+        orders.cuts = pendingCuts(of: server, limit: ServerOrders.cutsPerPage)
         orders.ends = namespace.owedEnds(
-            through: lead?.server(server)?.fences ?? 0, limit: Self.cutsPerMessage
+            through: lead?.server(server)?.fences ?? 0, limit: ServerOrders.cutsPerPage
         ) { isOrdered($0, from: server) }
-        orders.fills = fillOrders(for: server)
-        orders.discards = discardOrders(for: server)
+        orders.fills = fillOrders(for: server).prefix(fitting: ServerOrders.bytesPerList)
+        orders.discards = discardOrders(for: server).prefix(fitting: ServerOrders.bytesPerList)
         orders.scrub = namespace.scrubOrder(of: server)
         let version = namespace.fenceVersion
         let isNews = lead?.server(server)?.fences != version

@@ -2,12 +2,11 @@
 // operation; the table that libfuse gets is in FuseTable.swift, files are in FileOperations.swift,
 // directories in DirectoryOperations.swift.
 //
-// What is not here is the kernel's: permission checks (default_permissions), umask, locks, access,
-// lseek, fsyncdir (a reply to a change is durable already).
+// The kernel checks permissions (default_permissions).
 //
 // Invariants:
-//  1. Node numbers of the kernel are inode ids; 1 is the directory that is mounted. Inode ids are
-//     never reissued (S8), so a forget needs nothing and an old handle finds nobody else's file.
+//  1. Node numbers of the kernel are inode ids or their aliases (DirectoryNodes.swift); 1 is the
+//     mounted directory. Inode ids are never reissued (S8), so an old handle finds no other file.
 //  2. The kernel keeps attributes and names of directories for a tick (decision 0004), and pages of
 //     open files until it hears that somebody else changed them (KernelMemory.swift).
 
@@ -15,6 +14,7 @@ import Base
 import CFuse
 import Client
 import Glibc
+import Synchronization
 import Wire
 
 /// The operations of one mounted cell.
@@ -25,6 +25,7 @@ final class FuseOperations: Sendable {
     let buffers = BufferPool()
     let pages = KernelPages()
     let directories = KnownDirectories()
+    let nodes = Mutex(DirectoryNodes())
     let races = LostRaces()
     let options: SystemOptions
     /// Root of this host is nobody (SquashedRoot.swift).
@@ -38,7 +39,7 @@ final class FuseOperations: Sendable {
     }
 
     func inode(_ number: fuse_ino_t) -> InodeID {
-        number == UInt64(FUSE_ROOT_ID) ? root : InodeID(rawValue: number)
+        number == UInt64(FUSE_ROOT_ID) ? root : DirectoryNodes.inode(of: number)
     }
 
     /// The bytes of a name; longer ones than the cell has never leave this machine.
@@ -49,33 +50,51 @@ final class FuseOperations: Sendable {
     }
 
     func lookup(_ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>) {
+        noteCall(request)
+        var isCurrent = true
         let found = request.attempt { (cancellation) throws(FileError) -> Attributes? in
             do throws(FileError) {
                 return try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                     let name = try self.name(name)
                     try require(.search, on: parent, request, cancellation)
-                    let found = try fileSystem.lookup(directory, name, cancellation)
-                    directories.note(found, directory, name)
-                    return found
+                    let found = try fileSystem.lookupName(directory, name, cancellation)
+                    directories.note(found.attributes, directory, name)
+                    isCurrent = found.isCurrent
+                    return found.attributes
                 }
             } catch {
                 guard error == .notFound else { throw error }
                 return nil
             }
         }
-        if let found { reply(request, found, in: parent) }
+        if let found { reply(request, found, named: name, in: parent, isCurrent: isCurrent) }
     }
-    private func reply(_ request: FuseRequest, _ entry: Attributes?, in parent: fuse_ino_t) {
-        fileSystem.telling(inode(parent)) { request.reply(entry: entry, belief: $0) }
+
+    /// Answers with the inode of a name, or with its absence. Unless `isCurrent`, the kernel
+    /// fetches the attributes before it uses them; it does not lock the parent then.
+    private func reply(
+        _ request: FuseRequest, _ found: Attributes?, named name: UnsafePointer<CChar>,
+        in parent: fuse_ino_t, isCurrent: Bool = true
+    ) {
+        let number = found.flatMap {
+            retain($0, at: try? .init(parent, self.name(name)), for: request)
+        }
+        telling(parent) { belief in
+            guard found != nil || belief != nil else { return request.fail(.notFound) }
+            var entry = fuse_entry_param(found, belief: belief)
+            entry.ino = number ?? 0
+            if !isCurrent { entry.attr_timeout = 0 }
+            request.reply(entry: entry)
+        }
     }
 
     func getattr(_ request: FuseRequest, _ number: fuse_ino_t) {
         let found = request.attempt { (cancellation) throws(FileError) in
             let found = try attributes(number, cancellation)
-            return (found, fileSystem.storedBytes(of: found, cancellation))
+            return (found, storedBytes(of: found, cancellation))
         }
         if let (found, stored) = found {
-            fileSystem.telling(inode(number)) {
+            telling(number) {
                 request.reply(found, stored: stored, belief: $0)
             }
         }
@@ -110,7 +129,7 @@ final class FuseOperations: Sendable {
         if let changed {
             directories.note(changed)
             let stored = fileSystem.storedBytes(of: changed)
-            fileSystem.telling(inode(number)) {
+            telling(number) {
                 request.reply(changed, stored: stored, belief: $0)
             }
         }
@@ -141,7 +160,7 @@ final class FuseOperations: Sendable {
                 return made
             }
         }
-        if let made { reply(request, made, in: parent) }
+        if let made { reply(request, made, named: name, in: parent) }
     }
 
     func symlink(
@@ -158,7 +177,7 @@ final class FuseOperations: Sendable {
                     user: caller.user, group: caller.group, cancellation)
             }
         }
-        if let made { reply(request, made, in: parent) }
+        if let made { reply(request, made, named: name, in: parent) }
     }
 
     func link(
@@ -172,7 +191,7 @@ final class FuseOperations: Sendable {
                     inode(number), directory, try self.name(name), cancellation)
             }
         }
-        if let linked { reply(request, linked, in: parent) }
+        if let linked { reply(request, linked, named: name, in: parent) }
     }
 
     func unlink(_ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>) {
@@ -201,6 +220,7 @@ final class FuseOperations: Sendable {
         _ newParent: fuse_ino_t, _ newName: UnsafePointer<CChar>, flags: UInt32
     ) {
         let done: Void? = request.attempt { (cancellation) throws(FileError) in
+            noteCall(request)
             // The bits are those of the kernel.
             guard let bits = UInt8(exactly: flags) else { throw .invalid }
             let flags = RenameFlags(rawValue: bits)
@@ -212,6 +232,11 @@ final class FuseOperations: Sendable {
                 try fileSystem.rename(
                     directory, try self.name(name), inode(newParent), try self.name(newName),
                     flags: flags, whiteout: whiteout, cancellation)
+            }
+            let old = DirectoryNodes.Place(parent, try self.name(name))
+            let new = DirectoryNodes.Place(newParent, try self.name(newName))
+            nodes.withLock {
+                $0.rename(old, to: new, isExchange: flags.contains(.exchange))
             }
         }
         if done != nil { request.replyDone() }
@@ -264,6 +289,8 @@ extension FuseOperations {
                 return try fileSystem.extendedAttribute(
                     inode(number), try check(name), cancellation)
             } catch {
+                // A removed directory keeps its last attributes, without extended ones.
+                if error == .stale, directories.find(inode(number)) != nil { throw .noAttribute }
                 // `ls -l` asks for the label of each file, until it hears that there are none.
                 let isLabel = strcmp(name, "security.selinux") == 0
                 throw isLabel && error == .noAttribute ? .notSupported : error
@@ -309,6 +336,8 @@ extension FuseOperations {
                 flags: wanted, cancellation)
             guard isAccessList(name) else { return }
             let file = try attributes(number, cancellation)
+            // A default ACL does not change the mode.
+            guard strcmp(name, "system.posix_acl_access") == 0 else { return }
             // Who is not in the group must not give its rights to others.
             let isPrivileged = request.caller.user == 0 || request.isMember(of: file.group)
             if file.mode & 0o2000 != 0, !isPrivileged {

@@ -22,7 +22,10 @@ extension ReplicasScenario {
         /// Of the masters, as in production unless a scenario is about it.
         var aloneTime = Interval.seconds(60)
         var snapshotEntries = Limits.snapshotEntries
+        var spaceHeadroom: UInt64 = 8 << 20
         var grayPause = Interval.milliseconds(250)
+        /// Appended to the host names of chunk servers.
+        var domain = ""
         var scrub: ScrubConfiguration
         var cleaner: CleanerConfiguration
 
@@ -72,7 +75,7 @@ extension ReplicasScenario {
                         seed: UInt64(node.run) << 8 | UInt64(place), segmentSize: masterSegment,
                         repairDelay: sizes.repairDelay, trashTime: sizes.trashTime,
                         grayPause: sizes.grayPause, aloneTime: sizes.aloneTime,
-                        snapshotEntries: sizes.snapshotEntries))
+                        snapshotEntries: sizes.snapshotEntries, spaceHeadroom: sizes.spaceHeadroom))
             }
         }
     }
@@ -84,7 +87,8 @@ extension ReplicasScenario {
         let disk = DiskID(rawValue: UInt64(1 + number))
         let configuration = ChunkServerConfiguration(
             cell: cell, server: id, disk: disk, name: "cs\(number)", rack: "",
-            address: PeerAddress(network: "c\(number)", socket: "", machine: "host\(number)"),
+            address: PeerAddress(
+                network: "c\(number)" + sizes.domain, socket: "", machine: "host\(number)"),
             masters: (1...masters).map { MasterID(rawValue: UInt16($0)) },
             segmentSize: sizes.segment, checkpointInterval: sizes.checkpoint, scrub: sizes.scrub,
             cleaner: sizes.cleaner, index: IndexConfiguration(openGroups: 1, openPages: 2))

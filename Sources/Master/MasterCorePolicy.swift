@@ -1,0 +1,101 @@
+// The replicated cell policy as a master uses and seeds it (decision 0037).
+//
+// Invariant: until an operator confirms the goal, it is at least the number of replicas that the
+// existing data had. An upgrade or a restore therefore never removes a replica.
+
+import Base
+import Namespace
+import Node
+import Wire
+
+/// A master option that only seeds the cell policy.
+package enum SeedOption: Hashable, Sendable {
+    case goal, trashHours, repairDelay
+}
+
+extension MasterCore {
+    /// Replicas per chunk.
+    var goal: Int {
+        let policy = namespace.policy
+        if policy.isGoalConfirmed { return Int(policy.goal) }
+        return max(policy.isSeeded ? Int(policy.goal) : configuration.goal, lead?.inferredGoal ?? 1)
+    }
+    var trashTime: Interval {
+        namespace.policy.isSeeded ? namespace.policy.trashTime : configuration.trashTime
+    }
+    var initialRepairDelay: Interval {
+        namespace.policy.isSeeded ? namespace.policy.initialRepairDelay : configuration.repairDelay
+    }
+    /// The policy in force, which follows the leader's options until it is seeded.
+    var effectivePolicy: CellPolicy {
+        var policy = namespace.policy
+        policy.goal = UInt8(goal)
+        policy.trashTime = trashTime
+        policy.initialRepairDelay = initialRepairDelay
+        return policy
+    }
+
+    /// Runs before every round, so that repair never acts on a goal that is too low.
+    mutating func seedPolicy() {
+        inferGoal()
+        guard namespace.format >= CellFacts.policyFormat, lead?.isSeeding == false else { return }
+        let seed = goal > namespace.policy.goal ? Command.Action.seedPolicy(effectivePolicy) : nil
+        for action in [seed, namespace.rootOwnerCommand].compactMap({ $0 }) {
+            lead?.isSeeding = true
+            submit(action, for: .seed)
+        }
+    }
+
+    /// Finds the largest number of members that a set is known to have had. Replica reports count
+    /// too: if a host is down during the upgrade, its disks may be the only record of the full
+    /// membership.
+    mutating func inferGoal() {
+        guard !namespace.policy.isGoalConfirmed, var widest = lead?.inferredGoal else { return }
+        for replica in (lead?.replicas ?? [:]).values where replica.report.members.count > widest {
+            if reflectsGoal(replica.report) { widest = replica.report.members.count }
+        }
+        if !namespace.policy.isSeeded {
+            widest = max(widest, departures.widestMembership)
+            for set in namespace.setRecords.map(\.configuration) {
+                widest = max(widest, Int(set.minMembers), set.members.count)
+            }
+        }
+        lead?.inferredGoal = min(widest, Limits.members)
+    }
+
+    /// Whether the membership in a report is evidence of the goal.
+    private func reflectsGoal(_ report: SetReport) -> Bool {
+        // An empty stray replica may date from before an operator lowered the goal.
+        guard let set = namespace.set(report.set),
+            report.epoch >= set.configuration.epoch || report.prepared > .none
+        else { return false }
+        if report.members.count > 2 || namespace.isHeld(report.set) { return true }
+        // A move at goal 1 has two members for one epoch, and does not set `memberLeft`.
+        return set.memberLeft > .zero && !set.configuration.members.contains(report.disk)
+    }
+
+    /// Warns once about each option of this master that the policy overrides.
+    mutating func warnAboutIgnoredOptions() {
+        for option in uncheckedOptions where namespace.policy.isSeeded {
+            let (name, given, actual): (String, UInt32, UInt32) =
+                switch option {
+                case .goal: ("goal", UInt32(configuration.goal), UInt32(goal))
+                case .trashHours:
+                    (
+                        "trash-hours", configuration.trashTime.wholeSeconds / 3_600,
+                        trashTime.wholeSeconds / 3_600
+                    )
+                case .repairDelay:
+                    (
+                        "repair-delay", configuration.repairDelay.wholeSeconds,
+                        repairDelay.wholeSeconds
+                    )
+                }
+            guard given != actual else { continue }
+            uncheckedOptions.removeAll { $0 == option }
+            report(
+                "warning: --\(name) \(given) is ignored because the cell's setting is \(actual); "
+                    + "change it with martlet settings \(name) \(given)")
+        }
+    }
+}
