@@ -118,8 +118,17 @@ final class FuseOperations: Sendable {
         let size = isSet(FUSE_SET_ATTR_SIZE) ? UInt64(wanted.pointee.st_size) : nil
         let changed = request.attempt { (cancellation) throws(FileError) in
             try require(changes, of: number, request, cancellation)
-            let changed = try fileSystem.setAttributes(
-                inode(number), changes, size: size, cancellation)
+            let changed = try unlessRemoved(number, request) { () throws(FileError) in
+                try fileSystem.setAttributes(inode(number), changes, size: size, cancellation)
+            } removed: { last in
+                var changed = last
+                changed.mode = changes.mode ?? last.mode
+                changed.user = changes.user ?? last.user
+                changed.group = changes.group ?? last.group
+                if case .at(let time)? = changes.accessed { changed.accessed = time }
+                if case .at(let time)? = changes.modified { changed.modified = time }
+                return changed
+            }
             guard size != nil, changes.mode == nil, changed.mode & 0o2000 != 0 else {
                 return changed
             }
@@ -310,7 +319,12 @@ extension FuseOperations {
     func listxattr(_ request: FuseRequest, _ number: fuse_ino_t, _ room: Int) {
         let isPrivileged = request.caller.user == 0 && !squashesRoot
         let names = request.attempt { (cancellation) throws(FileError) in
-            try fileSystem.extendedAttributes(inode(number), cancellation).filter {
+            let names = try unlessRemoved(number, request) { () throws(FileError) in
+                try fileSystem.extendedAttributes(inode(number), cancellation)
+            } removed: { _ in
+                []
+            }
+            return names.filter {
                 // As xattr(7) has it: others do not even see these.
                 isPrivileged || !$0.starts(with: "trusted.".utf8)
             }
@@ -331,10 +345,14 @@ extension FuseOperations {
             if flags & MARTLET_XATTR_REPLACE != 0 { wanted.insert(.replace) }
             if isAccessList(name) { try requireOwner(of: number, request, cancellation) }
             try require(.write, on: number, request, cancellation)
-            try fileSystem.setExtendedAttribute(
-                inode(number), try check(name), Array(value),
-                flags: wanted, cancellation)
-            guard isAccessList(name) else { return }
+            let isStored = try unlessRemoved(number, request) { () throws(FileError) in
+                try fileSystem.setExtendedAttribute(
+                    inode(number), try check(name), Array(value), flags: wanted, cancellation)
+                return true
+            } removed: { _ in
+                false
+            }
+            guard isStored, isAccessList(name) else { return }
             let file = try attributes(number, cancellation)
             // A default ACL does not change the mode.
             guard strcmp(name, "system.posix_acl_access") == 0 else { return }
@@ -355,8 +373,10 @@ extension FuseOperations {
         let done: Void? = request.attempt { (cancellation) throws(FileError) in
             if isAccessList(name) { try requireOwner(of: number, request, cancellation) }
             try require(.write, on: number, request, cancellation)
-            try fileSystem.removeExtendedAttribute(
-                inode(number), try check(name), cancellation)
+            try unlessRemoved(number, request) { () throws(FileError) in
+                try fileSystem.removeExtendedAttribute(inode(number), try check(name), cancellation)
+            } removed: { _ in
+            }
             if isAccessList(name) { _ = try attributes(number, cancellation) }
         }
         if done != nil { request.replyDone() }

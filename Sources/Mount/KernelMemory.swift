@@ -91,7 +91,7 @@ final class KnownDirectories: Sendable {
     }
 }
 
-/// Callers whose CREATE found a file of somebody else. The kernel looks again once, and checks.
+/// Callers that got ESTALE because another client changed a name. The kernel looks again once.
 final class LostRaces: Sendable {
     private struct Race: Hashable {
         let thread: pid_t
@@ -195,6 +195,27 @@ extension FuseOperations {
                 throw .stale
             }
             throw .notFound
+        }
+    }
+
+    /// Runs a call on an inode. If it is a directory that another client has removed, `removed`
+    /// answers from its last attributes: a local file system also accepts the call.
+    func unlessRemoved<Value>(
+        _ number: fuse_ino_t, _ request: FuseRequest, _ body: () throws(FileError) -> Value,
+        removed: (Attributes) -> Value
+    ) throws(FileError) -> Value {
+        let asked = KnownDirectories.now()
+        do throws(FileError) {
+            return try body()
+        } catch {
+            guard error == .stale, var known = directories.find(inode(number)) else { throw error }
+            // The caller may have used a cached name. The kernel repeats the path walk only once.
+            if directories.isTrusted(known, asked), races.isFirst(request, known.parent, known.name)
+            {
+                throw error
+            }
+            known.attributes.links = 0
+            return removed(known.attributes)
         }
     }
 
