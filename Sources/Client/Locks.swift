@@ -155,6 +155,11 @@ final class LockKeeper: Sendable {
         }
     }
 
+    /// Whether the owner of `lock` may hold a lock of that flavour on the file.
+    func holds(_ lock: FileLock) -> Bool {
+        state.withLock { $0.grips[lock.inode]?.contains { $0.isOf(lock) } ?? false }
+    }
+
     /// True: the kernel's pages of the file may be older than the lock.
     func lock(
         _ wish: FileLock, through file: OpenFile, waits: Bool, _ patience: () -> Patience
@@ -165,6 +170,10 @@ final class LockKeeper: Sendable {
         let grip = Grip(
             file: ObjectIdentifier(file), node: node, session: node.session,
             flavour: wish.flavour, owner: wish.owner)
+        // A shared lock can replace an exclusive one, which lets other clients read the range.
+        if !wish.isExclusive, holds(wish), !data.local.serves(node.inode) {
+            try data.settle(node, patience())
+        }
         let isNew = try state.wait(patience()) { state -> Bool? in
             // What is being given back must not take the new lock with it.
             let isOwed = { (debt: Debt) in
@@ -461,6 +470,11 @@ extension FileSystem {
         _ wish: FileLock, through file: OpenFile, waits: Bool, _ cancellation: Cancellation
     ) throws(FileError) -> Bool {
         try locks.lock(wish, through: file, waits: waits) { patience(cancellation) }
+    }
+    /// Whether dirty mapped pages may exist that other clients must see once the owner of `lock`
+    /// releases or downgrades it.
+    package func mayHaveMappedWrites(under lock: FileLock) -> Bool {
+        mayBeMapped(lock.inode) && locks.holds(lock) && !local.serves(lock.inode)
     }
     /// Gives a range back.
     package func unlock(

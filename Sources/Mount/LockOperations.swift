@@ -78,7 +78,13 @@ extension FuseOperations {
         lock(request, info, wish, waits: operation & LOCK_NB == 0)
     }
 
+    /// The kernel does not write dirty mapped pages before it releases or downgrades a lock.
+    private func writeMappedPages(under lock: FileLock) {
+        if fileSystem.mayHaveMappedWrites(under: lock) { pages.drop(lock.inode) }
+    }
+
     private func unlock(_ request: FuseRequest, _ range: FileLock) {
+        writeMappedPages(under: range)
         let done: Void? = request.attempt { (cancellation) throws(FileError) in
             try fileSystem.unlock(range, cancellation)
         }
@@ -93,6 +99,7 @@ extension FuseOperations {
         let count = isPatient ? waits.add(1, ordering: .relaxed).newValue : 0
         defer { if isPatient { waits.subtract(1, ordering: .relaxed) } }
         guard count <= ReaderPool.lockWaits else { return request.fail(.noLocks) }
+        if !wish.isExclusive { writeMappedPages(under: wish) }
         let isNews = request.attempt(.untilSignal) { (cancellation) throws(FileError) in
             try fileSystem.lock(
                 wish, through: FileHandle.of(info).file, waits: isPatient, cancellation)
