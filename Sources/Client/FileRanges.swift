@@ -37,6 +37,7 @@ extension FileSystem {
         let patience = patience(cancellation)
         // What is not on its way yet may have no place.
         try data.settle(file.node, patience)
+        try orderOverwrite(through: file, at: range.lowerBound, isPunch: true, patience)
         let end = min(range.upperBound, file.node.state.withLock { $0.size })
         let chunk = UInt64(Limits.chunk)
         var offset = range.lowerBound

@@ -28,6 +28,7 @@ package final class FileSystem: Sendable {
     let accesses: AccessTimes
     let storedSizes = StoredSizes()
     let references = InodeReferences()
+    let closes = CloseLog()
     let reporter: Reporter
     /// Threads that lend to the kernel.
     let lenders = Mutex(0)

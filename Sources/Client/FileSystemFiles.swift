@@ -91,10 +91,8 @@ extension FileSystem {
                 let opened = try local.outside(patience) {
                     () throws(FileError) -> (OpenFile, Attributes)? in
                     if local.serves(inode) { return nil }
-                    // The right to append already orders the writes of an append-only handle.
-                    let isWriter = options.write && (options.read || !options.append)
                     let (attributes, layout) = try metadata.open(
-                        inode, forWriting: isWriter, session: session, patience)
+                        inode, forWriting: options.write, session: session, patience)
                     return handle(attributes, layout, options, session, isLocal: false)
                 }
                 if let opened { return opened }
@@ -206,13 +204,34 @@ extension FileSystem {
     func prepareWrite(through file: OpenFile, at start: UInt64, _ patience: Patience)
         throws(FileError)
     {
+        if start > file.node.state.withLock({ $0.size }) {
+            try prepareGap(in: file.node, upTo: start, patience)
+        }
+        try orderOverwrite(through: file, at: start, isPunch: false, patience)
+    }
+
+    /// Makes closed files durable before a descriptor destroys durable content (K19). After its
+    /// first overwrite, only closes in the file's own directory delay a write. Otherwise every
+    /// write of a database would wait for the files of unrelated programs.
+    func orderOverwrite(
+        through file: OpenFile, at start: UInt64, isPunch: Bool, _ patience: Patience
+    ) throws(FileError) {
         let (size, stored) = file.node.state.withLock { ($0.size, $0.attributes.size) }
-        if start > size { return try prepareGap(in: file.node, upTo: start, patience) }
-        guard start < stored, !file.hasOverwritten.load(ordering: .relaxed) else { return }
+        guard start < size else { return }
+        if let ordered = file.ordered.withLock({ $0 }),
+            closes.last(in: isPunch ? nil : ordered.directory) <= ordered.close
+        {
+            return
+        }
+        // After `fsync`, content is durable before the masters know its size.
+        guard start < stored || local.isEndOpen(of: file.inode, isLonger: true) else { return }
+        let close = closes.last()
         try data.settleClosedFiles(before: file.inode, patience)
         // Data does not pass through the journal, so it could overtake the sizes.
         try local.confirm(patience)
-        file.hasOverwritten.store(true, ordering: .relaxed)
+        // The root is never delegated, so no close is recorded for it.
+        let directory = local.home(of: file.inode) ?? data.names.parent(of: file.inode) ?? .root
+        file.ordered.withLock { $0 = (close, directory) }
     }
 
     /// Ensures that the range from the end of the file to `end` reads as zeros once the file
@@ -286,14 +305,21 @@ extension FileSystem {
         }
         try tellFailures(file)
     }
-    private func tellFailures(_ file: OpenFile) throws(FileError) {
+    /// `isClose`: the caller may be closing an inherited or duplicated descriptor, and ignore the
+    /// result. The error therefore remains for the writer until `write` or `fsync` has returned it.
+    private func tellFailures(_ file: OpenFile, isClose: Bool = false) throws(FileError) {
         let node = file.node
         let (failures, failure) = node.state.withLock { $0.tellFailures() }
         let isNews = file.told.withLock { told in
-            defer { told = (failures, failures) }
+            let remains = isClose && file.options.write && told.write < failures
+            defer { if !remains { told = (failures, failures) } }
             return told.flush < failures
         }
-        if isNews, let failure { throw failure }
+        if isNews, let failure {
+            // A shell ignores the result of `close` after a redirection.
+            if isClose, failure == .noSpace { data.losses.failNextSync(failure) }
+            throw failure
+        }
         if locks.hasLost(file) { throw .io }
     }
     /// fsync; as `flush`, but that the masters may find size and mtime only when this client dies.
@@ -351,8 +377,14 @@ extension FileSystem {
         _ file: OpenFile, by owner: UInt64, _ cancellation: Cancellation? = nil
     ) throws(FileError) {
         defer { locks.flushed(file, owner: owner) }
-        if deferWrites(of: file) { return try tellFailures(file) }
-        try flush(file, cancellation)
+        // A barrier that sees the number must also see the deferred writes.
+        defer {
+            if file.options.write, let home = local.home(of: file.inode) { closes.record(in: home) }
+        }
+        if !deferWrites(of: file), !file.node.state.withLock({ $0.buffer.isClean }) {
+            try data.settle(file.node, patience(cancellation))
+        }
+        try tellFailures(file, isClose: true)
     }
 
     /// Writes are deferred only if no other client can see the file, the leader has granted space

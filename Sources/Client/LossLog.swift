@@ -33,6 +33,13 @@ final class LossLog: Sendable {
         DataPath.log.error("\(names.path(of: inode)): inode \(inode): \(description)")
     }
 
+    /// Makes the next sync of the mount repeat an error that a descriptor has reported.
+    func failNextSync(_ error: FileError) {
+        state.withLock { state in
+            if !state.failsSync { (state.failsSync, state.error) = (true, error) }
+        }
+    }
+
     func record(_ inode: InodeID, _ error: FileError, _ description: String) {
         log(inode, description)
         let (path, parent) = (names.path(of: inode), names.parent(of: inode))

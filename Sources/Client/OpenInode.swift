@@ -285,8 +285,8 @@ package final class OpenFile: Sendable {
     /// How many errors of the file this handle was told at flush or sync (K6), and by write.
     let told: Mutex<(flush: UInt64, write: UInt64)>
     let habit = Mutex(ReadAhead())
-    /// The handle has overwritten stored content (K19).
-    let hasOverwritten = Atomic<Bool>(false)
+    /// The last close that its overwrites follow, and the file's directory at that time (K19).
+    let ordered = Mutex<(close: UInt64, directory: InodeID)?>(nil)
     /// The client's core counts it, not the leader.
     let isLocal: Bool
 

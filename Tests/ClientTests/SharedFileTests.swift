@@ -143,6 +143,22 @@ extension FakeCell {
         two.close()
     }
 
+    @Test("Closing an inherited descriptor does not hide a loss from the writer (K6)")
+    func lossAfterForeignClose() throws {
+        let cell = try FakeCell()
+        let client = try cell.client()
+        let file = try client.make("a")
+        cell.setFaults { $0.write = { _ in .noSpace } }
+        try client.write(file, [1], at: 0)
+        #expect(throws: FileError.noSpace) { try client.close(file, by: 1) }
+        #expect(throws: FileError.noSpace) { try client.close(file, by: 2) }
+        #expect(throws: FileError.noSpace) { try client.sync(file) }
+        try client.close(file, by: 2)
+        #expect(throws: FileError.noSpace) { try client.syncAll() }
+        try client.syncAll()
+        client.close()
+    }
+
     @Test("Clients that append in turns lose nothing, synced or not, and one alone asks once (K7)")
     func appendingInTurns() throws {
         let cell = try FakeCell()
