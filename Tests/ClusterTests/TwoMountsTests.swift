@@ -255,6 +255,53 @@ import Testing
             """)
     }
 
+    @Test("An open directory that another mount has removed accepts changes of attributes")
+    func removedDirectory() throws {
+        try run(
+            """
+            os.mkdir(a + '/d'); held = os.open(b + '/d', os.O_RDONLY)
+            os.rmdir(a + '/d'); time.sleep(0.1)
+            os.chmod(held, 0o700); os.utime(held, (1, 2)); os.setxattr(held, 'user.a', b'1')
+            os.removexattr(held, 'user.a')
+            assert os.listxattr(held) == []
+            status = os.stat(held)
+            assert (status.st_mode & 0o777, status.st_mtime, status.st_nlink) == (0o700, 2, 0)
+            """)
+    }
+
+    @Test("Appends and plain writes follow what another mount wrote before the open (K20)")
+    func appendsAndWrites() throws {
+        try run(
+            """
+            for first, second, expected in ((os.O_APPEND, 0, b'NEWold'),
+                                            (0, os.O_APPEND, b'oldoldNEW')):
+                put(a + '/file', b''); time.sleep(0.3)
+                f = os.open(a + '/file', os.O_WRONLY | first); os.write(f, b'oldold')
+                put(b + '/file', b'NEW', second); os.close(f)
+                assert open(b + '/file', 'rb').read() == expected, expected
+            """)
+    }
+
+    @Test("The next lock holder sees mapped stores, and writes from before a downgrade")
+    func writesUnderLocks() throws {
+        try run(
+            """
+            import fcntl, mmap
+            for lock in (fcntl.flock, fcntl.lockf):
+                name = '/' + lock.__name__; put(a + name, b'....')
+                files = [os.open(mount + name, os.O_RDWR) for mount in (a, b)]
+                maps = [mmap.mmap(f, 0) for f in files]
+                for i in range(4):
+                    lock(files[i % 2], fcntl.LOCK_EX); maps[i % 2][i] = b'abcd'[i]
+                    lock(files[i % 2], fcntl.LOCK_UN)
+                lock(files[0], fcntl.LOCK_EX)
+                assert maps[0][:] == b'abcd', maps[0][:]
+                maps[0][0] = ord('A'); os.pwrite(files[0], b'E', 4)
+                for f in files: lock(f, fcntl.LOCK_SH)
+                assert os.pread(files[1], 9, 0) == b'AbcdE', name
+            """)
+    }
+
     @Test("Dirty mapped pages count as data for SEEK_DATA, SEEK_HOLE and st_blocks")
     func mappedHoles() throws {
         try run(

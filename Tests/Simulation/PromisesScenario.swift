@@ -201,7 +201,12 @@ final class PromisesScenario: Scenario, WorldObserver, @unchecked Sendable {
 
     private func auditAfterSync(isSynced: Bool) {
         perform(writer) { [self] program in
-            guard (try? program.files.syncAll()) == nil else { return }
+            do throws(FileError) {
+                return try program.files.syncAll()
+            } catch {
+                // The sync repeats an ENOSPC from `close`; all other files must be intact.
+                if error == .noSpace, program.files.lossSummary == nil { return }
+            }
             reached.insert("loss-reported")
             closed = [:]
             expect(!isSynced, "false-loss", program.files.lossSummary ?? "sync failed")
@@ -275,6 +280,7 @@ final class PromisesScenario: Scenario, WorldObserver, @unchecked Sendable {
     private func extendChain() throws {
         let old = chainStart + chainLength
         chainLength += 1
+        if random.chance(1, of: 4) { return try destroyThroughOpenFile(old) }
         try writer.put(old + 1, in: directory)
         switch random.below(4) {
         case 0: try writer.files.unlink(directory, Program.name(old))
@@ -285,6 +291,20 @@ final class PromisesScenario: Scenario, WorldObserver, @unchecked Sendable {
             try writer.files.rename(
                 directory, Program.name(-old), directory, Program.name(old), flags: [])
         }
+    }
+
+    /// The same through a descriptor that has overwritten the old version before.
+    private func destroyThroughOpenFile(_ old: Int) throws {
+        let file = try writer.open(old, in: directory)
+        defer { writer.files.release(file) }
+        try writer.write([Program.content(old)[0]], to: file)
+        try writer.put(old + 1, in: directory)
+        if random.chance(1, of: 2) {
+            try writer.files.allocate(file, 0..<1, isZeroed: true, keepsSize: true)
+        } else {
+            try writer.write([0], to: file)
+        }
+        try writer.files.sync(file)
     }
 
     private func lengthenAfterCrash() {
@@ -378,6 +398,23 @@ final class PromisesScenario: Scenario, WorldObserver, @unchecked Sendable {
                 try program.files.close(handles[0], by: 0)
                 expect(try program.get(0, in: directory) == new, "write-order", "round \(round)")
             }
+        }
+        appendAfterBufferedWrite()
+    }
+
+    private func appendAfterBufferedWrite() {
+        let (written, appended) = (Program.content(5, length: 200), Program.content(6, length: 10))
+        perform(writer) { [self] in try $0.write(written, to: handles[0]) }
+        perform(observer) { [self] program in
+            let options = OpenOptions(read: false, write: true, append: true)
+            let file = try program.files.open(handles[1].inode, options: options).0
+            defer { program.files.release(file) }
+            try program.write(appended, to: file)
+            try program.files.sync(file)
+        }
+        perform(writer) { [self] program in
+            try program.files.close(handles[0], by: 0)
+            expect(try program.get(0, in: directory) == written + appended, "write-order", "append")
         }
     }
 
