@@ -57,9 +57,34 @@ package struct MountEntry: Hashable, Sendable {
         owner = shared.first { $0.hasPrefix(prefix) }.flatMap { UInt32($0.dropFirst(prefix.count)) }
     }
 
-    /// All mounts of this process's namespace, in mounting order.
-    package static func all() -> [MountEntry] {
-        guard let file = fopen("/proc/self/mountinfo", "re") else { return [] }
+    /// Another mount of the same file system, such as a bind mount or the copy in a container's
+    /// mount namespace, and a process that sees it. Only root can inspect all namespaces.
+    package func findOtherMount() -> (path: String, process: String)? {
+        var processes = ["self"]
+        if let directory = opendir("/proc") {
+            defer { closedir(directory) }
+            while let item = readdir(directory) {
+                let name = withUnsafeBytes(of: &item.pointee.d_name) { bytes in
+                    String(decoding: bytes.prefix { $0 != 0 }, as: UTF8.self)
+                }
+                if Int(name) != nil { processes.append(name) }
+            }
+        }
+        var namespaces: Set<ino_t> = []
+        for process in processes {
+            var namespace = stat()
+            guard stat("/proc/\(process)/ns/mnt", &namespace) == 0,
+                namespaces.insert(namespace.st_ino).inserted
+            else { continue }
+            let other = Self.all(of: process).first { $0.device == device && $0.id != id }
+            if let other { return (other.path, process) }
+        }
+        return nil
+    }
+
+    /// All mounts of a process's namespace, in mounting order.
+    package static func all(of process: String = "self") -> [MountEntry] {
+        guard let file = fopen("/proc/\(process)/mountinfo", "re") else { return [] }
         defer { fclose(file) }
         var line: UnsafeMutablePointer<CChar>?
         var capacity = 0

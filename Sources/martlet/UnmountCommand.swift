@@ -32,11 +32,15 @@ struct Unmount: ParsableCommand {
         }
         let process = MountProcess(of: entry)
         let wait = Wait(point.path, process, deadline)
+        // The mount process outlives this command if the file system is also mounted elsewhere.
+        // Its exit then cannot confirm the pending writes, so they are synced first.
+        let isMountedElsewhere = process != nil && !lazy && !force && entry.findOtherMount() != nil
+        let isSynced = try isMountedElsewhere && Self.run(["sync", point.path], wait) == 0
         let result: Int32
         if lazy || force {
             result = point.unmount(lazy ? .lazily : .byForce)
         } else {
-            result = try Self.unmount(point, wait)
+            result = try Self.run(["umount", "--alone", point.path], wait)
         }
         if result == EBUSY {
             // One whose process lives is not asked: it may wait for its cell.
@@ -54,6 +58,14 @@ struct Unmount: ParsableCommand {
         }
         guard result == 0 else { throw CommandFailure(errno: result, "unmounting \(point.path)") }
         guard !lazy, let process else { return }
+        if isMountedElsewhere, !process.hasEnded(within: 50), let other = entry.findOtherMount() {
+            let namespace = other.process == "self" ? "" : " for process \(other.process)"
+            let message = "\(point.path) is unmounted; the cell is still mounted at \(other.path)"
+            guard isSynced else {
+                throw CommandFailure(.failed, "\(message)\(namespace), and the sync failed")
+            }
+            return write(error: "martlet: \(message)\(namespace)")
+        }
         while !process.hasEnded(within: 50) { try wait.check() }
         if let loss = process.lastMessage {
             let message = "\(point.path) is unmounted, but \(loss). The mount's log lists them all"
@@ -69,13 +81,10 @@ struct Unmount: ParsableCommand {
             : "\(point.path): no Martlet is mounted there"
     }
 
-    /// Nothing ends umount(2) while pages of mapped files wait for the cell, so it is called by a
-    /// process that nobody has to wait for.
-    private static func unmount(
-        _ point: MountPoint, _ wait: Wait
-    ) throws(CommandFailure) -> Int32 {
-        let words = ["martlet", "umount", "--alone", point.path]
-        guard let child = MountPoint.start("/proc/self/exe", words) else {
+    /// Runs a subcommand in a child process and returns its exit code. No signal interrupts
+    /// umount(2) while mapped pages wait for the cell, so only a parent can enforce the deadline.
+    private static func run(_ words: [String], _ wait: Wait) throws(CommandFailure) -> Int32 {
+        guard let child = MountPoint.start("/proc/self/exe", ["martlet"] + words) else {
             throw CommandFailure(errno: errno, "starting martlet")
         }
         var facts = siginfo_t()

@@ -119,4 +119,32 @@ import Testing
             #expect(missing.errors == "mount.fuse.martlet: /none: No such file or directory\n")
         }
     }
+
+    @Test(
+        "umount syncs and returns while a bind mount or a container keeps the file system",
+        .enabled(if: geteuid() == 0), arguments: [false, true])
+    func mountedElsewhere(inContainer: Bool) throws {
+        try Cell.with { cell in
+            let (bound, ready) = (cell.folder + "/bound", cell.folder + "/ready")
+            mkdir(bound, 0o755)
+            let script = "mount --bind \(cell.mount) \(bound) && touch \(ready) && sleep 60"
+            let holder = try Running(
+                (inContainer ? ["unshare", "-m"] : []) + ["sh", "-c", script])
+            try eventually("the bind mount exists") { access(ready, F_OK) == 0 }
+            mkdir(cell.mount + "/new", 0o755)
+            try writeFile(cell.mount + "/new/f", Array("unsynced".utf8))
+
+            let outcome = try cell.martlet("umount", cell.mount, "--deadline", "20")
+            #expect(outcome.errors.contains("the cell is still mounted at"))
+            try cell.kill("mount")
+            for line in try cell.martlet("client", "list").output.split(separator: "\n") {
+                let columns = line.split(separator: " ")
+                if columns.dropFirst().first == "mount" {
+                    try cell.martlet("client", "evict", String(columns[0]))
+                }
+            }
+            #expect(try cell.martlet("cat", "/new/f").output == "unsynced")
+            withExtendedLifetime(holder) {}
+        }
+    }
 }
