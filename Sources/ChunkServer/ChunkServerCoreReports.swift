@@ -19,6 +19,8 @@ struct LeaderContact: Sendable {
     /// Who they are by the last word of one of them; number 0: as this server was told.
     private var membership = Membership.none
     private(set) var target: MasterID
+    /// The master that answered last, or that was tried last in place of a silent one.
+    private var fallback: MasterID
     /// When the next report goes out.
     var nextReport = Instant.zero
     /// Something happened that the leader should hear at once.
@@ -57,6 +59,7 @@ struct LeaderContact: Sendable {
     init(masters: [MasterID]) {
         self.masters = masters
         target = masters[0]
+        fallback = masters[0]
     }
 
     func isDue(_ now: Instant) -> Bool {
@@ -74,7 +77,16 @@ struct LeaderContact: Sendable {
     /// Gives up a silent master.
     mutating func turnAwayIfSilent() {
         guard open != nil else { return }
-        turn(to: nil)
+        tryAnother()
+    }
+
+    /// Followers send this server back to a leader that it cannot reach. It tries a different one
+    /// each time, because only some of them may be able to tell the leader (C22).
+    private mutating func tryAnother() {
+        let last = masters.firstIndex(of: fallback) ?? 0
+        let order = masters.indices.map { masters[(last + 1 + $0) % masters.count] }
+        fallback = order.first { $0 != target } ?? target
+        turn(to: fallback)
     }
 
     mutating func begin(_ report: Report, now: Instant) {
@@ -90,6 +102,7 @@ struct LeaderContact: Sendable {
     mutating func acknowledge(_ number: UInt64) -> Report? {
         guard let report = open, report.number == number else { return nil }
         open = nil
+        fallback = target
         nextReport = report.sentAt + Limits.serverHeartbeat
         dropped.removeAll { report.dropped.contains($0) }
         cut.removeAll { report.cut.contains($0) }
@@ -106,7 +119,7 @@ struct LeaderContact: Sendable {
 
     mutating func lose(_ master: MasterID, now: Instant) {
         guard master == target, open != nil else { return }
-        turn(to: nil)
+        tryAnother()
         nextReport = now + Self.pause * 4
     }
 

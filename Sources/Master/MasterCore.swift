@@ -126,6 +126,7 @@ package struct MasterCore: NodeCore, Sendable {
     var place = MasterPlace.member
     /// What was last said and told of the others.
     var circle = MasterCircle()
+    var cutOff = CutOffServers()
     var witness = LogTimeWitness()
     /// The log's time before the latest election advanced it.
     var timeBeforeElection = Timestamp.zero
@@ -308,6 +309,7 @@ package struct MasterCore: NodeCore, Sendable {
         case (.metadataRequest, _): receiveRequest(frame, from: peer)
         case (.report, .server(let server)): receiveReport(frame, from: server)
         case (.linkProbe, .server(let server)): receiveProbe(frame, from: server)
+        case (.linkProbe, .master(let master)): receiveCutOffNotice(frame, from: master)
         case (.auditReply, .server(let server)): receiveAuditReply(frame, from: server)
         default: report("unexpected frame \(frame.kind) from \(peer)")
         }

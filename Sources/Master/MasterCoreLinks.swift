@@ -99,7 +99,7 @@ extension MasterCore {
             copies.append(StalledCopy(set: state.id, target: target, seconds: stalled.wholeSeconds))
         }
         return RepairDiagnostics(
-            brokenLinks: broken.map { BrokenLink(from: $0.from, to: $0.to) },
+            brokenLinks: broken.map { BrokenLink(from: $0.from, to: $0.to) } + cutOffLinks,
             unreachable: up.filter { callers[$0.unit] == peers }, stalledCopies: copies,
             planStalledSeconds: plan)
     }

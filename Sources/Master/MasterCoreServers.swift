@@ -148,6 +148,7 @@ extension MasterCore {
         guard report.server == server else {
             return self.report("server \(server) reports as \(report.server)", isAlarm: true)
         }
+        noteContact(of: server, at: report.address)
         guard lead != nil else {
             let hint = paxos?.leaderHint(now: time.now)
             let orders = ServerOrders(

@@ -184,7 +184,8 @@ struct CellPicture {
                     set: set.id, members: set.configuration.members,
                     primary: set.configuration.primary, stored: set.stored, recentBytes: 0)
             })
-        view.links = LinkMap(broken: repair.brokenLinks.map { ($0.from, $0.to) })
+        let betweenServers = repair.brokenLinks.filter { $0.from != $0.to }
+        view.links = LinkMap(broken: betweenServers.map { ($0.from, $0.to) })
         view.rest(facts.resting.map(\.server), goal: Int(status.goal))
         return view
     }

@@ -48,7 +48,12 @@ extension CellPicture {
             }
         case .linkBroken:
             diagnostics.isolatedLinks.map { link in
-                HealthFault(
+                guard link.from != link.to else {
+                    return HealthFault(
+                        subjects: [name(of: link.from)],
+                        text: "\(name(of: link.from)) cannot reach \(leaderText)")
+                }
+                return HealthFault(
                     subjects: [name(of: link.from), name(of: link.to)],
                     text: "\(name(of: link.from)) cannot reach \(endpoint(link.to))")
             }
@@ -92,6 +97,12 @@ extension CellPicture {
             }
         default: []
         }
+    }
+
+    /// The other end of a broken link that names the same server twice.
+    var leaderText: String {
+        guard let leader = status.masters.first(where: \.isLeader) else { return "the leader" }
+        return "the leader, master \(leader.id) at \(leader.address.network)"
     }
 
     private var rotationFault: HealthFault {

@@ -122,6 +122,7 @@ struct HealthWords {
         switch finding.code {
         case .noQuorum, .masterDown:
             return "start it again: " + Self.startCommand("master")
+                + "; if it runs, check its link to \(picture.leaderText)"
         case .masterDamaged:
             return "its vote comes back within seconds; otherwise martlet master replace"
         case .masterDiskNearlyFull: return "make room on that disk, or martlet master replace"

@@ -44,7 +44,7 @@ extension CellPicture {
                 let from = status.servers.first(where: { $0.id == link.from }),
                 let to = status.servers.first(where: { $0.id == link.to })
             else { return nil }
-            return "\(name(of: from)) cannot reach \(name(of: to))"
+            return "\(name(of: from)) cannot reach \(from.id == to.id ? leaderText : name(of: to))"
         }
     }
 

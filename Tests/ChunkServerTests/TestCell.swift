@@ -127,6 +127,9 @@ struct TestCell {
     /// The masters have removed it.
     var removed: Int?
     var alarms: [String] = []
+    /// Reports to the leader are lost, and the followers refer to it.
+    var isLeaderUnreachable = false
+    var contactedFollowers: Set<MasterID> = []
     let client = ConnectionID(rawValue: 1)
 
     init(count: Int = 3, capacity: UInt64 = 64 << 20) {
@@ -236,8 +239,13 @@ extension TestCell {
     }
 
     private mutating func tell(_ master: MasterID, _ frame: Frame, from index: Int) {
+        if isLeaderUnreachable {
+            guard master != Self.leader else { return }
+            contactedFollowers.insert(master)
+        }
+        let hint = isLeaderUnreachable ? Self.leader : nil
         var orders = ServerOrders(
-            isLeader: master == Self.leader, leader: nil, wantsAllSets: false, configurations: [],
+            isLeader: master == Self.leader, leader: hint, wantsAllSets: false, configurations: [],
             drops: [], cuts: [], scrub: scrub, fences: fences, isRemoved: removed == index)
         if master == Self.leader, let report = try? ServerReport(frame) {
             take(report, from: index, &orders)

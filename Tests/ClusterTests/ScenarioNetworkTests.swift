@@ -77,6 +77,20 @@ import Testing
     }
 
     @Test(
+        "LINK: a chunk server loses the leader only: another master leads, and the server is up",
+        .enabled(if: Scenario.isChosen("LINK")))
+    func serverFromLeader() throws {
+        try Scenario.runOnHosts("LINK", servers: 3) { scenario, network in
+            let (cell, leader) = (scenario.cell, try scenario.cell.leader())
+            try network.cut(["chunkserver-1"], [leader], oneWay: true)
+            try eventually("another master leads", limit: 40) { try cell.leader() != leader }
+            try scenario.copies(3, limit: 60)
+            try scenario.workload.progress(limit: 30)
+            try network.heal()
+        }
+    }
+
+    @Test(
         "A11: a client loses the primary only: a backup takes over, and no member leaves",
         .enabled(if: Scenario.isChosen("A11")))
     func clientFromPrimary() throws {

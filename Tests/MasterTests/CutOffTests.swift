@@ -1,0 +1,57 @@
+// Chunk servers that reach some masters but not the leader (C22).
+
+import Base
+import Master
+import Testing
+import Wire
+
+extension MasterGroup {
+    /// Runs while the server at each key cannot reach the master at its value. Returns the number
+    /// of leader changes.
+    fileprivate func run(seconds: Int, blocking blocked: [Int: Int]) -> Int {
+        holds = { master, frame in
+            guard frame.kind == .report, let report = try? ServerReport(frame) else { return false }
+            return blocked[Int(report.server.rawValue) - 1] == master
+        }
+        var last = leader
+        var changes = 0
+        for step in 0..<seconds * 10 {
+            for (server, master) in blocked where servers[server].target == master {
+                servers[server].target = (master + 1 + step % 2) % cores.count
+            }
+            run(milliseconds: 100)
+            guard let leader, leader != last else { continue }
+            last = leader
+            changes += 1
+        }
+        return changes
+    }
+}
+
+@Suite struct CutOffTests {
+    @Test("The leader yields to a master that hears a server which it cannot hear itself")
+    func transfer() throws {
+        let group = MasterGroup(masters: 3, servers: 3)
+        group.run(milliseconds: 4_000)
+        let first = try #require(group.leader)
+        #expect(group.run(seconds: 8, blocking: [0: first]) == 0)
+        #expect(group.run(seconds: 20, blocking: [0: first]) == 1)
+        let status = try #require(group.status())
+        #expect(status.servers.count { $0.isUp } == 3)
+        let second = try #require(group.leader)
+        #expect(group.cores[second]?.repairDiagnostics.brokenLinks == [])
+    }
+
+    @Test("If every master misses a server, the transfers end and the leader names the link")
+    func noFlapping() throws {
+        let group = MasterGroup(masters: 3, servers: 3)
+        group.run(milliseconds: 4_000)
+        let blocked = [0: 0, 1: 1, 2: 2]
+        #expect(group.run(seconds: 45, blocking: blocked) <= 3)
+        #expect(group.run(seconds: 25, blocking: blocked) == 0)
+        let leader = try #require(group.leader)
+        let server = group.servers[leader].id
+        let links = group.cores[leader]?.repairDiagnostics.brokenLinks
+        #expect(links == [BrokenLink(from: server, to: server)])
+    }
+}
