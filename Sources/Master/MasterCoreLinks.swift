@@ -5,8 +5,9 @@
 //   its primary lacks a link, another member is a hub   makes that member the primary
 //   has no hub, and a write or a task waits             keeps the best connected members
 //   a client cannot reach its primary                   makes a hub elsewhere the primary
+//   a client cannot reach its only member               moves that replica to another server
 //
-// Invariant: a client's report never removes a member.
+// Invariant: a client's report never reduces the number of replicas.
 
 package import Base
 import Namespace
@@ -19,18 +20,31 @@ package import Wire
 struct AvoidedPrimaries: Sendable {
     private static let memory = Interval.seconds(60)
     private static let moveInterval = Interval.seconds(5)
+    /// Limits the copying that a client without any working link can cause.
+    private static let relocationLimit = 3
 
     private var servers: [ServerID] = []
     private var expiry = Instant.zero
     private var nextMove = Instant.zero
+    /// The sole members that the set was to leave since the reports began.
+    private var relocated: [DiskID] = []
 
     func contains(_ server: ServerID, now: Instant) -> Bool {
         now < expiry && servers.contains(server)
     }
     mutating func insert(_ reported: [ServerID], now: Instant) {
         let kept = now < expiry ? servers.filter { !reported.contains($0) } : []
+        if now >= expiry { relocated = [] }
         servers = (kept + reported).suffix(Limits.members)
         expiry = now + Self.memory
+    }
+    /// Whether the replica on this disk is to move to a server that clients can reach.
+    func relocates(_ disk: DiskID, now: Instant) -> Bool { now < expiry && relocated.last == disk }
+    /// Returns false if the relocation has begun already, or if the limit is reached.
+    mutating func beginRelocation(from disk: DiskID) -> Bool {
+        guard relocated.last != disk, relocated.count < Self.relocationLimit else { return false }
+        relocated.append(disk)
+        return true
     }
     /// Returns false if the previous move is too recent.
     mutating func beginMove(now: Instant) -> Bool {
@@ -116,7 +130,7 @@ extension MasterCore {
         return found.filter { !isAvoided($0, state) } + found.filter { isAvoided($0, state) }
     }
 
-    private func isAvoided(_ disk: DiskID, _ state: SetState) -> Bool {
+    func isAvoided(_ disk: DiskID, _ state: SetState) -> Bool {
         namespace.disk(disk).map { state.avoided.contains($0.server, now: time.now) } ?? false
     }
 
@@ -152,6 +166,7 @@ extension MasterCore {
             let home = namespace.disk(current.primary)?.server, servers.contains(home)
         else { return }
         let now = time.now
+        guard current.members.count > 1 else { return relocate(current, awayFrom: servers) }
         let homes = current.members.compactMap { namespace.disk($0)?.server }
         lead?.sets.update(set) { $0.avoided.insert(homes.filter(servers.contains), now: now) }
         guard let state = lead?.sets[set], !state.isWaiting, !state.isFrozen, !state.isChanging,
@@ -163,5 +178,23 @@ extension MasterCore {
         guard mayMove else { return }
         report("set \(set): a client cannot reach \(name(of: home)); \(name(of: hub)) takes over")
         propose(current.members, preferring: hub, for: state.record)
+    }
+
+    /// A set of goal 1 has no backup that could take over, so MasterCoreRepair moves its replica.
+    private mutating func relocate(_ set: SetConfiguration, awayFrom servers: Set<ServerID>) {
+        guard namespace.enforcedGoal == 1, let view = lead?.view,
+            view.disks.contains(where: { disk in
+                !servers.contains(disk.server) && view.obstacle(disk.id) == nil
+                    && view.connects(set.primary, to: [disk.id])
+            }), let home = namespace.disk(set.primary)?.server
+        else { return }
+        let now = time.now
+        var isNew = false
+        lead?.sets.update(set.set) { state in
+            state.avoided.insert(servers.sorted().filter { $0 != home } + [home], now: now)
+            isNew = state.avoided.beginRelocation(from: set.primary)
+        }
+        guard isNew else { return }
+        report("set \(set.set): a client cannot reach \(name(of: home)); its replica moves")
     }
 }

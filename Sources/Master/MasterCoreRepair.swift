@@ -8,6 +8,7 @@
 //                                                         maintenance, or if nothing can be
 //                                                         written or none ever left, another
 //   drain    has a member on a server that is drained     the best place there is
+//            or its only member is cut off from a client
 //   move     an open plan says so                         the plan's
 //   (none)   is filled all the same                       is let go, with a new epoch
 //
@@ -99,6 +100,9 @@ extension MasterCore {
         if hasSurplus(state.record.configuration) { return nil }
         if let from = members.first(where: namespace.isDraining) {
             return SetTask(kind: .drain, from: from)
+        }
+        if members.count == 1, state.avoided.relocates(members[0], now: time.now) {
+            return SetTask(kind: .drain, from: members[0])
         }
         guard let move = moves[state.id], members.contains(move.from) else { return nil }
         let target = state.watch.hasFailed(move.to) ? nil : move.to
@@ -357,11 +361,13 @@ extension MasterCore {
         let current = state.record.configuration
         let stay = current.members.filter { $0 != task.from }
         let bytes = replica(state.id, current.primary)?.stored ?? 0
+        let isRelocation = task.kind == .drain && task.from.map(namespace.isDraining) == false
         let allowed = Set(
             view.disks.map(\.id).filter { disk in
                 guard !current.members.contains(disk), canJoin(disk, state, view),
                     replica(state.id, disk).map(isUnseen) != true
                 else { return false }
+                if isRelocation, isAvoided(disk, state) { return false }
                 guard task.kind == .move, let source = task.from else { return true }
                 return PlacementPolicy.isSubstitute(
                     disk, source: source, beside: stay, bytes: bytes, in: view)

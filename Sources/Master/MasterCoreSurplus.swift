@@ -64,7 +64,10 @@ extension MasterCore {
         guard kept.count >= min(goal, set.members.count) else { return nil }
         while kept.count > goal {
             let leaving =
-                kept.first { $0 == source || namespace.isDraining($0) }
+                kept.first {
+                    $0 == source || namespace.isDraining($0)
+                        || state.avoided.relocates($0, now: time.now)
+                }
                 ?? kept.first { view.disk($0).map { view.isIsolated($0.server) } ?? false }
                 ?? kept.first {
                     kept.contains(set.primary) && !view.connects(set.primary, to: [$0])

@@ -43,6 +43,8 @@ extension CellPicture {
         let what =
             switch task.kind {
             case .repair: "another copy is made"
+            case .drain where task.from.flatMap({ server(of: $0) }).map(isDraining) == false:
+                "the copy on \(from) leaves: a client cannot reach its server"
             case .drain: "the copy on \(from) leaves: its server is drained"
             case .move: "the copy on \(from) moves: a plan says so"
             }

@@ -70,6 +70,21 @@ extension MasterGroup {
         #expect(primaries.sorted() == set.members)
     }
 
+    @Test("At goal 1, a replica that a client cannot reach moves, at most three times")
+    func relocation() throws {
+        let (group, set) = try MasterGroup.withSet(servers: 5, goal: 1)
+        var homes: [DiskID] = []
+        for _ in 0..<6 {
+            let current = try #require(group.map(set.set)?.configuration)
+            #expect(current.members.count == 1)
+            if homes.last != current.primary { homes.append(current.primary) }
+            let home = group.servers[group.place(current.primary)].id
+            group.cores[0]?.movePrimary(of: set.set, awayFrom: [home])
+            group.run(milliseconds: 4_000)
+        }
+        #expect(homes.count == 4 && Set(homes).count == 4)
+    }
+
     @Test("A new leader soon evicts a server that failed together with the old leader")
     func failover() throws {
         let (group, set) = try MasterGroup.withSet(servers: 3)
