@@ -62,6 +62,19 @@ extension MasterCore {
         }
         return waits.map { $0.until - logTime }.max() ?? .zero
     }
+    /// How long a writable set waits for servers in maintenance that could complete it; nil if they
+    /// could not. This includes sets that were created without those servers.
+    func maintenanceWait(of set: SetConfiguration) -> Interval? {
+        let homes = Set(set.members.compactMap { namespace.disk($0)?.server.unit })
+        let away = namespace.resting.filter { rest in
+            rest.until > logTime && lead?.server(rest.server)?.isUp == false
+                && !homes.contains(rest.server.unit)
+        }
+        guard set.members.count >= Int(set.minMembers),
+            set.members.count + Set(away.map(\.server.unit)).count >= goal
+        else { return nil }
+        return away.map { $0.until - logTime }.max()
+    }
     /// All sets of a server that is down are without it within this.
     private static let leaving = Interval.seconds(5)
 

@@ -318,6 +318,9 @@ extension MasterCore {
         guard let target = drawTarget(task, state, view, isFree) else {
             let now = time.now
             if task.kind != .move { lead?.sets.update(state.id) { $0.watch.allowRetry(now: now) } }
+            if task.kind == .repair, let left = maintenanceWait(of: current) {
+                patience = .absent(seconds: left.wholeSeconds)
+            }
             let unfit = PlacementPolicy.unfit(beside: current.members, in: view)
             return .failure(NoChoice(reason: patience ?? .noPlace(unfit)))
         }

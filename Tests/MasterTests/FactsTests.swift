@@ -65,6 +65,26 @@ extension MasterGroup {
         #expect(isRepaired && !group.members(set.set).contains(group.servers[away].disk))
     }
 
+    @Test("A set that is created during maintenance waits for the server and is not blocked")
+    func newSetsInMaintenance() throws {
+        let group = MasterGroup(masters: 1, servers: 3, repairDelay: .seconds(1))
+        group.run(milliseconds: 3_000)
+        let session = try #require(group.openSession(1))
+        #expect(group.operate(session, 1, .rest(group.servers[0].id, seconds: 600)) == .done)
+        group.servers[0].isUp = false
+        group.run(milliseconds: 10_000)
+        guard case .map(let map) = group.query(.map(after: SetID(rawValue: 0))) else {
+            Issue.record("no map")
+            return
+        }
+        #expect(map.sets.contains { $0.configuration.epoch.rawValue == 1 })
+        for set in map.sets {
+            var left: UInt32 = 0
+            if case .absent(let seconds)? = set.task?.waits { left = seconds }
+            #expect(left > 580, "\(set)")
+        }
+    }
+
     @Test("Disks that differ much are made more equal by the cell itself, unless that is off")
     func balance() throws {
         let group = MasterGroup(masters: 1, servers: 4, balanceBytes: 1 << 30)
