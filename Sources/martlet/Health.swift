@@ -130,7 +130,8 @@ struct Health: ParsableCommand {
     private func showNoQuorum(_ reason: String) {
         let line = Line(
             code: .noQuorum, severity: .critical, cause: reason,
-            next: "start the masters that do not answer: " + HealthWords.startCommand("master"),
+            next: "start the masters that do not answer: " + HealthWords.startCommand("master")
+                + "; if they run, check the firewalls and routes",
             subjects: [])
         print(json ? Self.json(.critical, [line], .null) : Self.text(.critical, [line]))
     }

@@ -73,6 +73,14 @@ struct MasterAnswers {
             ?? answers.count
     }
 
+    /// A master that does not answer here, although another one follows it.
+    fileprivate var unreachableLeader: Answer? {
+        guard let id = up.compactMap(\.leader).first(where: { id in !up.contains { $0.id == id } })
+        else { return nil }
+        let address = up.compactMap { $0.membership[id]?.address.network }.first
+        return answers.first { $0.master.id == id || $0.master.address.network == address }
+    }
+
     /// What is missing, in one line.
     var summary: String {
         let count = "\(up.count) of \(answers.count) masters answer"
@@ -91,6 +99,12 @@ extension CommandFailure {
         self.init(error)
         guard status == .unreachable else { return }
         let masters = MasterAnswers(target)
+        if let leader = masters.unreachableLeader {
+            let cause = "this host cannot reach the leader at \(leader.master.address.network)"
+            let remedy = "repair the link, or run martlet master transfer on another host"
+            message = (["\(cause): \(remedy)"] + masters.lines).joined(separator: "\n")
+            return
+        }
         if case .unreachable(let reason) = error, !masters.up.isEmpty {
             message = "the cell has no leader: \(reason)"
         }

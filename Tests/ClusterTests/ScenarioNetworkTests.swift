@@ -87,6 +87,10 @@ import Testing
             try scenario.copies(3, limit: 60)
             try scenario.workload.progress(limit: 30)
             try network.heal()
+            try network.cut([Network.desk], [try cell.leader()])
+            let health = try cell.attempt(["health", "--deadline", "3"]).output
+            #expect(health.contains("this host cannot reach the leader"), "\(health)")
+            try network.heal()
         }
     }
 
