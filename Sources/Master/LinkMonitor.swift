@@ -51,6 +51,10 @@ struct LinkMonitor: Sendable {
     private(set) var map = LinkMap()
     /// Processes with a link that had no verdict in the last round.
     private var undecided: Set<UInt64> = []
+    /// Processes that a probe has reached at their address.
+    private var reached: Set<UInt64> = []
+
+    func wasReached(_ server: ServerID) -> Bool { reached.contains(server.unit) }
 
     func isDue(_ now: Instant) -> Bool { now >= nextRound }
 
@@ -69,6 +73,7 @@ struct LinkMonitor: Sendable {
 
     /// Records that a probe has returned.
     mutating func confirm(_ path: Path, now: Instant) {
+        reached.insert(path.to.unit)
         guard entries[path.key] != nil else { return }
         entries[path.key] = Entry(state: .working, due: now + Self.trustTime)
     }

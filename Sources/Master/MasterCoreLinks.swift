@@ -66,6 +66,10 @@ extension MasterCore {
             $0.isUp && !$0.isRefused && namespace.server($0.id) != nil
                 && versions[.server($0.id), default: 0] >= Hello.withDiagnostics
         }
+        for server in servers where awaitsProbe(server.id) {
+            guard let peer = servers.first(where: { $0.id.unit != server.id.unit }) else { break }
+            lead?.sets.links.suspect(peer.id, server.id)
+        }
         for path in lead?.sets.links.advance(servers: servers.map(\.id), now: now) ?? [] {
             guard let address = namespace.server(path.to)?.address else { continue }
             let probe = LinkProbe(
@@ -78,6 +82,13 @@ extension MasterCore {
         for path in links.broken where !known.contains(path) {
             report("\(name(of: path.from)) cannot reach \(name(of: path.to))", isAlarm: true)
         }
+    }
+
+    /// Whether new sets should avoid the server until a probe has reached it. A set of goal 1
+    /// serves without any link, so a closed port would show only when a client's write waits.
+    func awaitsProbe(_ server: ServerID) -> Bool {
+        goal == 1 && versions[.server(server), default: 0] >= Hello.withDiagnostics
+            && lead?.sets.links.wasReached(server) == false
     }
 
     mutating func receiveProbe(_ frame: Frame, from server: ServerID) {

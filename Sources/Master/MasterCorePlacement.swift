@@ -189,7 +189,7 @@ extension MasterCore {
         // Disks of servers that were not heard yet are not counted on.
         let disks = view.disks.filter { disk in
             view.obstacle(disk.id) == nil && lead.server(disk.server)?.heard != nil
-        }.preferring { !view.isIsolated($0.server) }
+        }.preferring { !view.isIsolated($0.server) }.preferring { !awaitsProbe($0.server) }
         view = ClusterView(servers: view.servers, disks: disks, sets: view.sets)
         view.links = lead.view.links
         let present = lead.sets.open(in: view)

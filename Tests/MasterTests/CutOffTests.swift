@@ -1,7 +1,8 @@
-// Chunk servers that reach some masters but not the leader (C22).
+// Chunk servers that cannot reach the leader, or that other servers cannot reach (C22).
 
 import Base
 import Master
+import Node
 import Testing
 import Wire
 
@@ -40,6 +41,34 @@ extension MasterGroup {
         #expect(status.servers.count { $0.isUp } == 3)
         let second = try #require(group.leader)
         #expect(group.cores[second]?.repairDiagnostics.brokenLinks == [])
+    }
+
+    @Test("At goal 1, a new server gets no sets until a probe has reached its address")
+    func closedPort() {
+        let group = MasterGroup(masters: 1, servers: 3, goal: 1)
+        func run(confirming pairs: [(Int, Int)]) {
+            for _ in 0..<20 {
+                for (from, to) in pairs {
+                    let target = group.servers[to]
+                    let probe = LinkProbe(
+                        leader: MasterID(rawValue: 1), from: group.servers[from].id, to: target.id,
+                        address: target.report.address)
+                    group.deliver(probe.frame(), from: .server(target.id), to: 0)
+                }
+                group.run(milliseconds: 100)
+            }
+        }
+        group.servers[2].isUp = false
+        group.run(milliseconds: 3_000)
+        for server in group.servers {
+            group.deliver(.connected(.server(server.id), version: Hello.withDiagnostics), to: 0)
+        }
+        run(confirming: [(0, 1), (1, 0)])
+        group.servers[2].isUp = true
+        run(confirming: [(0, 1), (1, 0)])
+        #expect(group.servers[2].views.isEmpty)
+        run(confirming: [(0, 1), (1, 0), (0, 2), (2, 0)])
+        #expect(!group.servers[2].views.isEmpty)
     }
 
     @Test("If every master misses a server, the transfers end and the leader names the link")
