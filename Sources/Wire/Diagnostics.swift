@@ -6,7 +6,7 @@ package import Base
 /// Entries of one list of servers, links or sets.
 private let listLimit = 4_096
 
-/// One running chunk server cannot connect to another.
+/// One running chunk server cannot connect to another. Equal ends denote its link to the leader.
 package struct BrokenLink: Hashable, Listed {
     package var from: ServerID
     package var to: ServerID
