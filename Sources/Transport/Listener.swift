@@ -30,8 +30,8 @@ package final class Listener: Sendable {
 
     /// Opens `network` (`host:port`) and `socket` (a path), each unless empty. Links live on
     /// `eventLoop` and belong to `owner`; browsers get `pages`. Blocks; not for event loops.
-    /// `names`: other `host:port`s of it, for its certificate. Error: cannotListen, which
-    /// names the address.
+    /// `names`: other `host:port`s of it, for its certificate and for callers on this machine.
+    /// Error: cannotListen, which names the address.
     package static func open(
         network: String, socket: String, credentials: Credentials, owner: any LinkOwner,
         counters: TransportCounters, on eventLoop: any EventLoop, names: [String] = [],
@@ -67,6 +67,13 @@ package final class Listener: Sendable {
                 let bound = try bind(tcp, to: endpoints, of: network)
                 channels += bound
                 address.network = bound.first?.localAddress.map(NetworkName.text) ?? network
+                for alias in loopbackAliases(names, of: bound, resolver) {
+                    do {
+                        channels.append(try tcp.bind(to: alias).wait())
+                    } catch {
+                        warn(notListeningOn: alias, error)
+                    }
+                }
             }
         } catch {
             if !channels.isEmpty, !socket.isEmpty { unlink(socket) }
@@ -96,6 +103,26 @@ package final class Listener: Sendable {
         }
     }
 
+    /// The loopback addresses that this machine gives to the server's names, as Debian does with
+    /// 127.0.1.1. Local callers dial them, while all other hosts dial the bound address.
+    private static func loopbackAliases(
+        _ names: [String], of channels: [any Channel], _ resolver: HostResolver
+    ) -> Set<SocketAddress> {
+        let bound = channels.compactMap(\.localAddress)
+        guard let first = bound.first, let port = first.port, !first.isLocal, !first.isWildcard
+        else { return [] }
+        let hosts = names.compactMap { NetworkName($0) }
+            .filter { $0.port == port && !$0.isLiteral }.map(\.host)
+        // Such entries come from /etc/hosts, so a slow name server is not worth waiting for.
+        let found = resolver.resolve(hosts, within: .seconds(2)).flatMap { (try? $0.get()) ?? [] }
+        return Set(found.filter(\.isLocal).map { $0.withPort(port) }).subtracting(bound)
+    }
+
+    private static func warn(notListeningOn address: SocketAddress, _ error: any Error) {
+        Logger(label: "transport").warning(
+            "not listening on \(NetworkName.text(address)): \(describe(error))")
+    }
+
     /// Binds one port on each of the addresses that this machine has, and on at least one.
     private static func bind(
         _ bootstrap: ServerBootstrap, to endpoints: [SocketAddress], of network: String
@@ -111,8 +138,7 @@ package final class Listener: Sendable {
                 // A loopback address is no substitute for a network address.
                 let isLast = endpoint == endpoints.last { $0.isLocal == endpoint.isLocal }
                 if isForeign, !channels.isEmpty || !isLast {
-                    Logger(label: "transport").warning(
-                        "not listening on \(NetworkName.text(endpoint)): \(describe(error))")
+                    warn(notListeningOn: endpoint, error)
                     continue
                 }
                 for channel in channels { channel.close(promise: nil) }

@@ -65,7 +65,7 @@ struct MasterServe: ParsableCommand {
             throw CommandFailure(.usage, "--peers does not name master \(id) itself")
         }
         let own = masters.first { $0.id == id }?.address.network
-        if let own { try server.checkReachable(by: masters, advertised: own) }
+        try server.checkReachable(by: masters, advertised: own, isMaster: true)
         let disk = server.dir + "/disk"
         let (keys, cell) = try server.prepare(mark: "disk/superblock")
         try DiskFolder.check(disk, isOf: .master(id), in: cell)

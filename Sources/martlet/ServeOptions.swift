@@ -52,21 +52,24 @@ struct ServeOptions: ParsableArguments {
     }
 
     /// Refuses a server that masters on other machines could not reach. `advertised` is the address
-    /// that others are given: --address, or a master's own entry in --peers.
-    func checkReachable(by masters: [MasterAddress], advertised: String?) throws(CommandFailure) {
+    /// that others are given: --address, or a master's own entry in --peers. A joining master may
+    /// have none, because `martlet master add` supplies it.
+    func checkReachable(
+        by masters: [MasterAddress], advertised: String?, isMaster: Bool = false
+    ) throws(CommandFailure) {
         guard let bound = NetworkName(listen) else { return }
         let told = advertised.flatMap { NetworkName($0) }
         // A name in `advertised` is resolved by the other hosts, in their own way.
         let isFixed = told.map { $0.isLiteral || $0.host == "localhost" } ?? false
         let own = HostLocation.of([bound.host] + (isFixed ? [told?.host ?? ""] : []))
         // Every master has an advertised address, so only another port shows intent there.
-        let isMaster = masters.contains { $0.address.network == advertised }
         let isTunnel = bound.isLiteral && told != nil && (!isMaster || told?.port != bound.port)
+        let advertisesListener = told == nil && !isMaster
         let problem: String
         if let told, isFixed, own[1] == .loopback || own[1] == .wildcard {
             problem =
                 "other hosts cannot reach this server at \(told): use its network address"
-        } else if told == nil, own[0] == .wildcard {
+        } else if advertisesListener, own[0] == .wildcard {
             problem =
                 "other hosts cannot reach this server at \(listen): give --address HOST:PORT with "
                 + "the name or address of this host"
@@ -75,7 +78,7 @@ struct ServeOptions: ParsableArguments {
             problem =
                 "--listen \(listen) is a loopback address\(cause), which other hosts cannot reach: "
                 + "use this host's network address, or --listen 0.0.0.0:\(bound.port)"
-                + (told == nil ? " --address HOST:\(bound.port)" : "")
+                + (advertisesListener ? " --address HOST:\(bound.port)" : "")
         } else {
             return
         }

@@ -23,6 +23,7 @@ import Testing
             refused() { timeout 20 "$@" --dir x 2>errors || test $? = 2; grep 127.0.1.1 errors; }
             refused $m chunkserver serve --listen own:7421 --masters 1=far
             refused $m master serve --id 1 --listen own:7420 --peers 1=own,2=far,3=far:1
+            refused $m master serve --id 4 --join --listen own:7420 --peers 1=far
             trap 'kill $(jobs -p); wait' EXIT
             $m master serve --dir m --id 1 --listen 0.0.0.0:7420 --peers 1=h1 --goal 1 \\
                 --segment-size 8M &
@@ -42,6 +43,27 @@ import Testing
             verify 127.0.0.5:7422 -servername martlet -verify_hostname martlet
             verify 127.0.0.5:7422 2>&1 | grep 'permitted subtree violation'
             openssl x509 -in ca.pem -noout -text | grep -F 10.78.0.0/255.255.0.0
+            """
+        try run(["unshare", "-nm", "timeout", "100", "bash", "-euxc", script])
+    }
+
+    @Test("Servers on a network address are reached from a host that maps their name to 127.0.1.1")
+    func ownName() throws {
+        if let lack = Network.lack { try Test.cancel("\(lack)") }
+        let cell = try Cell()
+        defer { cell.remove() }
+        let script = """
+            cd \(cell.folder); m=\(Cell.program)
+            ip link set dev lo up; ip addr add 10.77.0.1/32 dev lo
+            echo '127.0.1.1 own' >hosts; mount --bind hosts /etc/hosts
+            export MARTLET_KEY=cell.key MARTLET_CELL=own
+            $m init --masters own
+            trap 'kill $(jobs -p); wait' EXIT
+            $m master serve --dir m --id 1 --listen 10.77.0.1:7420 --peers 1=own --goal 1 \\
+                --segment-size 8M &
+            $m chunkserver serve --dir c --listen 10.77.0.1:7421 --address own --masters 1=own \\
+                --segment-size 8M &
+            $m put hosts /file; $m cat /file | cmp - hosts
             """
         try run(["unshare", "-nm", "timeout", "100", "bash", "-euxc", script])
     }
