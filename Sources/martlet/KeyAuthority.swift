@@ -27,13 +27,13 @@ struct KeyAuthority: ParsableCommand {
                 .usage, "--name '\(name.shown)' is not a domain, an IP address or ADDRESS/BITS")
         }
         let target = try cell.target()
-        let addresses = target.masters.map(\.address) + serverAddresses(of: target)
+        let addresses = target.masters.map(\.address.network) + serverAddresses(of: target)
         constraints.permit(
-            servers: Set(addresses.compactMap { NetworkName($0.network)?.host }).sorted())
+            servers: Set(addresses.compactMap { NetworkName($0)?.host }).sorted())
         for key in target.keys.all { print(key.authorityCertificate(for: constraints)) }
     }
 
-    private func serverAddresses(of target: CellTarget) -> [PeerAddress] {
+    private func serverAddresses(of target: CellTarget) -> [String] {
         let options = ClientOptions(
             label: "martlet key authority", deadline: min(cell.interval, Self.timeout))
         do throws(CommandFailure) {
@@ -42,7 +42,10 @@ struct KeyAuthority: ParsableCommand {
             let fileSystem = try CellOptions.connect(to: target, options)
             defer { fileSystem.close() }
             let status = try attempt("status") { () throws(FileError) in try fileSystem.status() }
-            return status.masters.map(\.address) + status.servers.map(\.address)
+            // A server with `--listen NAME:PORT` advertises its IP address. NAME:PORT is its
+            // default name, followed by /DISK if it has several disks.
+            return status.masters.map(\.address.network) + status.servers.map(\.address.network)
+                + status.servers.map { server in String(server.name.prefix { $0 != "/" }) }
         } catch {
             write(
                 error: "martlet: warning: the certificate covers only the named masters and "

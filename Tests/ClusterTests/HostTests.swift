@@ -17,6 +17,7 @@ import Testing
             for name in lo x y; do ip link set dev $name up; done
             ip addr add 10.77.0.1/24 dev x; ip neigh add 10.77.0.9 lladdr 2:0:0:0:0:9 dev x
             printf '%s\\n' '::1 h1' '10.77.0.9 h1 far' '10.77.0.1 h1' '127.0.1.1 own' >hosts
+            echo '10.77.0.1 store' >>hosts
             mount --bind hosts /etc/hosts
             export RESOLV_MULTI=on MARTLET_KEY=cell.key MARTLET_CELL=h1
             $m init --masters fd88::1,fd88::2,fd88::3 >init; grep -F '3=[fd88::3]:7420' init
@@ -31,6 +32,9 @@ import Testing
                 --segment-size 8M &
             $m put hosts /file; $m cat /file | cmp - hosts
             $m info /file --json | grep host:metal
+            $m chunkserver serve --dir e --listen store:7431 --masters 1=h1 --disk e/1 --disk e/2 \\
+                --segment-size 8M &
+            until $m status | grep store:7431/2; do sleep 0.1; done
             $m key authority --name 10.78.0.0/16 >ca.pem
             $m chunkserver serve --dir d --listen 127.0.0.5:7422 --masters 1=h1 --segment-size 8M &
             until $m status | grep 127.0.0.5; do sleep 0.1; done
@@ -40,6 +44,7 @@ import Testing
             }
             verify 10.77.0.1:7420 -verify_ip 10.77.0.1
             verify 10.77.0.1:7421 -servername h1 -verify_hostname h1
+            verify 10.77.0.1:7432 -servername store -verify_hostname store
             verify 127.0.0.5:7422 -servername martlet -verify_hostname martlet
             verify 127.0.0.5:7422 2>&1 | grep 'permitted subtree violation'
             openssl x509 -in ca.pem -noout -text | grep -F 10.78.0.0/255.255.0.0
