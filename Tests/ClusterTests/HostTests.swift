@@ -17,12 +17,14 @@ import Testing
             for name in lo x y; do ip link set dev $name up; done
             ip addr add 10.77.0.1/24 dev x; ip neigh add 10.77.0.9 lladdr 2:0:0:0:0:9 dev x
             printf '%s\\n' '::1 h1' '10.77.0.9 h1 far' '10.77.0.1 h1' '127.0.1.1 own' >hosts
+            echo '10.77.0.1 store' >>hosts
             mount --bind hosts /etc/hosts
             export RESOLV_MULTI=on MARTLET_KEY=cell.key MARTLET_CELL=h1
             $m init --masters fd88::1,fd88::2,fd88::3 >init; grep -F '3=[fd88::3]:7420' init
             refused() { timeout 20 "$@" --dir x 2>errors || test $? = 2; grep 127.0.1.1 errors; }
             refused $m chunkserver serve --listen own:7421 --masters 1=far
             refused $m master serve --id 1 --listen own:7420 --peers 1=own,2=far,3=far:1
+            refused $m master serve --id 4 --join --listen own:7420 --peers 1=far
             trap 'kill $(jobs -p); wait' EXIT
             $m master serve --dir m --id 1 --listen 0.0.0.0:7420 --peers 1=h1 --goal 1 \\
                 --segment-size 8M &
@@ -30,6 +32,9 @@ import Testing
                 --segment-size 8M &
             $m put hosts /file; $m cat /file | cmp - hosts
             $m info /file --json | grep host:metal
+            $m chunkserver serve --dir e --listen store:7431 --masters 1=h1 --disk e/1 --disk e/2 \\
+                --segment-size 8M &
+            until $m status | grep store:7431/2; do sleep 0.1; done
             $m key authority --name 10.78.0.0/16 >ca.pem
             $m chunkserver serve --dir d --listen 127.0.0.5:7422 --masters 1=h1 --segment-size 8M &
             until $m status | grep 127.0.0.5; do sleep 0.1; done
@@ -39,9 +44,31 @@ import Testing
             }
             verify 10.77.0.1:7420 -verify_ip 10.77.0.1
             verify 10.77.0.1:7421 -servername h1 -verify_hostname h1
+            verify 10.77.0.1:7432 -servername store -verify_hostname store
             verify 127.0.0.5:7422 -servername martlet -verify_hostname martlet
             verify 127.0.0.5:7422 2>&1 | grep 'permitted subtree violation'
             openssl x509 -in ca.pem -noout -text | grep -F 10.78.0.0/255.255.0.0
+            """
+        try run(["unshare", "-nm", "timeout", "100", "bash", "-euxc", script])
+    }
+
+    @Test("Servers on a network address are reached from a host that maps their name to 127.0.1.1")
+    func ownName() throws {
+        if let lack = Network.lack { try Test.cancel("\(lack)") }
+        let cell = try Cell()
+        defer { cell.remove() }
+        let script = """
+            cd \(cell.folder); m=\(Cell.program)
+            ip link set dev lo up; ip addr add 10.77.0.1/32 dev lo
+            echo '127.0.1.1 own' >hosts; mount --bind hosts /etc/hosts
+            export MARTLET_KEY=cell.key MARTLET_CELL=own
+            $m init --masters own
+            trap 'kill $(jobs -p); wait' EXIT
+            $m master serve --dir m --id 1 --listen 10.77.0.1:7420 --peers 1=own --goal 1 \\
+                --segment-size 8M &
+            $m chunkserver serve --dir c --listen 10.77.0.1:7421 --address own --masters 1=own \\
+                --segment-size 8M &
+            $m put hosts /file; $m cat /file | cmp - hosts
             """
         try run(["unshare", "-nm", "timeout", "100", "bash", "-euxc", script])
     }
