@@ -252,6 +252,11 @@ struct CellStarter {
             try probe(point, started, until: end)
         } catch {
             _ = daemon.stop(patience: .seconds(5))
+            do throws(MountError) {
+                try point.clearStale()
+            } catch {
+                write(error: "martlet: \(CommandFailure(error).message)")
+            }
             throw error
         }
     }
