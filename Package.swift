@@ -141,3 +141,8 @@ let package = Package(
         tests("ClusterTests", "Base", settings: unoptimized),
     ]
 )
+
+// SwiftPM links all test targets into one program. MARTLET_TESTS names the ones to build.
+if let selected = Context.environment["MARTLET_TESTS"]?.split(separator: " "), !selected.isEmpty {
+    package.targets.removeAll { $0.isTest && !selected.contains($0.name[...]) }
+}
