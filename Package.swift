@@ -93,8 +93,11 @@ let package = Package(
             log),
         module("Client", "Base", "Namespace", "Caching", "Blocks", "Wire", "Transport", log),
         module("Mount", "Base", "Wire", "Transport", "Client", "CFuse", log),
+        module("MartletKit", "Base", "Wire", "Transport", "Client", log),
+        module("MartletAdmin", "Base", "MartletKit"),
         program(
-            "martlet", "Base", "Placement", "Store", "Master", "ChunkServer", "Client", "Mount",
+            "martlet", "MartletKit", "MartletAdmin", "Base", "Placement", "Store", "Master",
+            "ChunkServer", "Client", "Mount",
             "Transport", "Wire", "Node", log, arguments, path: "Sources/martlet",
             files: ["Page/index.html", "Page/page.css", "Page/page.js"], settings: unoptimized),
         tests("StyleTests", "Base", "Wire"),

@@ -7,12 +7,14 @@
 import ArgumentParser
 import Base
 import Glibc
+import MartletKit
 import Synchronization
 
 @main
 struct Main {
     static func main() {
         StandardOutput.keepStandardDescriptors()
+        Warnings.redirect { write(error: "martlet: warning: \($0)") }
         let name = Arguments.given.first.map { $0.pathBytes.lastPart.text } ?? "martlet"
         if let helper = SystemMount(name: name) {
             helper.run(Array(Arguments.given.dropFirst()))
@@ -63,7 +65,7 @@ struct Main {
             var command = try Martlet.parseAsRoot(arguments)
             try command.run()
             exit(0)
-        } catch let failure as CommandFailure {
+        } catch let failure as MartletError {
             failure.end()
         } catch {
             let text = Martlet.fullMessage(for: error)

@@ -2,18 +2,17 @@
 
 import Base
 import Glibc
+import MartletKit
 import Wire
 
 enum Version {
     /// This release.
     static let release = "0.1.0"
-    /// The format version of cell.json.
-    static let cellFormat: Int64 = 1
 
     static var text: String {
         """
         martlet \(release) (\(commit))
-        formats: cell \(cellFormat), protocol \(Hello.versions.upperBound)
+        formats: cell \(CellDescription.format), protocol \(Hello.versions.upperBound)
         """
     }
 

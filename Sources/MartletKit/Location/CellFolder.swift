@@ -1,0 +1,214 @@
+// A cell on this machine: DIR/cell.json says what it consists of, DIR/cell.key proves identity,
+// DIR/NAME holds the data and log of one process, DIR/pids/NAME its process id.
+//
+// Invariants:
+//  1. cell.json is replaced as a whole; its format version is checked before anything else.
+//  2. Paths in it are relative to DIR, so a cell may be moved while it is down.
+
+package import Base
+package import Client
+import Glibc
+import Transport
+import Wire
+
+/// One process of the cell.
+package struct Member: Sendable {
+    /// Of a master; chunk servers have ids of their own.
+    package var id: Int
+    /// `master-1`, `chunkserver-2`; also the name of its folder.
+    package var name: String
+    /// `127.0.0.1:PORT`; the disks of a chunk server take the ports from there on.
+    package var address: String
+    /// A master that came later than the cell.
+    package var hasJoined: Bool
+
+    package init(id: Int, name: String, address: String, hasJoined: Bool = false) {
+        (self.id, self.name, self.address, self.hasJoined) = (id, name, address, hasJoined)
+    }
+}
+
+/// The mount that `up` keeps.
+package struct MountRecord: Sendable {
+    package var path: String
+    package var options: [String]
+
+    package init(path: String, options: [String]) { (self.path, self.options) = (path, options) }
+}
+
+/// What cell.json says.
+package struct CellDescription: Sendable {
+    /// The format version of cell.json.
+    package static let format: Int64 = 1
+
+    package var cell: CellID
+    package var goal: Int
+    /// Of the disks' logs; nil: as fits the disk.
+    package var segmentSize: Int?
+    /// Of each chunk server.
+    package var disks: Int
+    /// Bytes that each of them may use; nil: all that is free.
+    package var capacity: Int?
+    package var masters: [Member]
+    package var chunkServers: [Member]
+    package var mount: MountRecord?
+
+    package var json: JSON {
+        func members(_ members: [Member]) -> JSON {
+            .array(
+                members.map { member in
+                    .object([
+                        ("id", .integer(Int64(member.id))), ("name", .string(member.name)),
+                        ("address", .string(member.address)),
+                        ("socket", .string("\(member.name)/socket")),
+                        ("joined", .bool(member.hasJoined)),
+                    ])
+                })
+        }
+        let mount = mount.map { mount in
+            JSON.object([
+                ("path", .string(mount.path)),
+                ("options", .array(mount.options.map { .string($0) })),
+            ])
+        }
+        return .object([
+            ("schema", .integer(1)), ("format", .integer(CellDescription.format)),
+            ("cell", .string("\(cell)")), ("goal", .integer(Int64(goal))),
+            ("segment_size", segmentSize.map { .integer(Int64($0)) } ?? .null),
+            ("disks", .integer(Int64(disks))),
+            ("capacity", capacity.map { .integer(Int64($0)) } ?? .null),
+            ("masters", members(masters)),
+            ("chunkservers", members(chunkServers)), ("mount", mount ?? .null),
+        ])
+    }
+
+    /// Reads what `json` wrote; nil if anything is missing.
+    package init?(_ json: JSON) {
+        func members(_ name: String) -> [Member]? {
+            guard let items = json[name]?.items else { return nil }
+            let members = items.compactMap { item -> Member? in
+                guard let id = item["id"]?.number, let name = item["name"]?.text,
+                    let address = item["address"]?.text
+                else { return nil }
+                return Member(
+                    id: Int(id), name: name, address: address,
+                    hasJoined: item["joined"]?.flag ?? false)
+            }
+            return members.count == items.count ? members : nil
+        }
+        guard let cell = json["cell"]?.text.flatMap({ CellID(hexadecimal: $0) }),
+            let goal = json["goal"]?.number, let masters = members("masters"),
+            let chunkServers = members("chunkservers")
+        else { return nil }
+        self.init(
+            cell: cell, goal: Int(goal), segmentSize: json["segment_size"]?.number.map { Int($0) },
+            disks: Int(json["disks"]?.number ?? 1),
+            capacity: json["capacity"]?.number.map { Int($0) }, masters: masters,
+            chunkServers: chunkServers,
+            mount: json["mount"]?["path"]?.text.map { path in
+                let options = json["mount"]?["options"]?.items ?? []
+                return MountRecord(path: path, options: options.compactMap(\.text))
+            })
+    }
+
+    package init(
+        cell: CellID, goal: Int, segmentSize: Int?, disks: Int, capacity: Int?,
+        masters: [Member], chunkServers: [Member], mount: MountRecord?
+    ) {
+        self.cell = cell
+        self.goal = goal
+        self.segmentSize = segmentSize
+        self.disks = disks
+        self.capacity = capacity
+        self.masters = masters
+        self.chunkServers = chunkServers
+        self.mount = mount
+    }
+}
+
+/// The folder of a cell.
+package struct CellFolder: Sendable {
+    /// Absolute.
+    package let path: String
+
+    package init(_ path: String) { self.path = LocalFile.absolute(path) }
+
+    package var descriptionPath: String { path + "/cell.json" }
+    package var keyPath: String { path + "/cell.key" }
+    package var isCell: Bool { LocalFile.exists(descriptionPath) }
+
+    /// A folder of one of its processes.
+    package func folder(of name: String) -> String { "\(path)/\(name)" }
+
+    /// The process's Unix socket; empty if the path is too long for one.
+    package func socket(of name: String) -> String {
+        let socket = "\(path)/\(name)/socket"
+        return socket.utf8.count < 100 ? socket : ""
+    }
+
+    /// Reads cell.json.
+    package func description() throws(MartletError) -> CellDescription {
+        guard isCell else {
+            throw MartletError(
+                .notFound, "\(path) is not a cell: it has no cell.json (`martlet up DIR` makes one)"
+            )
+        }
+        let text = try TextFile(reading: descriptionPath, bound: 1 << 20).text
+        guard let json = JSON(text.pathBytes) else {
+            throw MartletError(.failed, "\(descriptionPath) is damaged: not JSON")
+        }
+        guard let format = json["format"]?.number else {
+            throw MartletError(.failed, "\(descriptionPath) is damaged: it has no format version")
+        }
+        guard format == CellDescription.format else {
+            throw MartletError(
+                .refusedAsUnsafe,
+                "\(path) is a cell of format \(format); this release reads format "
+                    + "\(CellDescription.format) only: use the release that made it")
+        }
+        guard let description = CellDescription(json) else {
+            throw MartletError(.failed, "\(descriptionPath) is damaged: a field is missing")
+        }
+        return description
+    }
+
+    package func write(_ description: CellDescription) throws(MartletError) {
+        let text = description.json.encoded(indented: true) + "\n"
+        try LocalFile.write(Array(text.utf8), to: descriptionPath)
+    }
+
+    /// How a client on this machine reaches the cell, by the cell's key if no other is named.
+    package func target(key: String? = nil) throws(MartletError) -> CellTarget {
+        let description = try description()
+        let keys = KeyRing(try KeyFile(reading: key ?? keyPath).keys)
+        return CellTarget(
+            cell: description.cell, keys: keys,
+            masters: description.masters.map { master in
+                MasterTarget(
+                    id: MasterID(rawValue: UInt16(master.id)), address: address(of: master))
+            })
+    }
+    /// How processes on this machine reach one of them.
+    package func address(of member: Member) -> PeerAddress {
+        PeerAddress(
+            network: member.address, socket: socket(of: member.name), machine: thisMachine())
+    }
+
+}
+
+/// Bytes from the kernel's random generator.
+package func randomBytes(_ count: Int) -> [UInt8] {
+    var generator = SystemRandomNumberGenerator()
+    return (0..<count).map { _ in UInt8.random(in: 0...255, using: &generator) }
+}
+
+/// A new cell's id.
+package func newCellID() -> CellID {
+    var generator = SystemRandomNumberGenerator()
+    return CellID(high: generator.next(), low: generator.next())
+}
+
+/// The boot id: peers with the same one use Unix sockets.
+package func thisMachine() -> String {
+    let bytes = (try? LocalFile.read("/proc/sys/kernel/random/boot_id", bound: 100)) ?? []
+    return bytes.text.split(separator: "\n").first.map(String.init) ?? ""
+}

@@ -1,0 +1,223 @@
+// What commands for operators look at: servers, sets with their copies, and what is under way.
+
+import Base
+import Client
+import MartletKit
+import Placement
+import Wire
+
+/// A cell at a moment, as the leader told it.
+struct CellPicture {
+    let status: CellStatus
+    /// Ascending.
+    let sets: [SetStatus]
+    let operations: CellOperations
+    let facts: CellFacts
+    /// Empty if the leader is of an older release.
+    let diagnostics: CellDiagnostics
+    private let indices: [ServerID: Int]
+    private let homes: [DiskID: Int]
+    /// Of disks that their server has no more.
+    private let formerHomes: [DiskID: Int]
+    /// Stored bytes of copies that are no members, and not being made.
+    private let strays: [ServerID: UInt64]
+
+    init(
+        status: CellStatus, sets: [SetStatus], operations: CellOperations, facts: CellFacts,
+        diagnostics: CellDiagnostics
+    ) {
+        self.diagnostics = diagnostics
+        indices = Dictionary(zip(status.servers.map(\.id), 0...)) { first, _ in first }
+        self.facts = facts
+        self.status = status
+        self.sets = sets
+        self.operations = operations
+        var homes: [DiskID: Int] = [:]
+        var formerHomes: [DiskID: Int] = [:]
+        for (index, server) in status.servers.enumerated() {
+            for disk in server.disks { homes[disk.disk] = index }
+            for disk in server.lost { formerHomes[disk] = index }
+        }
+        self.homes = homes
+        self.formerHomes = formerHomes
+        var strays: [ServerID: UInt64] = [:]
+        // While a set lacks copies, one that left it is no trash: it may be what comes back.
+        for set in sets where set.configuration.members.count >= Int(status.goal) {
+            for copy in set.copies
+            where !set.configuration.members.contains(copy.disk) && copy.disk != set.task?.to {
+                guard let home = homes[copy.disk] else { continue }
+                strays[status.servers[home].id, default: 0] += copy.stored
+            }
+        }
+        self.strays = strays
+    }
+
+    init(_ fileSystem: FileSystem) throws(MartletError) {
+        self.init(
+            status: try attempt("status") { () throws(FileError) in try fileSystem.status() },
+            sets: try attempt("map") { () throws(FileError) in try fileSystem.map() },
+            operations: try attempt("operations") { () throws(FileError) in
+                try fileSystem.operations()
+            }, facts: try Self.facts(of: fileSystem), diagnostics: try fileSystem.diagnostics())
+    }
+
+    /// Masters of an older release have none; `isNeeded`: then that is an error.
+    static func facts(
+        of fileSystem: FileSystem, isNeeded: Bool = false
+    ) throws(MartletError) -> CellFacts {
+        do throws(FileError) {
+            return try fileSystem.facts()
+        } catch {
+            guard error == .notSupported else { throw MartletError(file: error, "facts") }
+            guard isNeeded else { return CellFacts() }
+            throw MartletError.olderMasters
+        }
+    }
+
+    var servers: [ServerStatus] { Self.sorted(status.servers) }
+
+    var repair: RepairDiagnostics { diagnostics.repair }
+
+    func server(_ id: ServerID) -> ServerStatus? { indices[id].map { status.servers[$0] } }
+    func name(of id: ServerID) -> String { server(id).map { name(of: $0) } ?? "server \(id)" }
+
+    /// By name, `chunkserver-2` before `chunkserver-10`.
+    static func sorted(_ servers: [ServerStatus]) -> [ServerStatus] {
+        servers.sorted { ($0.name.count, $0.name) < ($1.name.count, $1.name) }
+    }
+
+    /// The server that has a disk.
+    func server(of disk: DiskID) -> ServerStatus? { homes[disk].map { status.servers[$0] } }
+
+    /// The servers that these names and ids mean, each once: NAME is all disks of a server, NAME/2
+    /// one of them.
+    func servers(named texts: [String]) throws(MartletError) -> [ServerStatus] {
+        var found: [ServerStatus] = []
+        for text in texts {
+            for server in try servers(named: text) where !found.contains(server) {
+                found.append(server)
+            }
+        }
+        return found
+    }
+    private func servers(named text: String) throws(MartletError) -> [ServerStatus] {
+        let found = servers.filter {
+            $0.name == text || "\($0.id)" == text || $0.name.hasPrefix(text + "/")
+        }
+        if Set(found.map(\.id.unit)).count == 1 { return found }
+        let names = servers.map(\.name).joined(separator: ", ")
+        throw MartletError(
+            .notFound,
+            found.isEmpty
+                ? "there is no chunk server '\(text)'; there are: \(names)"
+                : "several chunk servers are called '\(text)': use the id "
+                    + "(martlet chunkserver list)"
+        )
+    }
+
+    /// A disk in words: its server's name, and its own number where the server has several.
+    func name(of disk: DiskID) -> String {
+        guard let server = server(of: disk) else {
+            let former = formerHomes[disk].map { " (lost, of \(status.servers[$0].name))" }
+            return "disk \(disk)" + (former ?? "")
+        }
+        return server.disks.count > 1 ? "\(server.name) (disk \(disk))" : name(of: server)
+    }
+    private func isDouble(_ server: ServerStatus) -> Bool {
+        status.servers.contains { $0.name == server.name && $0.id != server.id }
+    }
+    /// A server in words; with its id where another has the same name.
+    func name(of server: ServerStatus) -> String {
+        isDouble(server) ? "\(server.name) (\(server.id))" : server.name
+    }
+    /// What commands take for it.
+    func handle(of server: ServerStatus) -> String {
+        isDouble(server) ? "\(server.id)" : server.name
+    }
+    /// For how long a server is down.
+    static func silence(of server: ServerStatus) -> String {
+        "no report for \(server.silence) s" + (server.isSilentLonger ? " or longer" : "")
+    }
+
+    /// Stored bytes of former copies: sets have left them, and they are kept for a while, or until
+    /// there is time to empty them.
+    func trash(on server: ServerStatus) -> UInt64 { strays[server.id] ?? 0 }
+    var trash: UInt64 { strays.values.reduce(0, +) }
+    /// Stored bytes of one copy of everything.
+    var content: UInt64 { sets.reduce(0) { $0 + $1.stored } }
+
+    func isDraining(_ server: ServerStatus) -> Bool {
+        operations.draining.contains(server.id)
+    }
+
+    /// The sets with a member on a server.
+    func sets(on server: ServerStatus) -> [SetStatus] {
+        sets.filter { set in
+            set.configuration.members.contains { self.server(of: $0)?.id == server.id }
+        }
+    }
+
+    /// How many sets have a member on one of the disks.
+    func copies(on disks: [DiskID]) -> Int {
+        sets.count { $0.configuration.members.contains(where: disks.contains) }
+    }
+
+    /// For the rules of placement: disks with their use, and every set.
+    var view: ClusterView {
+        var view = ClusterView(
+            servers: status.servers.map { server in
+                ClusterView.Server(
+                    id: server.id,
+                    host: server.address.machine.isEmpty
+                        ? "server \(server.id)" : server.address.machine,
+                    rack: server.rack, isUp: server.isUp, isDraining: isDraining(server))
+            },
+            disks: status.servers.flatMap { server in
+                server.disks.map { disk in
+                    ClusterView.Disk(
+                        id: disk.disk, server: server.id, capacity: disk.capacity,
+                        used: disk.used, recentBytes: disk.recentBytes,
+                        hasFailed: disk.hasFailed)
+                }
+            },
+            sets: sets.map { set in
+                ClusterView.OpenSet(
+                    set: set.id, members: set.configuration.members,
+                    primary: set.configuration.primary, stored: set.stored, recentBytes: 0)
+            })
+        let betweenServers = repair.brokenLinks.filter { $0.from != $0.to }
+        view.links = LinkMap(broken: betweenServers.map { ($0.from, $0.to) })
+        view.rest(facts.resting.map(\.server), goal: Int(status.goal))
+        return view
+    }
+}
+
+extension FileSystem {
+    /// Nil if the leader is of an older release.
+    func reply(to query: CellQuery) throws(MartletError) -> CellReply? {
+        do throws(FileError) {
+            return try self.query(query)
+        } catch {
+            guard error == .notSupported else { throw MartletError(file: error, "diagnostics") }
+            return nil
+        }
+    }
+
+    func diagnostics() throws(MartletError) -> CellDiagnostics {
+        guard case .diagnostics(let diagnostics) = try reply(to: .diagnostics) else {
+            return CellDiagnostics()
+        }
+        return diagnostics
+    }
+
+    /// Every client's key, address and faults; empty if the leader is of an older release.
+    func clientDetails() throws(MartletError) -> [ClientDetail] {
+        var all: [ClientDetail] = []
+        while case .clients(let page) = try reply(to: .clients(after: all.last?.session ?? .none)),
+            !page.isEmpty
+        {
+            all += page
+        }
+        return all
+    }
+}

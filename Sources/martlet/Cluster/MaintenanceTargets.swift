@@ -1,0 +1,83 @@
+// The chunk servers and masters that the arguments of `martlet maintenance` name.
+
+import Base
+import MartletKit
+import Wire
+
+struct MaintenanceTargets {
+    private(set) var servers: [ServerStatus] = []
+    private(set) var masters: [MasterStatus] = []
+
+    /// Each argument is a host, `master-N`, or the name or id of a chunk server.
+    init(_ arguments: [String], in picture: CellPicture) throws(MartletError) {
+        for argument in arguments {
+            let host = Self.normalized(argument)
+            var found = picture.servers.filter {
+                Self.host(of: $0.address.network) == host || Self.host(of: $0.name) == host
+            }
+            // A chunk server may have the host's name and announce its numeric address.
+            let aliases = found.flatMap {
+                [Self.host(of: $0.address.network), Self.host(of: $0.name)]
+            }
+            let named = picture.status.masters.filter { master in
+                argument == master.name
+                    || Self.host(of: master.address.network).map {
+                        $0 == host || aliases.contains($0)
+                    } == true
+            }
+            if found.isEmpty, named.isEmpty { found = try picture.servers(named: [argument]) }
+            servers += found.filter { !servers.contains($0) }
+            masters += named.filter { !masters.contains($0) }
+        }
+    }
+
+    /// Everything that is in maintenance now.
+    init(current picture: CellPicture) {
+        servers = picture.servers.filter { picture.rest(of: $0) != nil }
+        masters = picture.status.masters.filter { picture.rest(of: $0) != nil }
+    }
+
+    var isEmpty: Bool { servers.isEmpty && masters.isEmpty }
+    var names: String { (servers.map(\.name) + masters.map(\.name)).joined(separator: ", ") }
+
+    /// During a rolling upgrade, the log can record the maintenance of a host's chunk servers only.
+    mutating func restrict(toFormat format: UInt16) {
+        guard format < CellFacts.policyFormat, !servers.isEmpty, !masters.isEmpty else { return }
+        write(error: "martlet: maintenance covers masters only after all masters are upgraded")
+        masters = []
+    }
+
+    /// Starts the maintenance of all targets atomically; 0 seconds ends it.
+    func operation(seconds: UInt32) -> Operation {
+        .together(
+            servers.map { Operation.rest($0.id, seconds: seconds) }
+                + masters.map { Operation.maintainMaster($0.id, seconds: seconds) },
+            isForced: false)
+    }
+
+    /// Why the masters would lose their quorum without the targets; nil if they keep it.
+    func quorumProblem(in picture: CellPicture) -> String? {
+        let voters = picture.status.masters.filter(\.isVoter)
+        let left = voters.count { voter in
+            voter.isUp && !voter.hasRot && !voter.isStranger && picture.rest(of: voter) == nil
+                && !masters.contains { $0.id == voter.id }
+        }
+        let needed = voters.count / 2 + 1
+        guard !masters.isEmpty, left < needed else { return nil }
+        return "without \(names), \(left) of \(voters.count) masters would be available, and a "
+            + "quorum needs \(needed): see martlet master list and martlet maintenance status"
+    }
+
+    /// The HOST of HOST:PORT.
+    private static func host(of address: String) -> String? {
+        address.lastIndex(of: ":").map { normalized(String(address[..<$0])) }
+    }
+    private static func normalized(_ host: String) -> String {
+        host.lowercased().filter { $0 != "[" && $0 != "]" }
+    }
+}
+
+extension MasterStatus {
+    /// As `martlet maintenance` accepts it.
+    var name: String { "master-\(id)" }
+}

@@ -1,0 +1,266 @@
+// `martlet key`: keys of clients. Tokens are in JoinCommand.swift, the cell's own key in
+// KeyRotate.swift.
+
+import ArgumentParser
+import Base
+import Client
+import Glibc
+import MartletAdmin
+import MartletKit
+import Transport
+import Wire
+
+struct KeyCommand: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "key", abstract: "Keys of clients, tokens for new hosts, and the cell's key.",
+        discussion: """
+            The cell's key opens everything: it is for servers and operators. A client's own key \
+            opens one directory, as masters and chunk servers see to.
+            """,
+        subcommands: [
+            KeyNew.self, KeyList.self, KeyRenew.self, KeyRevoke.self, KeyToken.self, KeyRotate.self,
+            KeyAuthority.self,
+        ])
+}
+
+extension CellTarget {
+    /// What the client with a key of this number needs.
+    func file(ofGrant id: UInt64) -> KeyFile { KeyFile(keys.all.map { $0.granted(id) }, of: cell) }
+}
+
+/// The seconds of `--for`.
+private func keyLifetime(_ time: String) throws(MartletError) -> UInt32 {
+    let seconds = try Amounts.seconds(time, of: "--for")
+    guard seconds > 0 else { throw MartletError(.usage, "--for is a time above 0") }
+    return seconds
+}
+
+extension FileSystem {
+    /// Client keys that `key renew --for` can revive, by name. Older masters keep none.
+    fileprivate func expiredKeys() throws(MartletError) -> [ClientKey] {
+        guard ownKey == nil else { return [] }
+        do throws(FileError) {
+            guard case .expiredKeys(let keys) = try query(.expiredKeys) else { throw .io }
+            return keys.sorted { $0.name < $1.name }
+        } catch {
+            guard error == .notSupported else { throw MartletError(file: error, "keys") }
+            return []
+        }
+    }
+    fileprivate func key(named name: String) throws(MartletError) -> (ClientKey, isExpired: Bool) {
+        if let key = try listedKeys().first(where: { $0.name == name }) { return (key, false) }
+        if let key = try expiredKeys().first(where: { $0.name == name }) { return (key, true) }
+        throw MartletError(.notFound, "\(name.shown): \(Refusal(.unknownKey, 0))")
+    }
+    /// Keys and tokens, by name.
+    func listedKeys() throws(MartletError) -> [ClientKey] {
+        do throws(FileError) {
+            return try keys().sorted { $0.name < $1.name }
+        } catch {
+            throw error == .notSupported ? .olderMasters : MartletError(file: error, "keys")
+        }
+    }
+    /// When what is made now with `--for` ends, by the masters' clock; zero: never.
+    func end(after time: String?) throws(MartletError) -> Timestamp {
+        guard let time else { return .zero }
+        let seconds = try keyLifetime(time)
+        return try attempt("key") { () throws(FileError) in try now() } + .seconds(Int64(seconds))
+    }
+}
+
+struct KeyNew: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "new", abstract: "Make a key for clients.",
+        discussion: """
+            Its file is for --key, -o key= and /etc/martlet, as that of the cell's key. Who has it \
+            sees one directory as the root, and can't reach what is outside. Root of the client's \
+            host is nobody (65534) there.
+            """)
+
+    @Argument(help: "What it is called here: letters, digits, '-', '_' and '.'.")
+    var name: String
+    @Option(help: "The directory that it opens.")
+    var path = "/"
+    @Flag(help: "Nothing can be changed with it.")
+    var readOnly = false
+    @Flag(help: "Root of the client's host is root of the directory, too.")
+    var noRootSquash = false
+    @Option(
+        name: .customLong("for"), help: .init("It ends after this: 12h, 30d.", valueName: "time"))
+    var time: String?
+    @Option(name: .shortAndLong, help: "The file to make; NAME.key if none is said.")
+    var output: String?
+    @OptionGroup var cell: CellOptions
+
+    func validate() throws {
+        let isPlain = name.allSatisfy {
+            $0.isASCII && ($0.isLetter || $0.isNumber || "-_.".contains($0))
+        }
+        guard isPlain, (1...ClientKey.nameLength).contains(name.count), name.first != "." else {
+            throw ValidationError(
+                "a key's name has up to \(ClientKey.nameLength) letters, digits, '-', '_' and '.'")
+        }
+        guard path.hasPrefix("/"), path.utf8.count <= ClientKey.pathLength else {
+            throw ValidationError(
+                "--path begins with /, and has up to \(ClientKey.pathLength) bytes")
+        }
+    }
+
+    mutating func run() throws {
+        let target = try cell.target()
+        let fileSystem = try cell.connect("key new")
+        defer { fileSystem.close() }
+        let directory = try attempt(path) { () throws(FileError) in
+            try fileSystem.resolve(path, followLast: true)
+        }
+        guard directory.kind == .directory else {
+            throw MartletError(.failed, "\(path): not a directory of the cell")
+        }
+        let key = ClientKey(
+            id: .random(in: 1 ... .max), name: name, root: directory.inode, path: path,
+            isReadOnly: readOnly, squashesRoot: !noRootSquash,
+            until: try fileSystem.end(after: time))
+        let file = output ?? "\(name).key"
+        guard !LocalFile.exists(file) else {
+            throw MartletError(.refusedAsUnsafe, "\(file) exists already: -o FILE makes another")
+        }
+        try ServerCalls(target, fileSystem).requireThisRelease()
+        try target.file(ofGrant: key.id).write(to: file)
+        do throws(MartletError) {
+            try carryOut(.allow(key), name, fileSystem)
+        } catch {
+            file.withPath { _ = unlink($0) }
+            throw error
+        }
+        print("\(file) opens \(path.shown)\(readOnly ? ", read only" : ""): give it to the client")
+        if !readOnly, !key.rights(on: directory).contains(.write) {
+            write(
+                error: "martlet: note: only root may write to \(path.shown), and the client's root "
+                    + "is nobody: chown it, or make the key with --no-root-squash")
+        }
+        if !target.keys.current.isSecure {
+            write(
+                error: "martlet: warning: this cell has no TLS, so who listens to its network can "
+                    + "do more than a key allows: `martlet key rotate`")
+        }
+    }
+}
+
+struct KeyList: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "list", abstract: "List the keys of clients, and tokens that nobody used.",
+        discussion: "With a client's own key it shows that one.")
+
+    @OptionGroup var cell: CellOptions
+    @Flag(help: "Print JSON.")
+    var json = false
+
+    mutating func run() throws {
+        let fileSystem = try cell.connect("key list", forFiles: true)
+        defer { fileSystem.close() }
+        let (keys, expired) = (try fileSystem.listedKeys(), try fileSystem.expiredKeys())
+        guard !json else {
+            let report = JSON.object([
+                ("schema", .integer(1)), ("keys", .array(keys.map(Self.json))),
+                ("expired_keys", .array(expired.map(Self.json))),
+            ])
+            return print(report.encoded(indented: true))
+        }
+        let rows = keys.map { Self.row($0) } + expired.map { Self.row($0, note: " (expired)") }
+        print(
+            rows.isEmpty
+                ? "there are no client keys or tokens"
+                : table([["NAME", "OPENS", "RIGHTS", "ROOT IS", "UNTIL"]] + rows))
+        if fileSystem.ownKey == nil, try cell.target().keys.all.count > 1 {
+            write(
+                error: "martlet: note: a key rotation is in progress; "
+                    + "`martlet key rotate --finish` completes it")
+        }
+    }
+
+    private static func json(_ key: ClientKey) -> JSON {
+        .object([
+            ("id", .string(String(key.id, radix: 16))), ("name", .string(key.name)),
+            ("kind", .string(key.isToken ? "token" : "client")),
+            ("path", .string(key.path)), ("read_only", .bool(key.isReadOnly)),
+            ("root_squash", .bool(key.squashesRoot)),
+            ("until", key.until == .zero ? .null : .string(Amounts.time(key.until))),
+        ])
+    }
+    private static func row(_ key: ClientKey, note: String = "") -> [String] {
+        [
+            key.name, key.isToken ? "the cell, to one new host" : key.path.shown,
+            key.isReadOnly ? "read" : "all", key.squashesRoot ? "nobody" : "root",
+            key.until == .zero ? "-" : Amounts.local(key.until) + note,
+        ]
+    }
+}
+
+struct KeyRenew: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "renew", abstract: "Write a client's key file again, or extend the key.",
+        discussion: """
+            A new file is needed during a key rotation; mounts read it while they run. Existing \
+            copies of the file stay valid: if one may have leaked, revoke the key.
+            """)
+
+    @Argument(help: "Its name, as `martlet key list` has it.")
+    var name: String
+    @Option(
+        name: .customLong("for"),
+        help: .init("The key expires this long from now: 12h, 30d, or forever.", valueName: "time"))
+    var time: String?
+    @Option(name: .shortAndLong, help: "The file to write; NAME.key by default.")
+    var output: String?
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        let seconds = try time.map { $0 == "forever" ? 0 : try keyLifetime($0) }
+        let fileSystem = try cell.connect("key renew")
+        defer { fileSystem.close() }
+        let (key, isExpired) = try fileSystem.key(named: name)
+        guard !key.isToken else {
+            throw MartletError(.notFound, "\(name) is a token: `martlet key token` makes another")
+        }
+        guard !isExpired || seconds != nil else {
+            throw MartletError(.notFound, "\(name) has expired: add --for TIME to extend it")
+        }
+        let file = output ?? "\(name).key"
+        if let old = LocalFile.status(file) {
+            guard old.st_mode & S_IFMT == S_IFREG, (try? KeyFile(reading: file))?.grant == key.id
+            else {
+                throw MartletError(
+                    .refusedAsUnsafe, "\(file) is not that key's file: -o FILE makes another")
+            }
+        }
+        if let seconds {
+            try carryOut(.renewKey(name, seconds: seconds), name, fileSystem)
+            let end =
+                seconds == 0 ? "never expires" : "expires in \(Amounts.duration(UInt64(seconds)))"
+            print("\(name) \(end); its existing key files stay valid")
+        }
+        try cell.target().file(ofGrant: key.id).write(to: file)
+        print("\(file) opens \(key.path.shown): give it to the client")
+    }
+}
+
+struct KeyRevoke: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "revoke", abstract: "End a client's key, or a token.",
+        discussion: """
+            Who uses it is cut off at once: what was written and not synced is lost, as with \
+            `martlet client evict`.
+            """)
+
+    @Argument(help: "Its name, as `martlet key list` has it.")
+    var name: String
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        let fileSystem = try cell.connect("key revoke")
+        defer { fileSystem.close() }
+        _ = try fileSystem.key(named: name)
+        try carryOut(.revoke(name), name, fileSystem)
+        print("\(name) opens nothing any more")
+    }
+}

@@ -1,0 +1,160 @@
+// The cell's own key: `martlet key rotate`.
+//
+//   the key file has     command            it has then     unless a server
+//   old                  rotate             new, old        is of a release that knows one key only
+//   new, old             rotate --finish    new             does not take the new one
+//
+// Invariant: files of two steps that follow each other have a key in common.
+
+import ArgumentParser
+import Base
+import Client
+import Glibc
+import MartletKit
+import Transport
+import Wire
+
+/// What came of a call to each server of a cell.
+struct ServerCalls {
+    /// With the version of the protocol that it speaks.
+    private let answers: [(name: String, result: Result<UInt16, TransportError>)]
+
+    init(_ target: CellTarget, _ fileSystem: FileSystem) throws(MartletError) {
+        let status = try attempt("status") { () throws(FileError) in try fileSystem.status() }
+        let servers =
+            status.masters.map { (name: "master \($0.id)", address: $0.address) }
+            + status.servers.map { (name: $0.name, address: $0.address) }
+        let dialer = Dialer(clientOf: target.cell, target.keys)
+        defer { dialer.shutDown() }
+        answers = inParallel(servers, threads: min(servers.count, 32)) { server in
+            let result = Result { () throws(TransportError) in
+                let connection = try dialer.connect(to: server.address)
+                defer { connection.close() }
+                return connection.version
+            }
+            return (server.name, result)
+        }
+    }
+
+    /// A line for each that did not take the call.
+    var failures: [String] {
+        answers.compactMap { name, result in
+            switch result {
+            case .success: nil
+            case .failure(.refused(.wrongKey, _)): "  \(name): does not have the new key"
+            case .failure(let error): "  \(name): does not answer (\(error))"
+            }
+        }
+    }
+    func requireThisRelease() throws(MartletError) {
+        let older = answers.filter { (try? $0.result.get()) ?? .max < Hello.withKeys }.map(\.name)
+        guard !older.isEmpty else { return }
+        throw MartletError(
+            .refusedAsUnsafe,
+            "of an older release: \(older.joined(separator: ", ")); upgrade all servers first")
+    }
+}
+
+struct KeyRotate: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "rotate", abstract: "Change the cell's key while everything goes on.",
+        discussion: """
+            Adds a new key to the key file; with --finish takes the old one out. After each of the \
+            two, copy the file to every host that has it: servers and mounts read it within a \
+            second. The authority and the certificates change with the key, and a cell without TLS \
+            gets it so. Between the two, clients with keys of their own need new files: \
+            `martlet key renew`.
+            """)
+    /// Servers that share the file have read it within this.
+    private static let patience = Interval.seconds(3)
+
+    @Flag(help: "Take the old key out, if every server has the new one.")
+    var finish = false
+    @Flag(help: "With --finish: also if servers are down, or lack the new key.")
+    var force = false
+    @OptionGroup var cell: CellOptions
+
+    func validate() throws {
+        if force, !finish { throw ValidationError("--force is for --finish") }
+    }
+
+    mutating func run() throws {
+        var target = try cell.target()
+        let (path, keys) = (try cell.address().keyPath, target.keys.all)
+        guard finish == (keys.count > 1) else {
+            throw MartletError(
+                .refusedAsUnsafe,
+                finish
+                    ? "\(path) has one key only: `martlet key rotate` begins a change"
+                    : "\(path) has a new key already: when every host has that file, "
+                        + "`martlet key rotate --finish`")
+        }
+        let fileSystem = try cell.connect("key rotate")
+        defer { fileSystem.close() }
+        var steps = try cell.folder() == nil ? ["copy \(path) to every host that has it"] : []
+        if finish {
+            target.keys = KeyRing(keys[0])
+            if !force { try requireKey(of: target, in: path, fileSystem) }
+            let stranded = try mounts(without: keys[0], fileSystem)
+            try KeyFile([keys[0]], of: target.cell).write(to: path)
+            steps.append("keep a copy of it where you keep passwords")
+            steps.append("remove the old authority from browsers and Prometheus")
+            if !stranded.isEmpty {
+                let text =
+                    "martlet: warning: once the servers drop the old key, these mounts wait until "
+                    + "they get their new key file:"
+                write(error: ([text] + stranded).joined(separator: "\n"))
+            }
+        } else {
+            try ServerCalls(target, fileSystem).requireThisRelease()
+            steps += try fileSystem.listedKeys().filter { !$0.isToken }.map {
+                "martlet key renew \($0.name), and copy that file to its clients"
+            }
+            try KeyFile([.fresh()] + keys, of: target.cell).write(to: path)
+            steps.append("martlet key rotate --finish")
+        }
+        print("\(path) has \(finish ? "the new key only" : "a new key beside the old one"). Now:")
+        for step in steps { print("  \(step)") }
+    }
+
+    /// A line for each mount that has not reported the key.
+    private func mounts(
+        without key: CellKey, _ fileSystem: FileSystem
+    ) throws(MartletError) -> [String] {
+        let (end, fingerprint) = (Clock.now + Self.patience, key.fingerprint)
+        while true {
+            let mounts = try fileSystem.clientDetails().filter {
+                $0.label.hasPrefix(MountCommand.labelPrefix)
+                    && !$0.keyFingerprints.contains(fingerprint)
+            }
+            guard mounts.isEmpty || Clock.now >= end else {
+                usleep(500_000)
+                continue
+            }
+            return mounts.map { mount in
+                let file = mount.key.isEmpty ? "the cell key" : "client key \(mount.key.shown)"
+                let state =
+                    mount.keyFingerprints.isEmpty
+                    ? "has not reported its keys" : "has only the old key"
+                return "  \(mount.label.shown) at \(mount.address) (\(file)): \(state)"
+            }
+        }
+    }
+
+    private func requireKey(
+        of target: CellTarget, in path: String, _ fileSystem: FileSystem
+    ) throws(MartletError) {
+        let end = Clock.now + Self.patience
+        while true {
+            let failures = try ServerCalls(target, fileSystem).failures
+            if failures.isEmpty { return }
+            guard Clock.now < end else {
+                let text =
+                    "these servers would be locked out. Copy \(path) to them (no restart is "
+                    + "needed), or use --force:"
+                throw MartletError(.refusedAsUnsafe, ([text] + failures).joined(separator: "\n"))
+            }
+            usleep(500_000)
+        }
+    }
+}

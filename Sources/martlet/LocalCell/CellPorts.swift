@@ -1,0 +1,49 @@
+// The ports of a cell that was made elsewhere, or long ago: somebody else may have them now.
+
+import Base
+import Client
+import Glibc
+import MartletKit
+import Wire
+
+enum CellPorts {
+    /// Gives new addresses to members that do not run and whose ports are taken. Masters and chunk
+    /// servers tell each other; cell.json tells the rest.
+    static func settle(
+        _ description: inout CellDescription, in folder: CellFolder
+    ) throws(MartletError) {
+        func isTaken(_ member: Member, _ count: Int) -> Bool {
+            guard member.address.hasPrefix("127.0.0.1:"),
+                Daemon(folder: folder, name: member.name).process == nil,
+                let port = member.address.split(separator: ":").last.flatMap({ Int($0) })
+            else { return false }
+            return !(port..<port + count).allSatisfy { FreePorts.isFree($0, isReused: true) }
+        }
+        let masters = description.masters.indices.filter { isTaken(description.masters[$0], 1) }
+        let disks = description.disks
+        let servers = description.chunkServers.indices.filter {
+            isTaken(description.chunkServers[$0], disks)
+        }
+        guard !masters.isEmpty || !servers.isEmpty else { return }
+        let target = try folder.target()
+        for index in masters { try checkStranger(description.masters[index], target, folder) }
+        var ports = try FreePorts(count: masters.count + servers.count * disks)
+        for index in masters { description.masters[index].address = ports.next() }
+        for index in servers { description.chunkServers[index].address = ports.next(disks) }
+        try folder.write(description)
+    }
+
+    /// A second copy of a cell beside the first one would be taken for it.
+    private static func checkStranger(
+        _ member: Member, _ cell: CellTarget, _ folder: CellFolder
+    ) throws(MartletError) {
+        let there = MasterTarget(
+            id: MasterID(rawValue: UInt16(member.id)),
+            address: PeerAddress(network: member.address, socket: "", machine: ""))
+        guard (try? there.ask(cell.cell, cell.keys)) != nil else { return }
+        throw MartletError(
+            .refusedAsUnsafe,
+            "\(folder.path) is a copy of a cell that runs on this machine (\(member.name) answers "
+                + "at \(member.address)): end that one first, or use it")
+    }
+}

@@ -1,0 +1,288 @@
+// Starts the processes of a cell and waits until they serve.
+
+import Base
+import Client
+import Glibc
+import MartletKit
+import Mount
+import Wire
+
+/// A process that this command started.
+private struct Started {
+    let daemon: Daemon
+    let process: ProcessIdentity
+    /// It ended, with this exit code.
+    var status: Int32?
+    /// What it says of its end.
+    var reason: String { "\(daemon.name) ended while it was starting:\n\(daemon.logTail())" }
+
+    /// Looks whether it still runs.
+    mutating func look() {
+        var code: Int32 = 0
+        guard status == nil, waitpid(process.pid, &code, WNOHANG) == process.pid else { return }
+        status = code & 0x7F == 0 ? code >> 8 & 0xFF : 128 + code & 0x7F
+    }
+    /// Fails if it ended, or if it is too late.
+    func check(_ missing: String, until end: Instant) throws(MartletError) {
+        guard process.isAlive else { throw MartletError(.failed, reason) }
+        if Clock.now >= end {
+            throw MartletError(.timedOut, "\(missing)\n\(daemon.logTail(3))")
+        }
+    }
+}
+
+struct CellStarter {
+    let folder: CellFolder
+    private(set) var description: CellDescription
+    /// It was made by this command: it is started as a whole or not at all.
+    let isNew: Bool
+    /// When to give up.
+    let end: Instant
+    /// More options of the masters.
+    let masterOptions: [String]
+    private var started: [Started] = []
+    /// Chunk servers that ran before.
+    private var veterans: Set<String> = []
+    /// Since when the masters answer.
+    private var answering: Instant?
+
+    init(
+        folder: CellFolder, description: CellDescription, isNew: Bool = false, end: Instant,
+        masterOptions: [String] = []
+    ) {
+        self.masterOptions = masterOptions
+        self.folder = folder
+        self.description = description
+        self.isNew = isNew
+        self.end = end
+    }
+
+    /// Starts every master and chunk server that does not run.
+    mutating func startServers() throws(MartletError) {
+        veterans = Set(
+            description.chunkServers.filter { folder.server(in: $0) != nil }.map(\.name))
+        for member in description.masters { try startMaster(member) }
+        let capacity = description.capacity.map { ["--capacity", "\($0)"] } ?? []
+        for member in description.chunkServers {
+            let disk = folder.folder(of: member.name) + "/disk"
+            let disks = (1...description.disks).flatMap { number in
+                ["--disk", number == 1 ? disk : "\(disk)-\(number)"]
+            }
+            try start(
+                member,
+                ["chunkserver", "serve", "--masters", peers, "--name", member.name]
+                    + common(member) + capacity + disks)
+        }
+    }
+
+    /// Starts a master, unless it runs.
+    mutating func startMaster(_ member: Member) throws(MartletError) {
+        try start(
+            member,
+            ["master", "serve", "--id", "\(member.id)", "--peers", peers] + common(member)
+                + (member.hasJoined ? ["--join"] : []) + masterOptions
+                + ["--goal", "\(description.goal)", "--owner", "\(geteuid()):\(getegid())"])
+    }
+    /// All masters, as servers are told.
+    private var peers: String {
+        description.masters.map { master in
+            let socket = folder.socket(of: master.name)
+            return "\(master.id)=\(master.address)\(socket.isEmpty ? "" : "@" + socket)"
+        }.joined(separator: ",")
+    }
+
+    private func common(_ member: Member) -> [String] {
+        var words = [
+            "--dir", folder.folder(of: member.name), "--listen", member.address, "--key",
+            folder.keyPath,
+        ]
+        if let size = description.segmentSize { words += ["--segment-size", "\(size)"] }
+        let socket = folder.socket(of: member.name)
+        if !socket.isEmpty { words += ["--socket", socket] }
+        return words
+    }
+
+    private mutating func start(_ member: Member, _ words: [String]) throws(MartletError) {
+        let daemon = Daemon(folder: folder, name: member.name)
+        guard daemon.process == nil else { return }
+        started.append(Started(daemon: daemon, process: try daemon.start(words)))
+    }
+
+    // MARK: Waiting
+
+    /// Waits until everything answers and every set serves. What does not after all, and why; the
+    /// cell serves without it.
+    mutating func waitUntilServing() throws(MartletError) -> [String] {
+        let target = try folder.target()
+        let fileSystem = FileSystem(
+            target: target, options: ClientOptions(label: "martlet up", deadline: .seconds(1)))
+        var missing = "no master answers"
+        var isConnected = false
+        defer { fileSystem.close() }
+        while true {
+            let isLate = Clock.now >= end
+            if !isConnected {
+                do throws(ClientError) {
+                    try fileSystem.connect()
+                    isConnected = true
+                } catch {
+                    missing = MartletError(error).message
+                }
+            }
+            if isConnected {
+                do throws(FileError) {
+                    let status = try fileSystem.status()
+                    description.goal = Int(status.goal)
+                    // Until the disks of all masters are in their configuration, none may be
+                    // missing (M18).
+                    if status.configuration > 1 {
+                        let (waits, lost) = try look(at: status, fileSystem)
+                        if waits.isEmpty && lost.isEmpty || !isNew && (waits.isEmpty || isLate) {
+                            return lost + waits
+                        }
+                        missing = waits.joined(separator: ", ")
+                    } else {
+                        missing = "the masters have not all met yet"
+                    }
+                } catch {
+                    missing = "the masters have no leader"
+                }
+            }
+            try check(missing, isLate: isLate)
+            usleep(20_000)
+        }
+    }
+
+    /// What is still to come, and what will not.
+    private mutating func look(
+        at status: CellStatus, _ fileSystem: FileSystem
+    ) throws(FileError) -> (waits: [String], lost: [String]) {
+        answering = answering ?? Clock.now
+        for index in started.indices { started[index].look() }
+        var (waits, lost): ([String], [String]) = ([], [])
+        for member in description.chunkServers {
+            let unit = folder.server(in: member)?.unit
+            let known = status.servers.filter { $0.id.unit == unit }
+            // A server counts when one of its disks answers: others may have failed.
+            if known.contains(where: \.isUp) { continue }
+            if known.isEmpty, isRemoved(member) {
+                if let failure = drop(member) { lost.append(failure) }
+            } else if let ended = started.first(where: {
+                $0.daemon.name == member.name && $0.status != nil
+            }) {
+                lost.append(ended.reason)
+            } else {
+                waits.append("\(member.name) does not answer")
+            }
+        }
+        lost += started.filter { started in
+            started.status != nil && description.masters.contains { $0.name == started.daemon.name }
+        }.map(\.reason)
+        if waits.isEmpty, status.sets.waiting > 0 {
+            // Those of a loaded state wait for an operator.
+            let waiting = try fileSystem.map().count { !$0.isServing && $0.held == nil }
+            if waiting > 0 { waits.append("\(waiting) of \(status.sets.total) sets do not serve") }
+        }
+        return (waits, lost)
+    }
+
+    /// The masters do not know a server that ran before: it said so itself, or had time enough to
+    /// report.
+    private func isRemoved(_ member: Member) -> Bool {
+        guard veterans.contains(member.name) else { return false }
+        let own = started.first { $0.daemon.name == member.name }
+        if let status = own?.status { return status == staysDown }
+        return answering.map { Clock.now - $0 > .seconds(10) } ?? false
+    }
+    /// Takes a removed server out of the cell's folder; why not, if it can't.
+    private mutating func drop(_ member: Member) -> String? {
+        do throws(MartletError) {
+            try folder.forget(member)
+        } catch {
+            return
+                "\(member.name) was removed from the cell, but not from cell.json: \(error.message)"
+        }
+        description.chunkServers.removeAll { $0.name == member.name }
+        write(
+            error: "martlet: \(member.name) was removed from the cell: it is not started any more")
+        return nil
+    }
+
+    /// Fails if what was started can't serve any more, or if it is too late.
+    private mutating func check(_ missing: String, isLate: Bool) throws(MartletError) {
+        for index in started.indices { started[index].look() }
+        let ended = started.filter { $0.status != nil }
+        let masters = description.masters.map(\.name)
+        let lost = ended.filter { masters.contains($0.daemon.name) }
+        if let first = isNew ? ended.first : lost.first, isNew || lost.count * 2 >= masters.count {
+            throw MartletError(.failed, first.reason)
+        }
+        if isLate {
+            let tails = started.map { $0.daemon.logTail(3) }.joined(separator: "\n")
+            throw MartletError(.timedOut, "the cell does not serve: \(missing)\n\(tails)")
+        }
+    }
+
+    /// Mounts the cell where cell.json says, unless it is mounted; tries to write there, unless it
+    /// is known that writes may wait.
+    func startMount(isWritable: Bool) throws(MartletError) {
+        guard let mount = description.mount else { return }
+        let daemon = Daemon(folder: folder, name: "mount")
+        let point = MountPoint(mount.path)
+        if daemon.process != nil {
+            guard point.isMartlet else {
+                throw MartletError(
+                    .failed,
+                    "the cell's mount runs, but not on \(mount.path): "
+                        + "`martlet down \(folder.path)` first")
+            }
+            return
+        }
+        do throws(MountError) { try point.makeFree() } catch { throw MartletError(error) }
+        try LocalFile.makeDirectories(mount.path)
+        var words = ["mount", folder.path, mount.path, "--foreground"]
+        if !mount.options.isEmpty { words += ["-o", mount.options.joined(separator: ",")] }
+        let started = Started(daemon: daemon, process: try daemon.start(words))
+        let end = max(end, Clock.now + .seconds(10))
+        do throws(MartletError) {
+            while !point.isServing {
+                try started.check("\(mount.path) is not mounted", until: end)
+                usleep(5_000)
+            }
+            guard isWritable, !mount.options.contains("ro") else { return }
+            try probe(point, started, until: end)
+        } catch {
+            _ = daemon.stop(patience: .seconds(5))
+            do throws(MountError) {
+                try point.clearStale()
+            } catch {
+                write(error: "martlet: \(MartletError(error).message)")
+            }
+            throw error
+        }
+    }
+
+    /// Writes a file there and removes it.
+    private func probe(
+        _ point: MountPoint, _ mount: Started, until end: Instant
+    ) throws(MartletError) {
+        let path = "\(point.path)/.martlet-probe-\(mount.process.pid)"
+        while true {
+            let file = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0o600)
+            if file >= 0 {
+                let isWritten = write(file, "x", 1) == 1 && fsync(file) == 0
+                close(file)
+                unlink(path)
+                if isWritten { return }
+            }
+            try mount.check(
+                "\(point.path) can't be written: \(MartletError.text(of: errno))", until: end)
+            usleep(100_000)
+        }
+    }
+
+    /// Ends what was started.
+    func undo() {
+        for started in started.reversed() { _ = started.daemon.stop(patience: .seconds(5)) }
+    }
+}

@@ -1,0 +1,88 @@
+// What follows `-o` in mount commands and fstab.
+
+import Base
+import MartletAdmin
+import MartletKit
+import Mount
+import Transport
+
+/// Mount options, checked.
+struct MountOptions: Sendable {
+    /// Bytes of the client's block cache.
+    var cache = 64 << 20
+    /// Bytes that may be written but not acknowledged.
+    var buffer = 64 << 20
+    var key: String?
+    var log: String?
+    /// Where it tells Prometheus how it is.
+    var metrics: String?
+    /// Seconds to wait for the cell before mounting.
+    var deadline: Double?
+    /// `bg`: after the deadline, a background process keeps trying.
+    var keepsTrying = false
+    /// Those that every file system has.
+    var system = SystemOptions()
+    /// All that were given, as they were given.
+    var words: [String] = []
+
+    static let longestDeadline = 3_650 * 86_400.0
+    private static let own = [
+        "cache=SIZE", "buffer=SIZE", "key=FILE", "log=FILE", "metrics=HOST:PORT",
+        "deadline=TIME", "bg",
+    ]
+
+    init() {}
+
+    /// `isSloppy`: drops words that it does not know (`mount -s`).
+    init(_ text: String, isSloppy: Bool = false) throws(MartletError) {
+        guard let given = SystemOptions.split(text) else {
+            throw MartletError(.usage, "mount options '\(text)': a quote is not closed")
+        }
+        for word in given {
+            if try add(word) {
+                words.append(word)
+            } else if !isSloppy {
+                throw Self.unknown(word)
+            }
+        }
+    }
+
+    private mutating func add(_ word: String) throws(MartletError) -> Bool {
+        let parts = word.split(separator: "=", maxSplits: 1).map(String.init)
+        let value = parts.count > 1 ? parts[1].unquoted : ""
+        switch parts.first {
+        case "cache": cache = try Self.size(word, value, least: 1 << 20)
+        case "buffer": buffer = try Self.size(word, value, least: 1 << 20)
+        case "key", "keyfile": key = value
+        case "log": log = value
+        case "metrics": metrics = NetworkName(value, defaultPort: 7_429)?.description ?? value
+        case "deadline":
+            let seconds = Double(try Amounts.seconds(value, of: "mount option deadline"))
+            guard seconds > 0, seconds <= Self.longestDeadline else {
+                throw MartletError(.usage, "mount option '\(word)': not a time from 1s to 3650d")
+            }
+            deadline = seconds
+        case "bg" where word == "bg", "fg" where word == "fg": keepsTrying = word == "bg"
+        default: return system.add(word)
+        }
+        return true
+    }
+
+    private static func unknown(_ word: String) -> MartletError {
+        let names = own.map { name in String(name.prefix { $0 != "=" }) } + SystemOptions.names
+        let name = String(word.prefix { $0 != "=" })
+        return MartletError(
+            .usage,
+            "unknown mount option '\(word)'.\(NearestName.hint(for: name, of: names))"
+                + "\nOptions: \((own + SystemOptions.usual).joined(separator: " "))")
+    }
+
+    private static func size(
+        _ word: String, _ value: String, least: Int
+    ) throws(MartletError) -> Int {
+        guard let bytes = Amounts.bytes(value), bytes >= least, bytes <= 1 << 40 else {
+            throw MartletError(.usage, "mount option '\(word)': not a size of at least 1MiB")
+        }
+        return bytes
+    }
+}

@@ -1,0 +1,130 @@
+// `martlet umount`: ends when all that was written to the mount is in the cell, and says what it
+// waits for.
+
+import ArgumentParser
+import Base
+import Glibc
+import MartletKit
+import Mount
+
+struct Unmount: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "umount", abstract: "Unmount a cell.")
+
+    @Argument(help: "Where it is mounted.")
+    var mountpoint: String
+    @Flag(name: [.customShort("l"), .long], help: "Even if it is in use: gone with its last user.")
+    var lazy = false
+    @Flag(help: "Do not wait for the cell: what is not written yet is lost.")
+    var force = false
+    @Option(help: "Wait so many seconds until all that was written is in the cell.")
+    var deadline: Double = 60
+    @Flag(help: .hidden)
+    var alone = false
+
+    /// After this it says what it waits for.
+    private static let patience = Interval.seconds(2)
+
+    mutating func run() throws {
+        let point = MountPoint(mountpoint)
+        if alone { _exit(point.unmount(.wholly)) }
+        guard let entry = point.entry, entry.type == "fuse.martlet" else {
+            throw MartletError(.notFound, Self.absence(at: point))
+        }
+        let process = MountProcess(of: entry)
+        let wait = Wait(point.path, process, deadline)
+        // The mount process outlives this command if the file system is also mounted elsewhere.
+        // Its exit then cannot confirm the pending writes, so they are synced first.
+        let isMountedElsewhere = process != nil && !lazy && !force && entry.findOtherMount() != nil
+        let isSynced = try isMountedElsewhere && Self.run(["sync", point.path], wait) == 0
+        let result: Int32
+        if lazy || force {
+            result = point.unmount(lazy ? .lazily : .byForce)
+        } else {
+            result = try Self.run(["umount", "--alone", point.path], wait)
+        }
+        if result == EBUSY {
+            // One whose process lives is not asked: it may wait for its cell.
+            if force || process == nil, point.isStale {
+                do throws(MountError) {
+                    return try point.clearStale()
+                } catch {
+                    throw MartletError(error)
+                }
+            }
+            throw MartletError(
+                .failed,
+                "\(point.path) is in use: `fuser -vm \(point.path)` says by whom "
+                    + "(`--lazy` unmounts all the same)")
+        }
+        guard result == 0 else { throw MartletError(errno: result, "unmounting \(point.path)") }
+        guard !lazy, let process else { return }
+        if isMountedElsewhere, !process.hasEnded(within: 50), let other = entry.findOtherMount() {
+            let namespace = other.process == "self" ? "" : " for process \(other.process)"
+            let message = "\(point.path) is unmounted; the cell is still mounted at \(other.path)"
+            guard isSynced else {
+                throw MartletError(.failed, "\(message)\(namespace), and the sync failed")
+            }
+            return write(error: "martlet: \(message)\(namespace)")
+        }
+        while !process.hasEnded(within: 50) { try wait.check() }
+        if let loss = process.lastMessage {
+            let message = "\(point.path) is unmounted, but \(loss). The mount's log lists them all"
+            guard force else { throw MartletError(.failed, message) }
+            write(error: "martlet: \(message)")
+        }
+    }
+
+    private static func absence(at point: MountPoint) -> String {
+        let mounts = MountEntry.all().filter { $0.path == point.path }
+        return mounts.contains { $0.type == "fuse.martlet" }
+            ? "\(point.path): the Martlet there lies below another mount: unmount that first"
+            : "\(point.path): no Martlet is mounted there"
+    }
+
+    /// Runs a subcommand in a child process and returns its exit code. No signal interrupts
+    /// umount(2) while mapped pages wait for the cell, so only a parent can enforce the deadline.
+    private static func run(_ words: [String], _ wait: Wait) throws(MartletError) -> Int32 {
+        guard let child = MountPoint.start("/proc/self/exe", ["martlet"] + words) else {
+            throw MartletError(errno: errno, "starting martlet")
+        }
+        var facts = siginfo_t()
+        while waitid(P_PID, id_t(child), &facts, WEXITED | WNOHANG | WNOWAIT) == 0,
+            facts.si_signo == 0
+        {
+            try wait.check()
+            usleep(2_000)
+        }
+        return MountPoint.end(of: child)
+    }
+
+    /// Waiting for the cell, with a word on it and an end.
+    private final class Wait {
+        private let path: String
+        private let process: MountProcess?
+        private let start = Clock.now
+        private let end: Instant
+        private var hasTold = false
+
+        init(_ path: String, _ process: MountProcess?, _ deadline: Double) {
+            self.path = path
+            self.process = process
+            end = start + Interval(nanoseconds: Int64(max(0, min(deadline, 1e9)) * 1e9))
+        }
+
+        func check() throws(MartletError) {
+            let now = Clock.now
+            if now >= end {
+                let way = process.map { "; `kill -9 \($0.id)` gives it up" } ?? ""
+                throw MartletError(
+                    .timedOut,
+                    "\(path): the cell does not answer. The mount keeps trying to store any "
+                        + "pending writes (`martlet health` shows the cause)\(way)")
+            }
+            if !hasTold, now - start >= Unmount.patience {
+                hasTold = true
+                write(error: "martlet: \(path): waiting for the cell to confirm any pending writes")
+            }
+        }
+    }
+}

@@ -1,0 +1,130 @@
+// `martlet chunkserver serve`: one chunk server process, a loop for each of its disks.
+
+import ArgumentParser
+import Base
+import ChunkServer
+import Logging
+import MartletAdmin
+import MartletKit
+import Node
+import Store
+import Transport
+import Wire
+
+struct ChunkServerCommand: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "chunkserver", abstract: "Chunk servers.",
+        subcommands: [
+            ChunkServerServe.self, ChunkServerList.self, ChunkServerDrain.self,
+            ChunkServerUndrain.self, ChunkServerRemove.self, ChunkServerCanStop.self,
+        ])
+}
+
+struct ChunkServerServe: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "serve", abstract: "Run a chunk server in the foreground.")
+
+    @Option(help: "All masters: ID=HOST:PORT[@SOCKET],…")
+    var masters: String
+    @Option(help: "What it calls itself in `martlet status`; its address by default.")
+    var name: String?
+    @Option(
+        help: """
+            HOST:PORT at which masters, clients and other chunk servers reach it, where that is \
+            not --listen.
+            """)
+    var address: String?
+    @Option(help: "Copies go to different racks where possible.")
+    var rack = ""
+    @Option(
+        help: """
+            The physical machine. Give the same name to all containers and virtual machines on \
+            it, so that replicas go to different machines. By default each kernel is one machine.
+            """)
+    var host: String?
+    @Option(
+        help: """
+            The folder of a disk, once for each; DIR/disk by default. The second one listens on \
+            the port after that of --listen, and so on.
+            """)
+    var disk: [String] = []
+    @Option(help: "Days within which everything on the disk is read and checked.")
+    var scrubDays = 14
+    @Option(help: "Bytes a second that such checks read, at most (K, M, G).")
+    var scrubRate = "\(Limits.scrubRate)"
+    @Option(
+        help: """
+            Memory that the index of each disk may take, at least 1M (K, M, G); a disk whose index \
+            takes more counts as full.
+            """)
+    var indexMemory = "\(Limits.indexMemory >> 30)G"
+    @OptionGroup var server: ServeOptions
+
+    func validate() throws {
+        if let host, !(1...59).contains(host.utf8.count) || host.shown != host {
+            throw ValidationError("--host is a name of 1 to 59 printable characters")
+        }
+        // Reports allow 300 bytes, and the number of a disk is appended to the name.
+        guard (name ?? "").utf8.count <= 296, rack.utf8.count <= 300 else {
+            throw ValidationError("--name can have 296 bytes and --rack 300; choose a shorter one")
+        }
+        guard (1...365).contains(scrubDays) else {
+            throw ValidationError("--scrub-days is a number of days, 1 to 365")
+        }
+        guard let rate = Amounts.bytes(scrubRate), rate > 0 else {
+            throw ValidationError("--scrub-rate is a number with K, M or G, not '\(scrubRate)'")
+        }
+        guard let memory = Amounts.bytes(indexMemory), memory >= 1 << 20 else {
+            throw ValidationError(
+                "--index-memory is a number with M or G, at least 1M, not '\(indexMemory)'")
+        }
+        guard disk.count <= ServerID.disks, Set(disk).count == disk.count else {
+            throw ValidationError("--disk names at most \(ServerID.disks) folders, each once")
+        }
+    }
+
+    mutating func run() throws {
+        let masters = try masterAddresses(self.masters)
+        let port = NetworkName(server.listen)?.port ?? 0
+        let address = try address.map { (text) throws(MartletError) in
+            try networkAddress(text, port: port)
+        }
+        try server.checkReachable(by: masters, advertised: address)
+        let (keys, cell) = try server.prepare(mark: ServerDisks.identityFile)
+        let name = name ?? address ?? server.listen
+        let logger = Logger(label: name)
+        let paths = disk.isEmpty ? [server.dir + "/disk"] : disk
+        var random = SystemRandomNumberGenerator()
+        let known = try ServerDisks.identity(in: server.dir)
+        let first = known ?? ServerID(rawValue: random.next())
+        let disks = try ServerDisks.assign(paths, of: first, in: cell, called: name)
+        let absent = server.mustExist ? disks.filter(\.isNew).map(\.path) : []
+        guard absent.count < disks.count else {
+            throw MartletError(
+                .notFound, "\(absent.joined(separator: ", ")): empty; is the disk mounted?")
+        }
+        if known == nil { try ServerDisks.keep(first, in: server.dir) }
+        let running = DiskLoops(count: disks.count - absent.count, logger: logger)
+        for (position, disk) in disks.enumerated() {
+            guard !absent.contains(disk.path) else {
+                // As one that failed: the others go on.
+                logger.critical("\(disk.path) is empty and left alone: is its disk mounted?")
+                continue
+            }
+            let identity = PeerIdentity(cell: cell, role: .chunkServer, node: disk.id.rawValue)
+            let options = ChunkServer.Options(
+                name: disk.name, rack: rack, newDisk: DiskID(rawValue: random.next()),
+                segmentSize: server.segmentBytes,
+                scrub: ScrubConfiguration(
+                    period: .seconds(Int64(scrubDays) * 86_400),
+                    bytesPerSecond: UInt64(Amounts.bytes(scrubRate) ?? 1)),
+                index: IndexConfiguration(memory: Amounts.bytes(indexMemory) ?? 1))
+            var configuration = server.configuration(
+                identity, keys, masters, disk: disk.path, position: position, told: address)
+            configuration.host = host
+            try running.start(configuration, options, Logger(label: disk.name))
+        }
+        waitForEndingSignal(logger)
+        running.stop()
+    }
+}

@@ -1,0 +1,209 @@
+// What master and chunk server processes share: options, logging, and the wait for the end.
+
+import ArgumentParser
+import Base
+import Glibc
+import Logging
+import MartletAdmin
+import MartletKit
+import Master
+import Node
+import Transport
+import Wire
+
+/// The options of both servers.
+struct ServeOptions: ParsableArguments {
+    @Option(help: "The folder for its data.")
+    var dir: String
+    @Option(help: "HOST:PORT to listen on.")
+    var listen: String
+    @Option(help: "A Unix socket to listen on, for peers on the same host.")
+    var socket: String?
+    @Option(help: "The cell's key file, made by `martlet init`. Also from MARTLET_KEY.")
+    var key: String?
+    @Option(help: "Size of a segment of the disk's log, where the disk is new (as fits the disk).")
+    var segmentSize: String?
+    @Option(help: "Bytes that may be used there, on each disk; all that is free by default.")
+    var capacity: String?
+    @Option(
+        help: """
+            Write the log there; to standard error by default. SIGHUP and SIGUSR1 open the file \
+            again.
+            """)
+    var log: String?
+    @Flag(
+        help: """
+            End where the folder is missing or empty, as the mount point of a disk is that was not \
+            mounted; without it a new server starts there.
+            """)
+    var mustExist = false
+
+    func validate() throws {
+        if let segmentSize, Amounts.segment(segmentSize) == nil {
+            throw ValidationError("--segment-size must be from 1MiB to 1GiB")
+        }
+        do throws(MartletError) {
+            if let capacity { _ = try Amounts.size(capacity, of: "--capacity") }
+        } catch {
+            throw ValidationError(error.message)
+        }
+        guard NetworkName(listen) != nil else {
+            throw ValidationError(
+                "--listen must be HOST:PORT, or [IPV6-ADDRESS]:PORT, not '\(listen)'")
+        }
+    }
+
+    /// Refuses a server that masters on other machines could not reach. `advertised` is the address
+    /// that others are given: --address, or a master's own entry in --peers. A joining master may
+    /// have none, because `martlet master add` supplies it.
+    func checkReachable(
+        by masters: [MasterAddress], advertised: String?, isMaster: Bool = false
+    ) throws(MartletError) {
+        guard let bound = NetworkName(listen) else { return }
+        let told = advertised.flatMap { NetworkName($0) }
+        // A name in `advertised` is resolved by the other hosts, in their own way.
+        let isFixed = told.map { $0.isLiteral || $0.host == "localhost" } ?? false
+        let own = HostLocation.of([bound.host] + (isFixed ? [told?.host ?? ""] : []))
+        // Every master has an advertised address, so only another port shows intent there.
+        let isTunnel = bound.isLiteral && told != nil && (!isMaster || told?.port != bound.port)
+        let advertisesListener = told == nil && !isMaster
+        let problem: String
+        if let told, isFixed, own[1] == .loopback || own[1] == .wildcard {
+            problem =
+                "other hosts cannot reach this server at \(told): use its network address"
+        } else if advertisesListener, own[0] == .wildcard {
+            problem =
+                "other hosts cannot reach this server at \(listen): give --address HOST:PORT with "
+                + "the name or address of this host"
+        } else if own[0] == .loopback, !isTunnel {
+            let cause = bound.isLiteral ? "" : " (/etc/hosts may map \(bound.host) to 127.0.1.1)"
+            problem =
+                "--listen \(listen) is a loopback address\(cause), which other hosts cannot reach: "
+                + "use this host's network address, or --listen 0.0.0.0:\(bound.port)"
+                + (advertisesListener ? " --address HOST:\(bound.port)" : "")
+        } else {
+            return
+        }
+        let places = HostLocation.of(masters.compactMap { NetworkName($0.address.network)?.host })
+        let isOnNetwork = masters.contains(where: \.address.isOnNetwork)
+        if places.contains(.otherMachine) || places.contains(.unresolved)
+            || isOnNetwork && told == nil && own[0] == .wildcard
+        {
+            throw MartletError(.usage, problem)
+        }
+        if isOnNetwork || !bound.isLiteral && bound.host != "localhost" {
+            write(error: "martlet: warning: \(problem)")
+        }
+    }
+
+    /// Nil: as fits the disk.
+    var segmentBytes: Int? { segmentSize.flatMap { Amounts.segment($0) } }
+
+    /// Takes the signals, starts the log and makes the folder. Comes first. `mark`: a file that is
+    /// in the folder of every server that ran once.
+    func prepare(mark: String) throws(MartletError) -> (keys: KeyRing, cell: CellID) {
+        guard let path = CellOptions.keyPath(key) else {
+            throw MartletError(
+                .usage, "which cell? Give --key FILE, or set MARTLET_KEY (`martlet init` makes one)"
+            )
+        }
+        if mustExist, !LocalFile.exists("\(dir)/\(mark)") {
+            throw MartletError(
+                .notFound,
+                "\(dir) holds no server (there is no \(mark)): is its disk mounted? Without "
+                    + "--must-exist a new one starts there")
+        }
+        var signals = awaitedSignals()
+        pthread_sigmask(SIG_BLOCK, &signals, nil)
+        for number in [SIGPIPE, SIGUSR2] { signal(number, SIG_IGN) }
+        try LocalFile.makeDirectories(dir)
+        startLogging(to: log)
+        let file = try KeyFile(reading: path)
+        guard let cell = file.cell else {
+            throw MartletError(.denied, "\(path) names no cell id after the key")
+        }
+        guard file.grant == nil else {
+            throw MartletError(
+                .denied, "\(path) is a client's key, and servers need that of the cell")
+        }
+        let keys = KeyRing(file.keys)
+        KeyFile.follow(path, keys, of: cell, isServer: true)
+        return (keys, cell)
+    }
+
+    /// What a loop is told; the loops of further disks listen beside the first one.
+    func configuration(
+        _ identity: PeerIdentity, _ keys: KeyRing, _ masters: [MasterAddress], disk: String,
+        position: Int = 0, told: String? = nil
+    ) -> ServerConfiguration {
+        /// The port of a further disk.
+        func further(_ address: String) -> String {
+            guard var name = NetworkName(address), name.port != 0 else { return address }
+            name.port += position
+            return "\(name)"
+        }
+        let socket = socket.map { position == 0 ? $0 : "\($0)-\(position + 1)" }
+        return ServerConfiguration(
+            folder: disk, capacity: capacity.flatMap { Amounts.bytes($0) }.map { UInt64($0) },
+            identity: identity, keys: keys, network: further(listen),
+            told: told.map { further($0) } ?? "", socket: socket ?? "", masters: masters)
+    }
+}
+
+private func awaitedSignals() -> sigset_t {
+    var signals = sigset_t()
+    sigemptyset(&signals)
+    for number in [SIGTERM, SIGINT, SIGHUP, SIGUSR1] { sigaddset(&signals, number) }
+    return signals
+}
+
+/// Waits for SIGTERM or SIGINT. SIGHUP and SIGUSR1 open the log again, as whoever rotates logs
+/// expects; but where the log is a terminal, SIGHUP says that it is gone.
+func waitForEndingSignal(_ logger: Logger) {
+    var signals = awaitedSignals()
+    var number: Int32 = 0
+    let isOnTerminal = isatty(2) == 1
+    while true {
+        guard sigwait(&signals, &number) == 0 else { continue }
+        guard number == SIGUSR1 || number == SIGHUP && !isOnTerminal else { break }
+        reopenLog()
+        logger.info("the log was opened again", metadata: ["signal": "\(number)"])
+    }
+    logger.info("ending", metadata: ["signal": "\(number)"])
+}
+
+/// How a server ends that must not be started again with its disk, by whatever watches over it.
+let staysDown: Int32 = 10
+
+/// A server that gave up: its reason goes to the log, and the process ends.
+func halt(_ logger: Logger) -> @Sendable (String) -> Void {
+    { reason in
+        logger.critical("halted: \(reason)")
+        _exit(
+            reason.hasSuffix(MasterServer.mustStayDown) ? staysDown : ExitStatus.failed.rawValue)
+    }
+}
+
+/// Reads `1=HOST:PORT[@SOCKET],…`.
+func masterAddresses(_ text: String) throws(MartletError) -> [MasterAddress] {
+    let machine = thisMachine()
+    var addresses: [MasterAddress] = []
+    for item in text.split(separator: ",") {
+        let parts = item.split(separator: "=", maxSplits: 1)
+        guard parts.count == 2, let id = UInt16(parts[0].trimmed), id > 0 else {
+            throw MartletError(.usage, "'\(item)' is not ID=HOST:PORT")
+        }
+        let places = parts[1].split(separator: "@", maxSplits: 1).map(String.init)
+        addresses.append(
+            MasterAddress(
+                id: MasterID(rawValue: id),
+                address: PeerAddress(
+                    network: try networkAddress(places.first ?? ""),
+                    socket: places.count > 1 ? places[1] : "",
+                    machine: places.count > 1 ? machine : "")))
+    }
+    guard !addresses.isEmpty, Set(addresses.map(\.id)).count == addresses.count else {
+        throw MartletError(.usage, "'\(text)' names no masters, or one of them twice")
+    }
+    return addresses.sorted { $0.id < $1.id }
+}

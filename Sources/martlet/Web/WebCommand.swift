@@ -1,0 +1,31 @@
+// `martlet web`: where a browser sees the cell.
+
+import ArgumentParser
+import Base
+import Client
+import MartletKit
+import Transport
+import Wire
+
+struct WebCommand: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "web", abstract: "Print the addresses at which a browser shows the cell.",
+        discussion: """
+            Every master has the page, which changes nothing. The last part of the address is the \
+            key to look: who has it sees names of files, and can't read or change them.
+            """)
+
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        let fileSystem = try cell.connect("web")
+        defer { fileSystem.close() }
+        let status = try attempt("web") { () throws(FileError) in try fileSystem.status() }
+        let key = try cell.target().keys.current
+        let addresses = status.masters.filter(\.isUp).map { master in
+            let scheme = key.isSecure && master.address.isOnNetwork ? "https" : "http"
+            return "\(scheme)://\(master.address.network)/#\(key.pageKey)"
+        }
+        print(addresses.joined(separator: "\n"))
+    }
+}
