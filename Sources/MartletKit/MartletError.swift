@@ -5,8 +5,26 @@ package import Client
 import Glibc
 import Wire
 
-/// A failed operation: the kind of failure and a message for people.
-package struct MartletError: Error, Sendable {
+/// The only error type that the library throws.
+public struct MartletError: Error, CustomStringConvertible, Sendable {
+    /// The cause of an error, for programs. Later releases may add cases.
+    public enum Code: Sendable {
+        case notFound, alreadyExists, notDirectory, isDirectory, notEmpty, noSpace
+        /// The credentials, the key or the local system do not allow the operation.
+        case permissionDenied
+        /// A path, an option or a configuration file is invalid.
+        case invalidArgument
+        /// No master answers, or the masters have no leader.
+        case unreachable
+        /// The cell did not answer in time. A change may still take effect.
+        case timedOut
+        /// The connection or the file has been closed.
+        case closed
+        /// Any other failure; see `errno` and `message`.
+        case other
+    }
+
+    /// The class of a failure, which determines the exit code of a command.
     package enum Kind: CaseIterable, Sendable {
         case failed, usage, partlyDone
         /// A check found a problem.
@@ -17,9 +35,44 @@ package struct MartletError: Error, Sendable {
     }
 
     package var status: Kind
-    package var message: String
-    /// The errno of the failed operation, if there is one.
-    package private(set) var errno: Int32?
+    /// The cause and, where there is one, the remedy, for people. The wording may change.
+    public package(set) var message: String
+    /// The POSIX error number, if a file operation or a system call failed.
+    public private(set) var errno: Int32?
+    private var isAfterClose = false
+
+    public var description: String { message }
+
+    public var code: Code {
+        if isAfterClose { return .closed }
+        switch errno {
+        case EEXIST: return .alreadyExists
+        case ENOTDIR: return .notDirectory
+        case EISDIR: return .isDirectory
+        case ENOTEMPTY: return .notEmpty
+        case ENOSPC, EDQUOT: return .noSpace
+        case EINVAL, ENAMETOOLONG: return .invalidArgument
+        default: break
+        }
+        return switch status {
+        case .notFound: .notFound
+        case .denied: .permissionDenied
+        case .usage: .invalidArgument
+        case .unreachable: .unreachable
+        case .timedOut: .timedOut
+        default: .other
+        }
+    }
+
+    init(closed subject: String) {
+        self.init(.failed, "\(subject) is closed", errno: EBADF)
+        isAfterClose = true
+    }
+
+    init(_ status: Kind, _ message: String, errno code: Int32) {
+        self.init(status, message)
+        errno = code
+    }
 
     package init(_ status: Kind, _ message: String) {
         self.status = status

@@ -40,8 +40,11 @@ package struct CellChoice {
         }
     }
     package init(_ file: CellFile, key: String?) throws(MartletError) {
+        try self.init(file, overridingKey: Self.key(key))
+    }
+    fileprivate init(_ file: CellFile, overridingKey key: Told?) throws(MartletError) {
         let told = Told(value: file.cell, from: file.path)
-        let key = Self.key(key) ?? file.key.map { Told(value: $0, from: file.path) }
+        let key = key ?? file.key.map { Told(value: $0, from: file.path) }
         if file.cell.hasPrefix("/") {
             self.init(folder: told, key: key)
         } else if let key {
@@ -77,6 +80,19 @@ package enum CellAddress {
     /// `key`: a client's own, in place of the folder's.
     case folder(CellFolder, key: String?)
     case hosts([String], key: String)
+
+    init(_ location: Cell.Location) throws(MartletError) {
+        switch location {
+        case .hosts(let hosts, let keyFile): self = .hosts(hosts, key: keyFile)
+        case .folder(let path): self = .folder(CellFolder(path), key: nil)
+        case .configuration(let name):
+            guard let file = try CellFile.named(name) else {
+                let folders = CellFile.folders.joined(separator: " or ")
+                throw MartletError(.notFound, "there is no \(name).conf in \(folders)")
+            }
+            self = try CellChoice(file, overridingKey: nil).address
+        }
+    }
 
     package var keyPath: String {
         switch self {

@@ -106,13 +106,23 @@ package struct KeyFile: Sendable {
     package static func follow(
         _ path: String, _ ring: KeyRing, of cell: CellID, isServer: Bool = false
     ) {
+        _ = follow(path, ring, of: cell, isServer: isServer) {
+            sleep(1)
+            return true
+        }
+    }
+
+    /// Reloads the file after each `pause`, until that returns false.
+    static func follow(
+        _ path: String, _ ring: KeyRing, of cell: CellID, isServer: Bool = false,
+        while pause: @escaping @Sendable () -> Bool
+    ) -> ThreadGroup {
         // A link is followed each time: it may lead elsewhere then.
         let path = path.hasPrefix("/") ? path : LocalFile.absolute(".") + "/" + path
         let log = Logger(label: "keys")
-        _ = ThreadGroup(count: 1) {
+        return ThreadGroup(count: 1) {
             var told: String?
-            while true {
-                sleep(1)
+            while pause() {
                 // A pipe has said what it had.
                 guard LocalFile.status(path).map({ $0.st_mode & S_IFMT }) == S_IFREG else {
                     continue

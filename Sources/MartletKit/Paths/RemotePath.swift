@@ -4,11 +4,13 @@ package import Base
 package import Client
 
 /// An absolute path in the cell.
-package struct RemotePath {
+package struct RemotePath: Sendable {
     /// As it was given.
     package let given: [UInt8]
     /// For messages, tables and JSON.
     package var text: String { given.name }
+    /// In the form that `Cell` takes.
+    package var argument: String { given.text }
     /// Its components, without empty ones and ".".
     package let names: [[UInt8]]
     /// It ends in a slash: a directory is meant.
@@ -23,6 +25,9 @@ package struct RemotePath {
                 .usage,
                 "'\(bytes.name)' is not an absolute path of the cell (it must begin with '/')")
         }
+        guard !bytes.contains(0) else {
+            throw MartletError(.usage, "'\(bytes.name)': a path must not contain a zero byte")
+        }
         names = bytes.split(separator: UInt8(ascii: "/")).map(Array.init)
             .filter { $0 != [UInt8(ascii: ".")] }
         guard !names.contains([UInt8(ascii: "."), UInt8(ascii: ".")]) else {
@@ -33,7 +38,7 @@ package struct RemotePath {
             throw MartletError(
                 .failed,
                 "'\(long.name)': a name has at most \(Limits.nameLength) bytes, not "
-                    + "\(long.count)")
+                    + "\(long.count)", errno: FileError.nameTooLong.errno)
         }
         meansDirectory = bytes.last == UInt8(ascii: "/") || names.isEmpty
     }
@@ -58,20 +63,28 @@ package struct RemotePath {
     }
 
     /// The object itself; symbolic links on the way are followed, the last one if `followLast`.
-    package func resolve(
-        in fileSystem: FileSystem, followLast: Bool = true
+    func resolve(
+        as caller: Caller, followLast: Bool = true
     ) throws(MartletError) -> Attributes {
         try attempt(text) { () throws(FileError) in
-            try fileSystem.resolve(bytes, followLast: followLast)
+            try caller.resolve(bytes, followLast: followLast)
         }
     }
 
-    /// The same, or nil if it is not there.
-    package func resolveIfThere(
+    /// Resolves the path with root's rights.
+    package func resolve(
         in fileSystem: FileSystem, followLast: Bool = true
+    ) throws(MartletError) -> Attributes {
+        try resolve(
+            as: Caller(fileSystem: fileSystem, credentials: .commandLine), followLast: followLast)
+    }
+
+    /// The same, or nil if it is not there.
+    func resolveIfPresent(
+        as caller: Caller, followLast: Bool = true
     ) throws(MartletError) -> Attributes? {
         do throws(FileError) {
-            return try fileSystem.resolve(bytes, followLast: followLast)
+            return try caller.resolve(bytes, followLast: followLast)
         } catch {
             if error == .notFound { return nil }
             throw MartletError(file: error, text)
@@ -79,12 +92,12 @@ package struct RemotePath {
     }
 
     /// The directory that holds the last name, which the root has not.
-    package func resolveParent(in fileSystem: FileSystem) throws(MartletError) -> Attributes {
+    func resolveParent(as caller: Caller) throws(MartletError) -> Attributes {
         guard !names.isEmpty else {
             throw MartletError(.refusedAsUnsafe, "'/' can't be made, moved or removed")
         }
         let parent = try attempt("the directory of \(text)") { () throws(FileError) in
-            try fileSystem.resolve(Self.path(names.dropLast()), followLast: true)
+            try caller.resolve(Self.path(names.dropLast()), followLast: true)
         }
         guard parent.kind == .directory else {
             throw MartletError(file: .notDirectory, "the directory of \(text)")
@@ -94,12 +107,12 @@ package struct RemotePath {
 
     /// What has the last name, a symbolic link too, and the directory that holds it: for commands
     /// that move or remove names. With a slash at the end it must be a directory.
-    package func entry(
-        in fileSystem: FileSystem
+    func entry(
+        as caller: Caller
     ) throws(MartletError) -> (parent: InodeID, found: Attributes) {
-        let parent = try resolveParent(in: fileSystem).inode
+        let parent = try resolveParent(as: caller).inode
         let found = try attempt(text) { () throws(FileError) in
-            let found = try fileSystem.lookup(parent, name)
+            guard let found = try caller.find(name, in: parent) else { throw .notFound }
             if meansDirectory, found.kind != .directory { throw .notDirectory }
             return found
         }
@@ -108,50 +121,39 @@ package struct RemotePath {
 
     /// Where an object written to this path belongs: if the last name is a symbolic link, with
     /// `followLast` where that leads. It need not be there. `parent`: its directory, if known.
-    package func place(
-        in fileSystem: FileSystem, below parent: InodeID? = nil, followLast: Bool
+    func place(
+        as caller: Caller, below parent: InodeID? = nil, followLast: Bool
     ) throws(MartletError) -> RemotePlace {
         var path = self
-        var parent = if let parent { parent } else { try resolveParent(in: fileSystem).inode }
-        for _ in 0..<Self.linksPerPath {
-            let found = try attempt(text) { () throws(FileError) -> Attributes? in
-                do throws(FileError) {
-                    return try fileSystem.lookup(parent, path.name)
-                } catch {
-                    if error == .notFound { return nil }
-                    throw error
-                }
+        var parent = if let parent { parent } else { try resolveParent(as: caller).inode }
+        for _ in 0..<Caller.linksPerPath {
+            let found = try attempt(text) { () throws(FileError) in
+                try caller.find(path.name, in: parent)
             }
             guard let found, found.kind == .symlink, followLast else {
                 return RemotePlace(parent: parent, name: path.name, existing: found)
             }
             let target = try attempt(text) { () throws(FileError) in
-                try fileSystem.readLink(found.inode)
+                try caller.fileSystem.readLink(found.inode)
             }
             // ".." is where the directory is, which only its inode tells.
             let isAbsolute = target.first == UInt8(ascii: "/")
             let way = isAbsolute ? target : Self.path(path.names.dropLast()).appending(target)
             parent = try attempt("the directory of \(text)") { () throws(FileError) in
-                try fileSystem.resolve(way.directoryPart, followLast: true).inode
+                try caller.resolve(way.directoryPart, followLast: true).inode
             }
             path = RemotePath(names: way.split(separator: UInt8(ascii: "/")).map(Array.init))
         }
         throw MartletError(file: .loop, text)
     }
-    /// Symbolic links on the way of one path, as Linux has it.
-    private static let linksPerPath = 40
 }
 
 /// A name in a directory of the cell.
-package struct RemotePlace: Sendable {
-    package var parent: InodeID
-    package var name: [UInt8]
+struct RemotePlace: Sendable {
+    var parent: InodeID
+    var name: [UInt8]
     /// What has the name now.
-    package var existing: Attributes?
-
-    package init(parent: InodeID, name: [UInt8], existing: Attributes? = nil) {
-        (self.parent, self.name, self.existing) = (parent, name, existing)
-    }
+    var existing: Attributes?
 }
 
 extension FileSystem {

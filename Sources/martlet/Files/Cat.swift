@@ -1,8 +1,6 @@
 // `martlet cat`.
 
 import ArgumentParser
-import Base
-import Client
 import Glibc
 import MartletKit
 
@@ -15,11 +13,9 @@ struct Cat: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let paths = try paths.map { (text) throws(MartletError) in
-            text == "-" ? nil : try RemotePath(text)
-        }
-        let fileSystem = try cell.connect("cat", forFiles: true)
-        defer { fileSystem.close() }
+        let paths = try paths.map { $0 == "-" ? nil : try RemotePath($0) }
+        let cell = try cell.open("cat")
+        defer { cell.disconnect() }
         let buffer = UnsafeMutableRawBufferPointer.allocate(byteCount: 1 << 20, alignment: 4_096)
         defer { buffer.deallocate() }
         for path in paths {
@@ -27,21 +23,10 @@ struct Cat: ParsableCommand {
                 try Self.copyInput(buffer)
                 continue
             }
-            let found = try path.resolve(in: fileSystem)
-            guard found.kind == .file else {
-                throw MartletError(
-                    file: found.kind == .directory ? .isDirectory : .invalid, path.text)
-            }
-            let file = try attempt(path.text) { () throws(FileError) in
-                try fileSystem.open(found.inode, options: OpenOptions(read: true)).0
-            }
-            defer { fileSystem.release(file) }
+            let file = try cell.open(path.argument)
+            defer { try? file.close() }
             var offset: UInt64 = 0
-            while true {
-                let count = try attempt(path.text) { () throws(FileError) in
-                    try fileSystem.read(file, at: offset, into: buffer)
-                }
-                if count == 0 { break }
+            while case let count = try file.read(into: buffer, at: offset), count > 0 {
                 try StandardOutput.write(UnsafeRawBufferPointer(rebasing: buffer[..<count]))
                 offset += UInt64(count)
             }

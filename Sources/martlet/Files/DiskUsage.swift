@@ -20,24 +20,13 @@ struct DiskUsage: ParsableCommand {
     var json = false
     @OptionGroup var cell: CellOptions
 
-    private struct Sum {
-        var bytes: UInt64 = 0
-        var files: UInt64 = 0
-        var directories: UInt64 = 0
-        /// Files with several links count once.
-        var seen: Set<InodeID> = []
-    }
-
     mutating func run() throws {
-        let paths = try paths.map { (text) throws(MartletError) in try RemotePath(text) }
-        let fileSystem = try cell.connect("du", forFiles: true)
-        defer { fileSystem.close() }
+        let paths = try paths.map(RemotePath.init(_:))
+        let cell = try cell.open("du")
+        defer { cell.disconnect() }
         var entries: [JSON] = []
         for path in paths {
-            let found = try path.resolve(in: fileSystem, followLast: path.meansDirectory)
-            let sum = try attempt(path.text) { () throws(FileError) in
-                try Self.sum(found, fileSystem)
-            }
+            let sum = try cell.usage(of: path.argument)
             entries.append(
                 .object([
                     ("id", .string(path.text)), ("bytes", .unsigned(sum.bytes)),
@@ -52,34 +41,6 @@ struct DiskUsage: ParsableCommand {
             let fields: [(String, JSON)] = [("schema", .integer(1)), ("paths", .array(entries))]
             print(JSON.object(fields).encoded(indented: true))
         }
-    }
-
-    private static func sum(
-        _ root: Attributes, _ fileSystem: FileSystem
-    ) throws(FileError) -> Sum {
-        var sum = Sum()
-        var directories: [InodeID] = []
-        func add(_ attributes: Attributes) {
-            if attributes.kind == .directory {
-                sum.directories += 1
-                directories.append(attributes.inode)
-            } else if attributes.links <= 1 || sum.seen.insert(attributes.inode).inserted {
-                sum.files += 1
-                sum.bytes += attributes.size
-            }
-        }
-        add(root)
-        while let next = directories.popLast() {
-            do throws(FileError) {
-                try fileSystem.forEachEntry(of: next) { entry in
-                    if let attributes = entry.attributes { add(attributes) }
-                }
-            } catch {
-                // It may have been removed meanwhile.
-                if error != .notFound && error != .stale { throw error }
-            }
-        }
-        return sum
     }
 }
 

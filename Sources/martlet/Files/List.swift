@@ -2,7 +2,6 @@
 
 import ArgumentParser
 import Base
-import Client
 import MartletAdmin
 import MartletKit
 
@@ -21,29 +20,17 @@ struct List: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let paths = try paths.map { (text) throws(MartletError) in try RemotePath(text) }
-        let fileSystem = try cell.connect("ls", forFiles: true)
-        defer { fileSystem.close() }
+        let paths = try paths.map(RemotePath.init(_:))
+        let cell = try cell.open("ls")
+        defer { cell.disconnect() }
         var listed: [JSON] = []
         for path in paths {
-            let found = try path.resolve(in: fileSystem, followLast: path.meansDirectory || !long)
-            var entries: [(name: [UInt8], attributes: Attributes)] = []
-            if found.kind == .directory {
-                try attempt(path.text) { () throws(FileError) in
-                    try fileSystem.forEachEntry(of: found.inode, atMost: limit) { entry in
-                        // A name that went away between the two has no attributes.
-                        if let attributes = entry.attributes {
-                            entries.append((entry.name, attributes))
-                        }
-                    }
-                }
-                entries.sort { $0.name.lexicographicallyPrecedes($1.name) }
-            } else {
-                entries = [(path.given, found)]
-            }
-            let lines = try entries.map { (entry) throws(MartletError) in
-                try describe(entry.name, entry.attributes, fileSystem)
-            }
+            let found = try cell.stat(path.argument, followSymlink: path.meansDirectory || !long)
+            let lines =
+                found.kind == .directory
+                ? try cell.list(path.argument, limit: limit).map {
+                    try describe($0.name.pathBytes, $0, cell)
+                } : [try describe(path.given, found, cell)]
             if json {
                 listed += lines.map(\.json)
             } else {
@@ -63,14 +50,10 @@ struct List: ParsableCommand {
     }
 
     private func describe(
-        _ name: [UInt8], _ attributes: Attributes, _ fileSystem: FileSystem
+        _ name: [UInt8], _ file: FileInfo, _ cell: Cell
     ) throws(MartletError) -> (row: [String], json: JSON) {
-        var target: String?
-        if attributes.kind == .symlink, long || json {
-            target = try attempt(name.name) { () throws(FileError) in
-                try fileSystem.readLink(attributes.inode)
-            }.name
-        }
+        let attributes = file.attributes
+        let target = long || json ? try cell.linkTarget(of: file)?.name : nil
         let shown = name.name.shown + (long ? target.map { " -> \($0.shown)" } ?? "" : "")
         let row =
             long

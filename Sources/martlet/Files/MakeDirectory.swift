@@ -1,9 +1,6 @@
 // `martlet mkdir`.
 
 import ArgumentParser
-import Base
-import Client
-import Glibc
 import MartletKit
 
 struct MakeDirectory: ParsableCommand {
@@ -17,51 +14,12 @@ struct MakeDirectory: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let paths = try paths.map { (text) throws(MartletError) in try RemotePath(text) }
-        let fileSystem = try cell.connect("mkdir", forFiles: true)
-        defer { fileSystem.close() }
+        let paths = try paths.map(RemotePath.init(_:))
+        let mode = UInt16(0o777 & ~LocalFile.creationMask)
+        let cell = try cell.open("mkdir")
+        defer { cell.disconnect() }
         for path in paths {
-            if parents {
-                try Self.makeAll(path, fileSystem)
-            } else {
-                let parent = try path.resolveParent(in: fileSystem)
-                _ = try attempt(path.text) { () throws(FileError) in
-                    try Self.make(parent.inode, path.name, fileSystem)
-                }
-            }
-        }
-    }
-
-    private static func make(
-        _ parent: InodeID, _ name: [UInt8], _ fileSystem: FileSystem
-    ) throws(FileError) -> Attributes {
-        try fileSystem.makeNode(
-            parent, name, kind: .directory, mode: UInt16(0o777 & ~LocalFile.creationMask),
-            user: geteuid(), group: getegid(), device: 0)
-    }
-
-    private static func makeAll(
-        _ path: RemotePath, _ fileSystem: FileSystem
-    ) throws(MartletError) {
-        var directory = try RemotePath(names: []).resolve(in: fileSystem).inode
-        for (index, name) in path.names.enumerated() {
-            let here = RemotePath(names: Array(path.names[...index]))
-            let found: Attributes
-            if let there = try here.resolveIfThere(in: fileSystem) {
-                found = there
-            } else {
-                do throws(FileError) {
-                    found = try make(directory, name, fileSystem)
-                } catch {
-                    // Someone else may have made it meanwhile.
-                    guard error == .exists else { throw MartletError(file: error, here.text) }
-                    found = try here.resolve(in: fileSystem)
-                }
-            }
-            guard found.kind == .directory else {
-                throw MartletError(file: .notDirectory, here.text)
-            }
-            directory = found.inode
+            try cell.makeDirectory(path.argument, mode: mode, withParents: parents)
         }
     }
 }

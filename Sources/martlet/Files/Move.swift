@@ -1,8 +1,7 @@
 // `martlet mv`.
 
 import ArgumentParser
-import Base
-import Client
+import Glibc
 import MartletKit
 
 struct Move: ParsableCommand {
@@ -20,26 +19,17 @@ struct Move: ParsableCommand {
     }
 
     mutating func run() throws {
-        let paths = try paths.map { (text) throws(MartletError) in try RemotePath(text) }
-        let sources = paths.dropLast()
-        let target = paths[paths.count - 1]
-        let fileSystem = try cell.connect("mv", forFiles: true)
-        defer { fileSystem.close() }
-        let there = try target.resolveIfThere(in: fileSystem)
-        let intoDirectory = there?.kind == .directory
-        if sources.count > 1 || target.meansDirectory, !intoDirectory {
-            throw MartletError(file: .notDirectory, target.text)
+        let paths = try paths.map(RemotePath.init(_:))
+        let (sources, target) = (paths.dropLast(), paths[paths.count - 1])
+        let cell = try cell.open("mv")
+        defer { cell.disconnect() }
+        let isInto = try cell.find(target.argument)?.kind == .directory
+        if sources.count > 1 || target.meansDirectory, !isInto {
+            throw MartletError(errno: ENOTDIR, target.text)
         }
-        let newParent =
-            intoDirectory ? there!.inode : try target.resolveParent(in: fileSystem).inode
         for source in sources {
-            let parent = try source.entry(in: fileSystem).parent
-            try attempt("\(source.text) to \(target.text)") { () throws(FileError) in
-                try fileSystem.rename(
-                    parent, source.name, newParent,
-                    intoDirectory ? source.name : target.name,
-                    flags: noReplace ? .noReplace : [])
-            }
+            let newPath = isInto ? target.appending(source.name) : target
+            try cell.rename(source.argument, to: newPath.argument, replace: !noReplace)
         }
     }
 }

@@ -1,8 +1,6 @@
 // `martlet rm`.
 
 import ArgumentParser
-import Base
-import Client
 import MartletKit
 
 struct Remove: ParsableCommand {
@@ -18,63 +16,23 @@ struct Remove: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let paths = try paths.map { (text) throws(MartletError) in try RemotePath(text) }
-        let fileSystem = try cell.connect("rm", forFiles: true)
-        defer { fileSystem.close() }
+        let paths = try paths.map(RemotePath.init(_:))
+        let cell = try cell.open("rm")
+        defer { cell.disconnect() }
         for path in paths {
-            let entry: (parent: InodeID, found: Attributes)
+            let found: FileInfo
             do throws(MartletError) {
-                entry = try path.entry(in: fileSystem)
+                // A final slash would make `stat` follow a symbolic link.
+                found = try cell.stat(RemotePath(names: path.names).argument, followSymlink: false)
             } catch {
-                if force, error.status == .notFound { continue }
+                if force, error.code == .notFound { continue }
                 throw error
             }
-            let (parent, found) = entry
-            guard found.kind == .directory else {
-                try attempt(path.text) { () throws(FileError) in
-                    try fileSystem.unlink(parent, path.name)
-                }
-                continue
+            // The library has its own error for the root.
+            if found.kind == .directory, !recursive, !path.names.isEmpty {
+                throw MartletError(.failed, "\(path.text): is a directory; use -r to remove it")
             }
-            guard recursive else {
-                throw MartletError(.failed, "\(path.text): is a directory (-r removes it)")
-            }
-            try TreeRemover(fileSystem: fileSystem).remove(found.inode, path.text)
-            try attempt(path.text) { () throws(FileError) in
-                try fileSystem.removeDirectory(parent, path.name)
-            }
-        }
-    }
-}
-
-/// Empties directories; the names of one are removed side by side.
-private struct TreeRemover {
-    let fileSystem: FileSystem
-
-    func remove(_ directory: InodeID, _ path: String) throws(MartletError) {
-        while true {
-            let page = try attempt(path) { () throws(FileError) in
-                try fileSystem.readDirectory(
-                    directory, after: 0, limit: Limits.directoryPage, withAttributes: false)
-            }
-            for entry in page.entries where entry.kind == .directory {
-                try remove(entry.inode, "\(path)/\(entry.name.name)")
-            }
-            let failures = inParallel(page.entries, threads: 8) { entry -> MartletError? in
-                do throws(FileError) {
-                    if entry.kind == .directory {
-                        try fileSystem.removeDirectory(directory, entry.name)
-                    } else {
-                        try fileSystem.unlink(directory, entry.name)
-                    }
-                    return nil
-                } catch {
-                    return error == .notFound
-                        ? nil : MartletError(file: error, "\(path)/\(entry.name.name)")
-                }
-            }
-            if let failure = failures.compactMap({ $0 }).first { throw failure }
-            if page.atEnd { return }
+            try cell.remove(path.argument, recursive: recursive)
         }
     }
 }

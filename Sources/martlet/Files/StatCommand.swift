@@ -2,7 +2,6 @@
 
 import ArgumentParser
 import Base
-import Client
 import MartletAdmin
 import MartletKit
 
@@ -17,18 +16,13 @@ struct StatCommand: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let paths = try paths.map { (text) throws(MartletError) in try RemotePath(text) }
-        let fileSystem = try cell.connect("stat", forFiles: true)
-        defer { fileSystem.close() }
+        let paths = try paths.map(RemotePath.init(_:))
+        let cell = try cell.open("stat")
+        defer { cell.disconnect() }
         var entries: [JSON] = []
         for path in paths {
-            let found = try path.resolve(in: fileSystem, followLast: path.meansDirectory)
-            var target: String?
-            if found.kind == .symlink {
-                target = try attempt(path.text) { () throws(FileError) in
-                    try fileSystem.readLink(found.inode)
-                }.name
-            }
+            let file = try cell.stat(path.argument, followSymlink: path.meansDirectory)
+            let (found, target) = (file.attributes, try cell.linkTarget(of: file)?.name)
             entries.append(attributesJSON(path.text, found, target: target))
             if !json { print(Self.text(path.text, found, target)) }
         }

@@ -41,6 +41,11 @@ struct CellOptions: ParsableArguments {
             ClientOptions(label: "martlet \(label)", deadline: interval))
     }
 
+    /// Connects for a file command.
+    func open(_ label: String) throws(MartletError) -> Cell {
+        Cell(try connect(label, forFiles: true), as: .commandLine)
+    }
+
     static func connect(
         to target: CellTarget, retryingUntil end: Instant = .zero, _ options: ClientOptions
     ) throws(MartletError) -> FileSystem {

@@ -8,8 +8,6 @@
 import Base
 import Client
 import Glibc
-import MartletKit
-import Synchronization
 
 /// A file of the cell on its way here.
 struct DownloadJob: Sendable {
@@ -25,11 +23,10 @@ struct DownloadJob: Sendable {
 
 /// Copies files; used by several threads at once.
 struct FileDownloader: Sendable {
-    let fileSystem: FileSystem
-    let tally: Tally
-    let verifies: Bool
-    /// What is there with the same size and time is left.
-    var skipsSame = true
+    let caller: Caller
+    let options: TransferOptions
+    let progress: TransferProgress
+    private var fileSystem: FileSystem { caller.fileSystem }
     private static let step = 1 << 20
 
     /// Copies the content of a file, unless the same file is there.
@@ -38,37 +35,33 @@ struct FileDownloader: Sendable {
         if let descriptor = job.descriptor {
             target = .stream(descriptor)
         } else {
-            target = try LocalTarget(job.local, isNamed: job.isNamed, tally)
+            target = try LocalTarget(job.local, isNamed: job.isNamed, progress)
         }
         switch target {
         case .stream(let file):
             defer { close(file) }
             try read(job) { (bytes, _) throws(MartletError) in
                 try LocalStream.write(
-                    bytes, to: file, job.local.name, isStopped: { tally.isStopped })
+                    bytes, to: file, job.local.name, isStopped: { progress.isStopped })
             }
         case .file(let path, let there):
-            if skipsSame, let there, isSame(there, job.attributes) {
+            if options.skipUnchanged, let there, isSame(there, job.attributes) {
                 setAttributes(of: path, job.attributes)
-                return tally.counts.withLock {
-                    $0.skipped += 1
-                    $0.bytesDone += job.attributes.size
-                    $0.bytesSkipped += job.attributes.size
-                }
+                return progress.count(.skipped, bytesSkipped: job.attributes.size)
             }
             let writer = try LocalFileWriter.open(
-                path, replacing: there, isNamed: job.isNamed, tally)
+                path, replacing: there, isNamed: job.isNamed, progress)
             let (whole, fresh) = try read(job) { (bytes, offset) throws(MartletError) in
                 try Self.writeSparse(bytes, at: offset, writer.file, path)
             }
             guard ftruncate(writer.file, off_t(whole.length)) == 0 else {
                 throw MartletError(errno: errno, path.name)
             }
-            if verifies { try Self.check(whole, writer.file, path) }
+            if options.verify { try Self.check(whole, writer.file, path) }
             setAttributes(of: writer.place, fresh)
             try writer.finish()
         }
-        tally.counts.withLock { $0.files += 1 }
+        progress.count(.file)
     }
 
     private func isSame(_ there: stat, _ attributes: Attributes) -> Bool {
@@ -80,25 +73,24 @@ struct FileDownloader: Sendable {
     @discardableResult
     private func read(
         _ job: DownloadJob, _ body: (UnsafeRawBufferPointer, UInt64) throws(MartletError) -> Void
-    ) throws(MartletError) -> (Extent, Attributes) {
+    ) throws(MartletError) -> (ChecksummedRange, Attributes) {
         let (source, fresh) = try attempt(job.remote) { () throws(FileError) in
             try fileSystem.open(
-                job.attributes.inode, options: OpenOptions(read: true), tally.cancellation)
+                job.attributes.inode, options: OpenOptions(read: true), progress.cancellation)
         }
         defer { fileSystem.release(source) }
         let buffer = UnsafeMutableRawBufferPointer.allocate(byteCount: Self.step, alignment: 4_096)
         defer { buffer.deallocate() }
-        var whole = Extent(offset: 0, length: 0, checksum: Checksum(value: 0))
+        var whole = ChecksummedRange(at: 0)
         while true {
             let count = try attempt(job.remote) { () throws(FileError) in
-                try fileSystem.read(source, at: whole.length, into: buffer, tally.cancellation)
+                try fileSystem.read(source, at: whole.length, into: buffer, progress.cancellation)
             }
             if count == 0 { return (whole, fresh) }
             let bytes = UnsafeRawBufferPointer(rebasing: buffer[..<count])
-            whole.checksum = Checksum(of: bytes, after: whole.length == 0 ? nil : whole.checksum)
             try body(bytes, whole.length)
-            whole.length += UInt64(count)
-            tally.counts.withLock { $0.bytesDone += UInt64(count) }
+            whole.append(bytes)
+            progress.addBytes(copied: UInt64(count))
         }
     }
 
@@ -134,21 +126,18 @@ struct FileDownloader: Sendable {
 
     /// Reads back what was written.
     private static func check(
-        _ whole: Extent, _ file: Int32, _ local: [UInt8]
+        _ whole: ChecksummedRange, _ file: Int32, _ local: [UInt8]
     ) throws(MartletError) {
         let buffer = UnsafeMutableRawBufferPointer.allocate(byteCount: step, alignment: 4_096)
         defer { buffer.deallocate() }
-        var seen = Extent(offset: 0, length: 0, checksum: Checksum(value: 0))
+        var seen = ChecksummedRange(at: 0)
         while true {
             let count = pread(file, buffer.baseAddress, buffer.count, off_t(seen.length))
             guard count >= 0 else { throw MartletError(errno: errno, local.name) }
             if count == 0 { break }
-            seen.checksum = Checksum(
-                of: UnsafeRawBufferPointer(rebasing: buffer[..<count]),
-                after: seen.length == 0 ? nil : seen.checksum)
-            seen.length += UInt64(count)
+            seen.append(UnsafeRawBufferPointer(rebasing: buffer[..<count]))
         }
-        guard seen.length == whole.length, seen.checksum == whole.checksum else {
+        guard seen == whole else {
             throw MartletError(
                 .failed, "\(local.name): what the disk gives back is not what was written")
         }
@@ -173,16 +162,16 @@ struct FileDownloader: Sendable {
         let temporary = local.directoryPart.appending(TemporaryName.next())
         if attributes.kind == .symlink {
             let target = try attempt(job.remote) { () throws(FileError) in
-                try fileSystem.readLink(attributes.inode, tally.cancellation)
+                try fileSystem.readLink(attributes.inode, progress.cancellation)
             }
             if LocalFile.target(ofLink: local) == target {
                 setAttributes(of: local, attributes)
-                return tally.counts.withLock { $0.skipped += 1 }
+                return progress.count(.skipped)
             }
             try Self.checkReplaceable(there, local)
             result = target.withPath { old in temporary.withPath { symlink(old, $0) } }
         } else {
-            if there == type { return tally.counts.withLock { $0.skipped += 1 } }
+            if there == type { return progress.count(.skipped) }
             try Self.checkReplaceable(there, local)
             result = temporary.withPath {
                 mknod($0, type | mode_t(attributes.mode), dev_t(attributes.device))
@@ -191,7 +180,7 @@ struct FileDownloader: Sendable {
         guard result == 0 else { throw MartletError(errno: errno, local.name) }
         setAttributes(of: temporary, attributes)
         try Self.move(temporary, over: local)
-        tally.counts.withLock { $0.links += 1 }
+        progress.count(.link)
     }
 
     /// One more name for a file that was copied.
@@ -210,11 +199,7 @@ struct FileDownloader: Sendable {
             }
             try Self.move(temporary, over: job.local)
         }
-        tally.counts.withLock {
-            $0.links += 1
-            $0.bytesDone += job.attributes.size
-            $0.bytesSkipped += job.attributes.size
-        }
+        progress.count(.link, bytesSkipped: job.attributes.size)
     }
 
     /// Devices, fifos, sockets and directories are not ours to replace.

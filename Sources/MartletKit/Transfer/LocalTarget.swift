@@ -8,7 +8,6 @@
 
 import Base
 import Glibc
-import MartletKit
 
 enum LocalTarget {
     /// A path that takes a new file; what is there now.
@@ -18,7 +17,7 @@ enum LocalTarget {
 
     /// What a path stands for. `isNamed`, on the command line: then a symbolic link is written
     /// through, as cp(1) does it.
-    init(_ path: [UInt8], isNamed: Bool, _ tally: Tally) throws(MartletError) {
+    init(_ path: [UInt8], isNamed: Bool, _ progress: TransferProgress) throws(MartletError) {
         var path = path
         var status = LocalFile.status(path, followLast: false)
         if isNamed, let link = status, link.st_mode & S_IFMT == S_IFLNK {
@@ -35,13 +34,15 @@ enum LocalTarget {
         case S_IFDIR: throw MartletError(errno: EISDIR, path.name)
         case S_IFSOCK:
             throw MartletError(.failed, "\(path.name) is a socket: it takes no content")
-        default: self = .stream(try Self.open(path, tally))
+        default: self = .stream(try Self.open(path, progress))
         }
     }
 
     /// Opens a device, or a fifo once somebody reads it.
-    private static func open(_ path: [UInt8], _ tally: Tally) throws(MartletError) -> Int32 {
-        while !tally.isStopped {
+    private static func open(_ path: [UInt8], _ progress: TransferProgress) throws(MartletError)
+        -> Int32
+    {
+        while !progress.isStopped {
             let flags = O_WRONLY | O_CLOEXEC | O_NOCTTY | O_NONBLOCK
             let file = path.withPath { Glibc.open($0, flags) }
             if file >= 0 { return file }
@@ -63,7 +64,7 @@ final class LocalFileWriter {
 
     /// `isNamed`: the file keeps its other names, and needs no room for new ones, as cp(1) has it.
     static func open(
-        _ path: [UInt8], replacing there: stat?, isNamed: Bool, _ tally: Tally
+        _ path: [UInt8], replacing there: stat?, isNamed: Bool, _ progress: TransferProgress
     ) throws(MartletError) -> LocalFileWriter {
         let isFile = there.map { $0.st_mode & S_IFMT == S_IFREG } ?? false
         let hasOtherNames = there.map { $0.st_nlink > 1 } ?? false
@@ -81,7 +82,7 @@ final class LocalFileWriter {
         let writer = LocalFileWriter(file, path, nil)
         // Two that write in one place take turns.
         while flock(file, LOCK_EX | LOCK_NB) != 0 {
-            if tally.isStopped { throw MartletError(file: .interrupted, path.name) }
+            if progress.isStopped { throw MartletError(file: .interrupted, path.name) }
             usleep(50_000)
         }
         guard ftruncate(file, 0) == 0 else { throw MartletError(errno: errno, path.name) }

@@ -10,7 +10,6 @@
 import Base
 import Client
 import Glibc
-import MartletKit
 import Synchronization
 
 enum TemporaryName {
@@ -33,7 +32,7 @@ enum TemporaryName {
         return String(number, radix: 16)
     }()
     private static let process: String = {
-        let start = ProcessIdentity(running: getpid())?.startTime ?? UInt64.random(in: 0 ... .max)
+        let start = startTime(ofProcess: getpid()) ?? UInt64.random(in: 0 ... .max)
         return "\(getpid())-\(start)"
     }()
     private static let count = Atomic<UInt64>(0)
@@ -57,7 +56,7 @@ enum TemporaryName {
         }
         if kill(pid, 0) != 0, errno == ESRCH { return true }
         // Where processes of others are hidden, one that runs has no start time.
-        return ProcessIdentity(running: pid).map { "\($0.startTime)" != words[2] } ?? false
+        return startTime(ofProcess: pid).map { "\($0)" != words[2] } ?? false
     }
 
     /// Takes away what dead copies left in a local directory; what can't be is left.
@@ -73,27 +72,39 @@ enum TemporaryName {
     }
 
     /// The same in a directory of the cell, as far as the first entries of a large one go.
-    static func clean(_ directory: InodeID, of fileSystem: FileSystem) {
+    static func clean(_ directory: InodeID, as caller: Caller) {
         var cookie: UInt64 = 0
         for _ in 0..<pages {
             guard
-                let page = try? fileSystem.readDirectory(
+                let page = try? caller.fileSystem.readDirectory(
                     directory, after: cookie, limit: Limits.directoryPage, withAttributes: false)
             else { return }
-            for entry in page.entries { clean(entry, in: directory, of: fileSystem) }
+            for entry in page.entries { clean(entry, in: directory, as: caller) }
             guard !page.atEnd, let last = page.entries.last else { return }
             cookie = last.cookie
         }
     }
     /// Takes away an entry if a dead copy left it.
     static func clean(
-        _ entry: DirectoryEntry, in directory: InodeID, of fileSystem: FileSystem
+        _ entry: DirectoryEntry, in directory: InodeID, as caller: Caller
     ) {
         let isAbandoned = isAbandoned(entry.name) {
-            (try? fileSystem.lookup(directory, entry.name)).map {
+            (try? caller.fileSystem.lookup(directory, entry.name)).map {
                 $0.changed.nanoseconds / 1_000_000_000
             }
         }
-        if isAbandoned { try? fileSystem.unlink(directory, entry.name) }
+        guard isAbandoned,
+            (try? caller.fileSystem.lookup(directory, entry.name)).map(caller.owns) == true
+        else { return }
+        try? caller.fileSystem.unlink(directory, entry.name)
     }
+}
+
+/// The start time of a running process, in clock ticks since boot; nil for a zombie or no process.
+package func startTime(ofProcess pid: Int32) -> UInt64? {
+    guard let bytes = try? LocalFile.read("/proc/\(pid)/stat", bound: 4_096),
+        let end = bytes.lastIndex(of: UInt8(ascii: ")"))
+    else { return nil }
+    let fields = Array(bytes[(end + 1)...]).text.split(separator: " ")
+    return fields.count > 19 && fields[0] != "Z" ? UInt64(fields[19]) : nil
 }

@@ -7,8 +7,6 @@
 
 import Base
 import Glibc
-import MartletKit
-import Synchronization
 
 struct ContentReader {
     let file: Int32
@@ -16,7 +14,7 @@ struct ContentReader {
     let name: String
     /// What a regular file had when it was opened; 0: it is read as it comes, without seeking.
     private let size: UInt64
-    private let tally: Tally
+    private let progress: TransferProgress
     /// Where the next bytes come from; the size of the content at the end.
     private(set) var offset: UInt64 = 0
     /// The end of the stretch that is being read.
@@ -24,11 +22,11 @@ struct ContentReader {
     /// Behind the last hole and stretch there were when it was looked for them.
     private var isAtTail: Bool
 
-    init(file: Int32, name: String, size: UInt64, tally: Tally) {
+    init(file: Int32, name: String, size: UInt64, progress: TransferProgress) {
         self.file = file
         self.name = name
         self.size = size
-        self.tally = tally
+        self.progress = progress
         isAtTail = size == 0
     }
 
@@ -41,14 +39,9 @@ struct ContentReader {
         // A hole before data that is gone is gone too.
         if count == 0, !isAtTail { offset = start }
         offset += UInt64(count)
-        let done = offset - start
-        let more = isAtTail ? UInt64(count) : 0
-        let less = count == 0 && offset < size ? size - offset : 0
-        tally.counts.withLock {
-            $0.bytesDone += done
-            $0.bytesKnown += more
-            $0.bytesKnown -= min($0.bytesKnown, less)
-        }
+        progress.addBytes(
+            found: isAtTail ? UInt64(count) : 0, copied: offset - start,
+            vanished: count == 0 && offset < size ? size - offset : 0)
         return count
     }
 
@@ -79,7 +72,7 @@ struct ContentReader {
 
     /// Waits for pipes and terminals until there is something, as long as the command goes on.
     private func read(_ room: UnsafeMutableRawBufferPointer) throws(MartletError) -> Int {
-        while !tally.isStopped {
+        while !progress.isStopped {
             if size == 0, !isReady(file, for: POLLIN) { continue }
             let count =
                 size == 0

@@ -11,7 +11,6 @@
 import Base
 import Client
 import Glibc
-import MartletKit
 import Synchronization
 
 /// Where each local file went.
@@ -25,21 +24,6 @@ final class Uploaded: Sendable {
     func copy(of key: FileKey) -> Copy? { copies.withLock { $0[key] } }
 }
 
-/// The owner in the cell: root keeps the local one, others own what they copy.
-func owner(_ status: stat) -> (user: UInt32, group: UInt32) {
-    geteuid() == 0 ? (status.st_uid, status.st_gid) : (geteuid(), getegid())
-}
-
-/// What is kept of a local object's attributes.
-func changes(for status: stat) -> AttributeChanges {
-    var changes = AttributeChanges()
-    if status.st_mode & S_IFMT != S_IFLNK { changes.mode = UInt16(status.st_mode & 0o7777) }
-    (changes.user, changes.group) = owner(status)
-    changes.accessed = .at(Timestamp(status.st_atim))
-    changes.modified = .at(Timestamp(status.st_mtim))
-    return changes
-}
-
 extension Timestamp {
     /// Clamped to what 64 bits of nanoseconds can say.
     init(_ time: timespec) {
@@ -51,12 +35,28 @@ extension Timestamp {
 
 /// Copies files; used by several threads at once.
 struct FileUploader: Sendable {
-    let fileSystem: FileSystem
-    let tally: Tally
-    let verifies: Bool
-    /// What is there with the same size and time is left.
-    var skipsSame = true
+    let caller: Caller
+    let options: TransferOptions
+    let progress: TransferProgress
+    private var fileSystem: FileSystem { caller.fileSystem }
     private static let step = 1 << 20
+
+    /// The owner in the cell: root keeps the local one, others own what they copy.
+    func owner(_ status: stat) -> (user: UInt32, group: UInt32) {
+        let credentials = caller.credentials
+        return credentials.user == 0
+            ? (status.st_uid, status.st_gid) : (credentials.user, credentials.group)
+    }
+
+    /// What is kept of a local object's attributes.
+    func changes(for status: stat) -> AttributeChanges {
+        var changes = AttributeChanges()
+        if status.st_mode & S_IFMT != S_IFLNK { changes.mode = UInt16(status.st_mode & 0o7777) }
+        (changes.user, changes.group) = owner(status)
+        changes.accessed = .at(Timestamp(status.st_atim))
+        changes.modified = .at(Timestamp(status.st_mtim))
+        return changes
+    }
 
     /// Copies the content of a file, pipe or device, unless the cell has the same file; its inode.
     func copy(_ source: LocalSource, to place: RemotePlace) throws(MartletError) -> InodeID {
@@ -71,26 +71,27 @@ struct FileUploader: Sendable {
         }
         if let existing = place.existing {
             try Self.check(existing, place.name)
-            if isFile, skipsSame, isSame(existing, status) {
+            if isFile, options.skipUnchanged, caller.owns(existing), isSame(existing, status) {
                 try skip(existing, status, source.name)
                 return existing.inode
             }
         }
         let temporary = TemporaryName.next()
         let reader = ContentReader(
-            file: file, name: source.name, size: isFile ? UInt64(status.st_size) : 0, tally: tally)
+            file: file, name: source.name, size: isFile ? UInt64(status.st_size) : 0,
+            progress: progress)
         let inode = try store(reader, in: place.parent, temporary)
         do throws(FileError) {
             _ = try fileSystem.setAttributes(
-                inode, isFile ? changes(for: status) : Self.newFile, size: nil,
-                tally.cancellation)
+                inode, isFile ? changes(for: status) : newFile, size: nil,
+                progress.cancellation)
             try fileSystem.rename(
-                place.parent, temporary, place.parent, place.name, flags: [], tally.cancellation)
+                place.parent, temporary, place.parent, place.name, flags: [], progress.cancellation)
         } catch {
             try? fileSystem.unlink(place.parent, temporary)
             throw MartletError(file: error, source.name)
         }
-        tally.counts.withLock { $0.files += 1 }
+        progress.count(.file)
         if isFile { warnOfChange(file, status, source.name) }
         return inode
     }
@@ -110,9 +111,9 @@ struct FileUploader: Sendable {
     }
 
     /// Attributes of what was no file: those of any new one.
-    private static var newFile: AttributeChanges {
+    private var newFile: AttributeChanges {
         var changes = AttributeChanges()
-        changes.mode = UInt16(0o666 & ~LocalFile.creationMask)
+        changes.mode = options.streamMode
         return changes
     }
 
@@ -121,7 +122,7 @@ struct FileUploader: Sendable {
         guard fstat(file, &now) == 0,
             now.st_size != status.st_size || Timestamp(now.st_mtim) != Timestamp(status.st_mtim)
         else { return }
-        write(error: "martlet: \(name) changed while it was copied: the cell has what was read")
+        Warnings.report("\(name) changed while it was copied: the cell has what was read")
     }
 
     private func isSame(_ existing: Attributes, _ status: stat) -> Bool {
@@ -137,14 +138,11 @@ struct FileUploader: Sendable {
             || existing.group != wanted.group
         {
             _ = try attempt(name) { () throws(FileError) in
-                try fileSystem.setAttributes(existing.inode, wanted, size: nil, tally.cancellation)
+                try fileSystem.setAttributes(
+                    existing.inode, wanted, size: nil, progress.cancellation)
             }
         }
-        tally.counts.withLock {
-            $0.skipped += 1
-            $0.bytesDone += UInt64(status.st_size)
-            $0.bytesSkipped += UInt64(status.st_size)
-        }
+        progress.count(.skipped, bytesSkipped: UInt64(status.st_size))
     }
 
     /// Writes the content under a temporary name, and reads it back.
@@ -153,8 +151,9 @@ struct FileUploader: Sendable {
     ) throws(MartletError) -> InodeID {
         let (remote, _) = try attempt(reader.name) { () throws(FileError) in
             try fileSystem.create(
-                parent, name, mode: 0o600, user: geteuid(), group: getegid(), exclusive: true,
-                options: OpenOptions(read: true, write: true), tally.cancellation)
+                parent, name, mode: 0o600, user: caller.credentials.user,
+                group: caller.credentials.group, exclusive: true,
+                options: OpenOptions(read: true, write: true), progress.cancellation)
         }
         defer { fileSystem.release(remote) }
         let buffer = UnsafeMutableRawBufferPointer.allocate(byteCount: Self.step, alignment: 4_096)
@@ -163,13 +162,14 @@ struct FileUploader: Sendable {
             var reader = reader
             let extents = try send(&reader, to: remote, buffer)
             try attempt(reader.name) { () throws(FileError) in
-                try fileSystem.flush(remote, tally.cancellation)
-                if (extents.last.map { $0.offset + $0.length } ?? 0) < reader.offset {
+                try fileSystem.flush(remote, progress.cancellation)
+                if (extents.last?.end ?? 0) < reader.offset {
                     _ = try fileSystem.setAttributes(
-                        remote.inode, AttributeChanges(), size: reader.offset, tally.cancellation)
+                        remote.inode, AttributeChanges(), size: reader.offset, progress.cancellation
+                    )
                 }
             }
-            if verifies { try check(extents, reader.name, remote, buffer) }
+            if options.verify { try check(extents, reader.name, remote, buffer) }
         } catch {
             try? fileSystem.unlink(parent, name)
             throw error
@@ -180,48 +180,39 @@ struct FileUploader: Sendable {
     /// Sends what is not a hole.
     private func send(
         _ reader: inout ContentReader, to remote: OpenFile, _ buffer: UnsafeMutableRawBufferPointer
-    ) throws(MartletError) -> [Extent] {
-        var extents: [Extent] = []
+    ) throws(MartletError) -> [ChecksummedRange] {
+        var extents: [ChecksummedRange] = []
         while true {
-            let expected = extents.last.map { $0.offset + $0.length }
             let count = try reader.next(buffer)
             if count == 0 { return extents }
             let position = reader.offset - UInt64(count)
             let bytes = UnsafeRawBufferPointer(rebasing: buffer[..<count])
             try attempt(reader.name) { () throws(FileError) in
-                try fileSystem.write(remote, at: position, bytes, tally.cancellation)
+                try fileSystem.write(remote, at: position, bytes, progress.cancellation)
             }
-            if position != expected {
-                extents.append(Extent(offset: position, length: 0, checksum: Checksum(value: 0)))
-            }
-            let last = extents.count - 1
-            extents[last].checksum = Checksum(
-                of: bytes, after: extents[last].length == 0 ? nil : extents[last].checksum)
-            extents[last].length += UInt64(count)
+            if position != extents.last?.end { extents.append(ChecksummedRange(at: position)) }
+            extents[extents.count - 1].append(bytes)
         }
     }
 
     /// Reads back what was sent.
     private func check(
-        _ extents: [Extent], _ name: String, _ remote: OpenFile,
+        _ extents: [ChecksummedRange], _ name: String, _ remote: OpenFile,
         _ buffer: UnsafeMutableRawBufferPointer
     ) throws(MartletError) {
         for extent in extents {
-            var seen = Extent(offset: extent.offset, length: 0, checksum: Checksum(value: 0))
+            var seen = ChecksummedRange(at: extent.offset)
             while seen.length < extent.length {
                 let rest = Int(min(UInt64(buffer.count), extent.length - seen.length))
                 let room = UnsafeMutableRawBufferPointer(rebasing: buffer[..<rest])
                 let count = try attempt(name) { () throws(FileError) in
                     try fileSystem.read(
-                        remote, at: extent.offset + seen.length, into: room, tally.cancellation)
+                        remote, at: seen.end, into: room, progress.cancellation)
                 }
                 if count == 0 { break }
-                seen.checksum = Checksum(
-                    of: UnsafeRawBufferPointer(rebasing: room[..<count]),
-                    after: seen.length == 0 ? nil : seen.checksum)
-                seen.length += UInt64(count)
+                seen.append(UnsafeRawBufferPointer(rebasing: room[..<count]))
             }
-            guard seen.length == extent.length, seen.checksum == extent.checksum else {
+            guard seen == extent else {
                 throw MartletError(
                     .failed,
                     "\(name): what the cell gives back is not what was written "
@@ -244,29 +235,31 @@ struct FileUploader: Sendable {
             {
                 return true
             }
+            let isDevice = [.characterDevice, .blockDevice].contains(kind(of: status))
+            if isDevice, !caller.credentials.isPrivileged { throw .notPermitted }
             let owner = owner(status)
             let made =
                 isSymlink
                 ? try fileSystem.makeSymlink(
                     place.parent, temporary, target: target, user: owner.user, group: owner.group,
-                    tally.cancellation)
+                    progress.cancellation)
                 : try fileSystem.makeNode(
                     place.parent, temporary, kind: kind(of: status),
                     mode: UInt16(status.st_mode & 0o7777), user: owner.user, group: owner.group,
-                    device: UInt32(truncatingIfNeeded: status.st_rdev), tally.cancellation)
+                    device: UInt32(truncatingIfNeeded: status.st_rdev), progress.cancellation)
             do throws(FileError) {
                 _ = try fileSystem.setAttributes(
-                    made.inode, changes(for: status), size: nil, tally.cancellation)
+                    made.inode, changes(for: status), size: nil, progress.cancellation)
                 try fileSystem.rename(
                     place.parent, temporary, place.parent, place.name, flags: [],
-                    tally.cancellation)
+                    progress.cancellation)
             } catch {
                 try? fileSystem.unlink(place.parent, temporary)
                 throw error
             }
             return false
         }
-        tally.counts.withLock { if isThere { $0.skipped += 1 } else { $0.links += 1 } }
+        progress.count(isThere ? .skipped : .link)
     }
 
     private func kind(of status: stat) -> FileKind {

@@ -2,10 +2,9 @@
 
 import Base
 import Glibc
-import MartletKit
 
 /// A local object that `put` copies.
-struct LocalSource: Sendable {
+package struct LocalSource: Sendable {
     let path: [UInt8]
     /// Set where the path stands for something open.
     private(set) var descriptor: Int32?
@@ -15,7 +14,7 @@ struct LocalSource: Sendable {
 
     /// One that was named on the command line. `keepsLinks`: a symbolic link is copied as one, but
     /// for those of the system that stand for a descriptor.
-    init(named path: [UInt8], keepsLinks: Bool) throws(MartletError) {
+    package init(named path: [UInt8], keepsLinks: Bool) throws(MartletError) {
         self.path = path
         if path == LocalStream.dash {
             descriptor = try LocalStream.duplicate(0, name)

@@ -1,0 +1,215 @@
+// The entry point of the library: a connection to a cell, and the operations on its paths.
+
+import Base
+package import Client
+
+/// A connection to a cell that acts for one user.
+///
+/// Paths are absolute and must not contain `..`. Every call blocks its thread until the cell has
+/// answered, so do not call it on Swift's cooperative thread pool. Any number of threads may call
+/// at the same time. A change of names is durable when its call returns.
+public final class Cell: Sendable {
+    /// Where a cell is, and which key opens it. Environment variables do not override it.
+    public enum Location: Sendable {
+        /// The masters, each as `HOST[:PORT]`, and the path of a key file.
+        case hosts([String], keyFile: String)
+        /// The NAME of a file NAME.conf in ~/.config/martlet or /etc/martlet.
+        case configuration(String)
+        /// A folder that `martlet up` created on this machine.
+        case folder(String)
+    }
+
+    private let connection: Connection
+    private let caller: Caller
+
+    private init(_ connection: Connection, _ credentials: Credentials) {
+        self.connection = connection
+        caller = Caller(fileSystem: connection.fileSystem, credentials: credentials)
+    }
+
+    /// Takes over a client that is already connected.
+    package convenience init(_ fileSystem: FileSystem, as credentials: Credentials) {
+        self.init(Connection(fileSystem), credentials)
+    }
+
+    /// Connects to the leader of a cell.
+    ///
+    /// - Parameters:
+    ///   - credentials: The user whose permissions are checked, and who owns new files.
+    ///   - label: The name of this client in `martlet client list`, at most 200 bytes.
+    ///   - timeout: How long this call, and each later request, waits for the cell.
+    public static func connect(
+        to location: Location, as credentials: Credentials = .process,
+        label: String = "MartletKit", timeout: Duration = .seconds(30)
+    ) throws(MartletError) -> Cell {
+        guard timeout > .zero, timeout < .seconds(1_000_000_000) else {
+            throw MartletError(.usage, "the timeout must be positive and below 10^9 seconds")
+        }
+        guard label.utf8.count <= 200 else {
+            throw MartletError(.usage, "the label is longer than 200 bytes")
+        }
+        let deadline = Interval(nanoseconds: Int64(timeout / .nanoseconds(1)))
+        let address = try CellAddress(location)
+        return Cell(try Connection(to: address, label: label, deadline: deadline), credentials)
+    }
+
+    /// The same connection, acting for another user. Closing either closes both.
+    public func acting(as credentials: Credentials) -> Cell { Cell(connection, credentials) }
+
+    /// Waits for running calls, makes all written data durable, and disconnects.
+    ///
+    /// The connection is closed even if the call throws. Later calls, also on its files, throw
+    /// `closed`. Closing twice does nothing. A connection that is no longer referenced closes
+    /// itself, but cannot report an error.
+    public func close() throws(MartletError) { try connection.close(syncing: true) }
+
+    /// Disconnects without reporting errors, for callers that have no unsynced data.
+    package func disconnect() { try? connection.close(syncing: false) }
+
+    /// The attributes of a file, directory or other object.
+    public func stat(_ path: String, followSymlink: Bool = true) throws(MartletError) -> FileInfo {
+        try with(path) { (path) throws(MartletError) in
+            FileInfo(path.name, try path.resolve(as: caller, followLast: followSymlink))
+        }
+    }
+
+    /// The entries of a directory without `.` and `..`, sorted by the bytes of their names.
+    /// Requires read and search permission on the directory.
+    public func list(_ path: String) throws(MartletError) -> [FileInfo] {
+        try list(path, limit: .max)
+    }
+
+    /// Opens a regular file. `mode` applies if the file is created; no umask is subtracted.
+    public func open(
+        _ path: String, _ options: File.Options = .read, mode: UInt16 = 0o644
+    ) throws(MartletError) -> File {
+        try with(path) { (path) throws(MartletError) in
+            let handle = try caller.open(path, options, mode: mode)
+            return File(handle, at: path, isWritable: options.contains(.write), caller, connection)
+        }
+    }
+
+    /// Creates a directory with the given `mode`; no umask is subtracted. `withParents` also
+    /// creates missing parents, and accepts a directory that exists.
+    public func makeDirectory(
+        _ path: String, mode: UInt16 = 0o755, withParents: Bool = false
+    ) throws(MartletError) {
+        try with(path) { (path) throws(MartletError) in
+            if withParents { return try caller.makeDirectories(path, mode: mode) }
+            let parent = try path.resolveParent(as: caller).inode
+            _ = try attempt(path.text) { () throws(FileError) in
+                try caller.makeDirectory(parent, path.name, mode: mode)
+            }
+        }
+    }
+
+    /// Removes a file, a symbolic link or an empty directory. `recursive` first removes the
+    /// contents of a directory, and stops at the first error.
+    public func remove(_ path: String, recursive: Bool = false) throws(MartletError) {
+        try with(path) { (path) throws(MartletError) in
+            try caller.remove(path, recursive: recursive)
+        }
+    }
+
+    /// Renames atomically, like rename(2): `newPath` is the new name, not a directory to move into.
+    public func rename(
+        _ path: String, to newPath: String, replace: Bool = true
+    ) throws(MartletError) {
+        try with(path) { (path) throws(MartletError) in
+            try caller.rename(path, to: try RemotePath(newPath), replace: replace)
+        }
+    }
+
+    /// Copies a local file or directory tree into the cell, like `martlet put`.
+    ///
+    /// Each file is written under a temporary name, read back and then renamed, so that readers see
+    /// the old or the new file, never a part. If `path` is a directory, a file is copied into it,
+    /// and a directory is merged with it. If some files fail, the others are still copied, and the
+    /// first error is thrown.
+    @discardableResult public func upload(
+        _ localPath: String, to path: String, options: TransferOptions = TransferOptions()
+    ) throws(MartletError) -> TransferSummary {
+        let (source, progress) = (LocalSource(path: try Self.local(localPath)), TransferProgress())
+        try upload([source], to: try RemotePath(path), options, progress)
+        return try progress.result()
+    }
+
+    /// Copies a file or directory tree out of the cell, like `martlet get`.
+    ///
+    /// The rules of `upload` apply, and each local file is synced. An existing local file is
+    /// overwritten in place if it has other hard links, or if its directory is not writable.
+    @discardableResult public func download(
+        _ path: String, to localPath: String, options: TransferOptions = TransferOptions()
+    ) throws(MartletError) -> TransferSummary {
+        let target = try DownloadTarget(try Self.local(localPath), sources: 1, allowsStream: false)
+        let progress = TransferProgress()
+        try download([try RemotePath(path)], to: target, options, progress)
+        return try progress.result()
+    }
+
+    private static func local(_ path: String) throws(MartletError) -> [UInt8] {
+        guard !path.isEmpty, !path.pathBytes.contains(0) else {
+            throw MartletError(.usage, "a local path must not be empty or contain a zero byte")
+        }
+        return path.pathBytes
+    }
+
+    private func with<Value>(
+        _ path: String, _ body: (RemotePath) throws(MartletError) -> Value
+    ) throws(MartletError) -> Value {
+        try connection.use { () throws(MartletError) in try body(try RemotePath(path)) }
+    }
+
+    // MARK: For the command line
+
+    /// Reads at most `limit` entries, in the directory's own order, and sorts those.
+    package func list(_ path: String, limit: Int) throws(MartletError) -> [FileInfo] {
+        try with(path) { (path) throws(MartletError) in
+            try caller.list(path, limit: limit).map { FileInfo($0.name, $0.attributes) }
+        }
+    }
+
+    /// Like `stat`, but nil if the path does not exist.
+    package func find(_ path: String) throws(MartletError) -> FileInfo? {
+        try with(path) { (path) throws(MartletError) in
+            try path.resolveIfPresent(as: caller).map { FileInfo(path.name, $0) }
+        }
+    }
+
+    /// The target of a symbolic link; nil for any other object.
+    package func linkTarget(of file: FileInfo) throws(MartletError) -> [UInt8]? {
+        guard file.kind == .symlink else { return nil }
+        return try connection.use { () throws(MartletError) in
+            try attempt(file.name.pathBytes.name) { () throws(FileError) in
+                try caller.fileSystem.readLink(file.attributes.inode)
+            }
+        }
+    }
+
+    package func usage(of path: String) throws(MartletError) -> TreeUsage {
+        try with(path) { (path) throws(MartletError) in
+            let root = try path.resolve(as: caller, followLast: path.meansDirectory)
+            return try attempt(path.text) { () throws(FileError) in try TreeUsage(root, caller) }
+        }
+    }
+
+    /// Errors of single files are recorded in `progress`, not thrown.
+    package func upload(
+        _ sources: [LocalSource], to target: RemotePath, _ options: TransferOptions,
+        _ progress: TransferProgress
+    ) throws(MartletError) {
+        try options.validate()
+        try connection.use { () throws(MartletError) in
+            try Upload(caller, options, progress).run(sources, to: target)
+        }
+    }
+
+    /// Errors of single files are recorded in `progress`, not thrown.
+    package func download(
+        _ sources: [RemotePath], to target: DownloadTarget, _ options: TransferOptions,
+        _ progress: TransferProgress
+    ) throws(MartletError) {
+        try options.validate()
+        try connection.use { Download(caller, options, progress).run(sources, to: target) }
+    }
+}

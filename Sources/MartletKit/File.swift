@@ -1,0 +1,131 @@
+// An open file of a cell.
+
+import Base
+import Client
+
+/// An open regular file. It has no position: each read and write names its offset.
+///
+/// Permissions are checked when the file is opened. The file stays usable if it is renamed or
+/// removed. Any number of threads may call at the same time.
+public final class File: Sendable {
+    /// How a file is opened. At least one of `read` and `write` is required.
+    public struct Options: OptionSet, Sendable {
+        public let rawValue: Int
+        public init(rawValue: Int) { self.rawValue = rawValue }
+
+        public static let read = Options(rawValue: 1)
+        public static let write = Options(rawValue: 2)
+        /// Creates the file if it does not exist.
+        public static let create = Options(rawValue: 4)
+        /// Fails with `alreadyExists` if the name exists. Requires `create`.
+        public static let exclusive = Options(rawValue: 8)
+        /// Empties the file. Requires `write`.
+        public static let truncate = Options(rawValue: 16)
+    }
+
+    private let handle: OpenFile
+    private let path: RemotePath
+    private let isWritable: Bool
+    private let caller: Caller
+    private let connection: Connection
+    private let state = CloseGuard("the file")
+
+    init(
+        _ handle: OpenFile, at path: RemotePath, isWritable: Bool, _ caller: Caller,
+        _ connection: Connection
+    ) {
+        self.handle = handle
+        self.path = path
+        self.isWritable = isWritable
+        self.caller = caller
+        self.connection = connection
+    }
+
+    deinit { try? close(flushing: false) }
+
+    /// The current attributes. `name` is the name under which the file was opened.
+    public func stat() throws(MartletError) -> FileInfo {
+        try use { (fileSystem) throws(FileError) in
+            FileInfo(path.name, try fileSystem.attributes(handle.inode))
+        }
+    }
+
+    /// Fills `buffer` and returns the number of bytes, which is smaller only at the end of the file.
+    public func read(
+        into buffer: UnsafeMutableRawBufferPointer, at offset: UInt64
+    ) throws(MartletError) -> Int {
+        try use { (fileSystem) throws(FileError) in
+            var done = 0
+            while done < buffer.count, offset < Limits.fileSize {
+                let rest = UnsafeMutableRawBufferPointer(rebasing: buffer[done...].prefix(1 << 20))
+                let count = try fileSystem.read(handle, at: offset + UInt64(done), into: rest)
+                if count == 0 { break }
+                done += count
+            }
+            return done
+        }
+    }
+
+    /// Returns `count` bytes, or fewer at the end of the file. `Int.max` reads to the end.
+    public func read(count: Int, at offset: UInt64) throws(MartletError) -> [UInt8] {
+        guard count >= 0 else { throw MartletError(file: .invalid, path.text) }
+        let buffer = UnsafeMutableRawBufferPointer.allocate(
+            byteCount: min(count, 1 << 20), alignment: 16)
+        defer { buffer.deallocate() }
+        var bytes: [UInt8] = []
+        while true {
+            let room = UnsafeMutableRawBufferPointer(rebasing: buffer.prefix(count - bytes.count))
+            let done = try read(into: room, at: offset + UInt64(bytes.count))
+            bytes += UnsafeRawBufferPointer(rebasing: room[..<done])
+            if done < room.count || bytes.count == count { return bytes }
+        }
+    }
+
+    /// Writes all bytes. They are buffered, and durable only after `sync` or `close`. After an
+    /// error, some of them may have been written.
+    public func write(_ bytes: UnsafeRawBufferPointer, at offset: UInt64) throws(MartletError) {
+        try use { (fileSystem) throws(FileError) in
+            guard isWritable else { throw .badHandle }
+            if bytes.isEmpty { return }
+            try caller.dropPrivileges(of: handle.inode)
+            try fileSystem.write(handle, at: offset, bytes)
+        }
+    }
+
+    /// Writes all bytes of an array, under the same rules.
+    public func write(_ bytes: [UInt8], at offset: UInt64) throws(MartletError) {
+        try bytes.withUnsafeBytes { bytes in
+            Result { () throws(MartletError) in try write(bytes, at: offset) }
+        }.get()
+    }
+
+    /// Makes the written data and the size durable, like fsync(2).
+    public func sync() throws(MartletError) {
+        try use { (fileSystem) throws(FileError) in try fileSystem.sync(handle) }
+    }
+
+    /// Makes the written data durable and visible to other clients, and closes the file.
+    ///
+    /// The file is closed even if the call throws. Closing twice does nothing. A file that is no
+    /// longer referenced closes itself; its data is then written in the background.
+    public func close() throws(MartletError) { try close(flushing: isWritable) }
+
+    private func close(flushing: Bool) throws(MartletError) {
+        guard state.close() else { return }
+        try connection.use { () throws(MartletError) in
+            defer { caller.fileSystem.release(handle) }
+            guard flushing else { return }
+            try attempt(path.text) { () throws(FileError) in try caller.fileSystem.flush(handle) }
+        }
+    }
+
+    private func use<Value>(
+        _ body: (FileSystem) throws(FileError) -> Value
+    ) throws(MartletError) -> Value {
+        try state.use { () throws(MartletError) in
+            try connection.use { () throws(MartletError) in
+                try attempt(path.text) { () throws(FileError) in try body(caller.fileSystem) }
+            }
+        }
+    }
+}

@@ -1,0 +1,169 @@
+// The download of files and trees.
+
+import Base
+import Client
+import Glibc
+
+/// The local destination of a download.
+package struct DownloadTarget {
+    let path: [UInt8]
+    /// The sources go into the directory at `path`, under their own names.
+    let isInto: Bool
+    /// A duplicate of the open descriptor that `path` stands for, if any.
+    package private(set) var stream: Int32?
+
+    /// `allowsStream`: `-` and /dev/fd/N name descriptors. Call this before opening any file.
+    package init(_ path: [UInt8], sources: Int, allowsStream: Bool) throws(MartletError) {
+        self.path = path
+        isInto = sources > 1 || path.last == UInt8(ascii: "/")
+        if isInto {
+            guard let status = LocalFile.status(path.directoryPart.appending(path.lastPart)) else {
+                throw MartletError(.notFound, "\(path.name): no such directory; create it first")
+            }
+            guard status.st_mode & S_IFMT == S_IFDIR else {
+                throw MartletError(errno: ENOTDIR, path.name)
+            }
+        }
+        guard allowsStream,
+            let file = path == LocalStream.dash ? 1 : LocalStream.descriptor(behind: path)
+        else { return }
+        stream = try LocalStream.duplicate(file, path.name)
+    }
+}
+
+/// Walks the cell's tree on the calling thread, copies files on others.
+final class Download {
+    private let caller: Caller
+    private let options: TransferOptions
+    private let progress: TransferProgress
+    private let downloader: FileDownloader
+    private let queue = JobQueue<DownloadJob>()
+    /// Where the first name of a file with several went.
+    private var first: [InodeID: [UInt8]] = [:]
+    private var links: [(first: [UInt8], job: DownloadJob)] = []
+    private var directories: [(local: [UInt8], attributes: Attributes)] = []
+    /// Directories that get names, besides `directories`.
+    private var parents: Set<[UInt8]> = []
+
+    private var fileSystem: FileSystem { caller.fileSystem }
+
+    init(_ caller: Caller, _ options: TransferOptions, _ progress: TransferProgress) {
+        downloader = FileDownloader(caller: caller, options: options, progress: progress)
+        self.caller = caller
+        self.options = options
+        self.progress = progress
+    }
+
+    func run(_ sources: [RemotePath], to target: DownloadTarget) {
+        let workers = ThreadGroup(count: options.jobs) { [downloader, queue, progress] in
+            while let job = queue.take() {
+                if progress.isStopped { continue }
+                do throws(MartletError) { try downloader.copy(job) } catch {
+                    progress.fail(job.remote, error)
+                }
+            }
+        }
+        for source in sources { addTop(source, target.path, target.stream, target.isInto) }
+        progress.finishWalk()
+        queue.finish()
+        workers.join()
+        for (first, job) in links where !progress.isStopped {
+            do throws(MartletError) { try downloader.link(first, to: job) } catch {
+                progress.fail(job.remote, error)
+            }
+        }
+        for parent in parents { finish(parent) }
+        for directory in directories.reversed() {
+            finish(directory.local)
+            if !progress.isStopped {
+                downloader.setAttributes(of: directory.local, directory.attributes)
+            }
+        }
+    }
+
+    /// Nothing is left of dead copies there, and what got a name keeps it through a power cut.
+    private func finish(_ directory: [UInt8]) {
+        TemporaryName.clean(directory)
+        let code = LocalFile.sync(directory: directory)
+        if code != 0 {
+            progress.fail(directory.name, MartletError(errno: code, directory.name))
+        }
+    }
+
+    private func addTop(
+        _ source: RemotePath, _ target: [UInt8], _ stream: Int32?, _ isInto: Bool
+    ) {
+        do throws(MartletError) {
+            let found = try source.resolve(as: caller, followLast: !options.recursive)
+            if found.kind == .directory, !options.recursive {
+                throw MartletError(
+                    .failed, "\(source.text): is a directory (-r copies it)", errno: EISDIR)
+            }
+            if stream != nil, found.kind != .file {
+                throw MartletError(.failed, "\(source.text): is no file (\(found.kind))")
+            }
+            let isThere = LocalFile.status(target).map { $0.st_mode & S_IFMT == S_IFDIR } ?? false
+            let goesInto = isInto || (found.kind != .directory && isThere && stream == nil)
+            let local = goesInto ? target.appending(source.name) : target
+            if stream == nil { parents.insert((LocalFile.real(local) ?? local).directoryPart) }
+            add(
+                DownloadJob(
+                    attributes: found, remote: source.text, local: local, descriptor: stream,
+                    isNamed: true))
+        } catch {
+            progress.fail(source.text, error)
+        }
+    }
+
+    private func add(_ job: DownloadJob) {
+        if progress.isStopped { return }
+        let attributes = job.attributes
+        do throws(FileError) {
+            if attributes.kind == .file { try caller.require(.read, on: attributes) }
+            if attributes.kind == .directory { try caller.requireListing(of: attributes) }
+        } catch {
+            return progress.fail(job.remote, MartletError(file: error, job.remote))
+        }
+        switch attributes.kind {
+        case .directory: addDirectory(job)
+        case .file:
+            progress.addBytes(found: attributes.size)
+            if attributes.links > 1, let first = first[attributes.inode] {
+                links.append((first, job))
+            } else {
+                if attributes.links > 1 { first[attributes.inode] = job.local }
+                queue.add(job)
+            }
+        default:
+            do throws(MartletError) {
+                try downloader.copySpecial(job)
+            } catch {
+                progress.fail(job.remote, error)
+            }
+        }
+    }
+
+    private func addDirectory(_ job: DownloadJob) {
+        if job.local.withPath({ mkdir($0, 0o700) }) != 0 {
+            let code = errno
+            let there = LocalFile.status(job.local).map { $0.st_mode & S_IFMT }
+            guard code == EEXIST, there == S_IFDIR else {
+                return progress.fail(job.remote, MartletError(errno: code, job.local.name))
+            }
+        }
+        do throws(FileError) {
+            try fileSystem.forEachEntry(of: job.attributes.inode, progress.cancellation) { entry in
+                guard let attributes = entry.attributes else { return }
+                let path = (job.remote == "/" ? "" : job.remote) + "/" + entry.name.name
+                add(
+                    DownloadJob(
+                        attributes: attributes, remote: path, local: job.local.appending(entry.name)
+                    ))
+            }
+        } catch {
+            progress.fail(job.remote, MartletError(file: error, job.remote))
+        }
+        directories.append((job.local, job.attributes))
+        progress.count(.directory)
+    }
+}

@@ -1,0 +1,285 @@
+// The upload of local files and trees.
+
+import Base
+import Client
+import Glibc
+
+/// A local file on its way into the cell.
+private struct UploadJob: Sendable {
+    var source: LocalSource
+    var status: stat
+    var place: RemotePlace
+}
+
+/// A name for a file that another name brings.
+private struct UploadLink: Sendable {
+    var key: FileKey
+    var job: UploadJob
+}
+
+/// Which local file it is, whatever its names.
+struct FileKey: Hashable, Sendable {
+    var device: UInt
+    var number: UInt
+    init(_ status: stat) {
+        device = status.st_dev
+        number = status.st_ino
+    }
+}
+
+/// Walks the local tree on the calling thread, copies files on others.
+final class Upload {
+    private let caller: Caller
+    private let options: TransferOptions
+    private let progress: TransferProgress
+    private let uploader: FileUploader
+    private let queue = JobQueue<UploadJob>()
+    private let uploaded = Uploaded()
+    private var links: [UploadLink] = []
+    private var known: Set<FileKey> = []
+    /// Directories get their times when nothing is written into them any more.
+    private var directories: [(inode: InodeID, changes: AttributeChanges)] = []
+
+    private var fileSystem: FileSystem { caller.fileSystem }
+
+    init(_ caller: Caller, _ options: TransferOptions, _ progress: TransferProgress) {
+        uploader = FileUploader(caller: caller, options: options, progress: progress)
+        self.caller = caller
+        self.options = options
+        self.progress = progress
+    }
+
+    func run(_ sources: [LocalSource], to target: RemotePath) throws(MartletError) {
+        let there = try target.resolveIfPresent(as: caller)
+        let isInto = sources.count > 1 || target.meansDirectory
+        if isInto, there?.kind != .directory {
+            throw there == nil
+                ? MartletError(
+                    .notFound, "\(target.text): no such directory (`martlet mkdir` makes it)")
+                : MartletError(file: .notDirectory, target.text)
+        }
+        let workers = startWorkers()
+        var parents: Set<InodeID> = []
+        for source in sources {
+            do throws(MartletError) {
+                parents.insert(try addTop(source, target, there, isInto))
+            } catch {
+                progress.fail(source.name, error)
+            }
+        }
+        progress.finishWalk()
+        queue.finish()
+        workers.join()
+        finishLinks()
+        finishDirectories()
+        for parent in parents { TemporaryName.clean(parent, as: caller) }
+    }
+
+    private func startWorkers() -> ThreadGroup {
+        ThreadGroup(count: options.jobs) { [uploader, queue, uploaded, progress] in
+            while let job = queue.take() {
+                if progress.isStopped { continue }
+                do throws(MartletError) {
+                    let inode = try uploader.copy(job.source, to: job.place)
+                    uploaded.set(
+                        FileKey(job.status), Uploaded.Copy(inode: inode, place: job.place))
+                } catch {
+                    progress.fail(job.source.name, error)
+                }
+            }
+        }
+    }
+
+    /// One source of the command line; the directory that it goes to. What is copied as a file is
+    /// written through a symbolic link in the cell, as cp(1) does it.
+    private func addTop(
+        _ source: LocalSource, _ target: RemotePath, _ there: Attributes?, _ isInto: Bool
+    ) throws(MartletError) -> InodeID {
+        let status = try source.status(keepsLinks: options.recursive)
+        let kind = status.st_mode & S_IFMT
+        if kind == S_IFDIR, !options.recursive {
+            throw MartletError(
+                .failed, "\(source.name): is a directory (-r copies it)", errno: EISDIR)
+        }
+        var path = target
+        var parent: InodeID?
+        if let there, there.kind == .directory {
+            if kind == S_IFDIR, !isInto {
+                try attempt(target.text) { () throws(FileError) in try requireFilling(there) }
+                fill(source.path, status, there, isNew: false)
+                return there.inode
+            }
+            path = target.appending(try source.nameInDirectory())
+            parent = there.inode
+        }
+        let isContent = kind == S_IFREG || source.descriptor != nil || !options.recursive
+        let place = try path.place(as: caller, below: parent, followLast: isContent)
+        try attempt(path.text) { () throws(FileError) in
+            // Merging into a directory changes no name in its parent.
+            if kind == S_IFDIR, place.existing?.kind == .directory { return }
+            try caller.requireChange(in: place.parent, of: place.existing)
+        }
+        add(UploadJob(source: source, status: status, place: place), isContent: isContent)
+        return place.parent
+    }
+
+    private func add(_ job: UploadJob, isContent: Bool) {
+        if progress.isStopped { return }
+        switch job.status.st_mode & S_IFMT {
+        case S_IFDIR: addDirectory(job)
+        case S_IFREG where job.source.descriptor == nil:
+            progress.addBytes(found: UInt64(job.status.st_size))
+            if job.status.st_nlink > 1, !known.insert(FileKey(job.status)).inserted {
+                links.append(UploadLink(key: FileKey(job.status), job: job))
+            } else {
+                queue.add(job)
+            }
+        case _ where isContent: queue.add(job)
+        default:
+            do throws(MartletError) {
+                try uploader.copySpecial(job.source.path, job.status, to: job.place)
+            } catch {
+                progress.fail(job.source.name, error)
+            }
+        }
+    }
+
+    private func addDirectory(_ job: UploadJob) {
+        let (place, name) = (job.place, job.source.name)
+        if let existing = place.existing {
+            guard existing.kind == .directory else {
+                return progress.fail(name, MartletError(file: .notDirectory, place.name.name))
+            }
+            do throws(FileError) { try requireFilling(existing) } catch {
+                return progress.fail(name, MartletError(file: error, place.name.name))
+            }
+            return fill(job.source.path, job.status, existing, isNew: false)
+        }
+        do throws(FileError) {
+            let owner = uploader.owner(job.status)
+            let made = try fileSystem.makeNode(
+                place.parent, place.name, kind: .directory,
+                mode: UInt16(job.status.st_mode & 0o7777), user: owner.user, group: owner.group,
+                device: 0, progress.cancellation)
+            fill(job.source.path, job.status, made, isNew: true)
+        } catch {
+            // Another put may have made it meanwhile.
+            if error == .exists, let existing = try? fileSystem.lookup(place.parent, place.name) {
+                var again = job
+                again.place.existing = existing
+                return addDirectory(again)
+            }
+            progress.fail(name, MartletError(file: error, name))
+        }
+    }
+
+    /// The owner of a directory needs no write permission, because the upload sets the mode anyway.
+    /// A tree with read-only directories can therefore be uploaded, as with `cp -r`.
+    private func requireFilling(_ directory: Attributes) throws(FileError) {
+        if !caller.owns(directory) { try caller.require([.write, .search], on: directory) }
+    }
+
+    /// Copies what is in a local directory into one of the cell.
+    private func fill(_ local: [UInt8], _ status: stat, _ directory: Attributes, isNew: Bool) {
+        let inode = directory.inode
+        var existing: [[UInt8]: Attributes] = [:]
+        do throws(FileError) {
+            if !isNew {
+                try fileSystem.forEachEntry(of: inode, progress.cancellation) { entry in
+                    existing[entry.name] = entry.attributes
+                    TemporaryName.clean(entry, in: inode, as: caller)
+                }
+            }
+        } catch {
+            return progress.fail(local.name, MartletError(file: error, local.name))
+        }
+        switch LocalFile.names(in: local) {
+        case .failure(let error):
+            progress.fail(local.name, MartletError(errno: error.code, local.name))
+        case .success(let names):
+            for name in names {
+                let source = LocalSource(path: local.appending(name))
+                do throws(MartletError) {
+                    let status = try source.status(keepsLinks: true)
+                    let place = RemotePlace(parent: inode, name: name, existing: existing[name])
+                    if let old = place.existing, old.kind != .directory {
+                        try attempt(name.name) { () throws(FileError) in
+                            try caller.requireSticky(directory, allows: old)
+                        }
+                    }
+                    add(UploadJob(source: source, status: status, place: place), isContent: false)
+                } catch {
+                    progress.fail(source.name, error)
+                }
+            }
+        }
+        if caller.owns(directory) { directories.append((inode, uploader.changes(for: status))) }
+        progress.count(.directory)
+    }
+
+    /// Names of files that are there now.
+    private func finishLinks() {
+        for link in links where !progress.isStopped {
+            let name = link.job.source.name
+            guard let copy = uploaded.copy(of: link.key) else {
+                progress.fail(name, MartletError(.failed, "\(name): its file was not copied"))
+                continue
+            }
+            do throws(FileError) {
+                try finish(link.job.place, copy)
+                progress.count(.link, bytesSkipped: UInt64(link.job.status.st_size))
+            } catch {
+                progress.fail(name, MartletError(file: error, name))
+            }
+        }
+    }
+
+    private func finish(_ place: RemotePlace, _ copy: Uploaded.Copy) throws(FileError) {
+        var copy = copy
+        while true {
+            do throws(FileError) {
+                return try finish(place, copy.inode)
+            } catch {
+                // Another put may have replaced the copy meanwhile; it may still have it open.
+                guard error == .stale || error == .notFound else { throw error }
+                let now = try fileSystem.lookup(
+                    copy.place.parent, copy.place.name, progress.cancellation)
+                if now.inode == copy.inode { throw error }
+                copy.inode = now.inode
+            }
+        }
+    }
+
+    private func finish(_ place: RemotePlace, _ inode: InodeID) throws(FileError) {
+        if place.existing?.inode == inode { return }
+        if place.existing == nil {
+            do throws(FileError) {
+                _ = try fileSystem.link(inode, place.parent, place.name, progress.cancellation)
+                return
+            } catch {
+                // Another put may have made the name meanwhile.
+                if error != .exists { throw error }
+            }
+        }
+        let temporary = TemporaryName.next()
+        _ = try fileSystem.link(inode, place.parent, temporary, progress.cancellation)
+        // A rename between two names of one file leaves both; after any other there is none.
+        defer { try? fileSystem.unlink(place.parent, temporary) }
+        try fileSystem.rename(place.parent, temporary, place.parent, place.name, flags: [])
+    }
+
+    private func finishDirectories() {
+        if progress.isStopped { return }
+        let failures = inParallel(directories, threads: options.jobs) { [fileSystem] directory in
+            do throws(FileError) {
+                _ = try fileSystem.setAttributes(directory.inode, directory.changes, size: nil)
+                return nil as FileError?
+            } catch {
+                return error
+            }
+        }
+        for error in failures.compactMap({ $0 }) {
+            progress.fail("directories", MartletError(file: error, "times of a directory"))
+        }
+    }
+}

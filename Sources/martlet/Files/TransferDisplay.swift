@@ -1,0 +1,145 @@
+// The options, the progress bar and the summary of `put` and `get`.
+
+import ArgumentParser
+import Base
+import Glibc
+import MartletAdmin
+import MartletKit
+import Synchronization
+
+/// The options of put and get.
+struct TransferFlags: ParsableArguments {
+    @Flag(name: [.customShort("r"), .long], help: "Directories and all they hold.")
+    var recursive = false
+    @Option(name: .shortAndLong, help: "Files copied at the same time.")
+    var jobs = 8
+    @Flag(inversion: .prefixedNo, help: "Read back and compare what was copied.")
+    var verify = true
+    @Flag(name: .shortAndLong, help: "Copy also what is there with the same size and time.")
+    var force = false
+    @Flag(name: .shortAndLong, help: "No progress and no summary.")
+    var quiet = false
+    @Flag(help: "Print the summary as JSON.")
+    var json = false
+
+    var options: TransferOptions {
+        TransferOptions(recursive: recursive, verify: verify, skipUnchanged: !force, jobs: jobs)
+    }
+
+    func validate() throws {
+        if !(1...64).contains(jobs) { throw ValidationError("--jobs must be from 1 to 64") }
+    }
+}
+
+final class TransferDisplay: Sendable {
+    let progress = TransferProgress { write(error: "martlet: \($0.message)") }
+    private let isQuiet: Bool
+    private let isJSON: Bool
+    private let start = Clock.now
+    private let isFinished = Atomic<Bool>(false)
+
+    /// From now on SIGINT or SIGTERM stops the transfer, and a second signal ends the process.
+    /// No thread may have been started yet, because threads inherit the signal mask.
+    init(_ flags: TransferFlags) {
+        (isQuiet, isJSON) = (flags.quiet, flags.json)
+        var blocked = sigset_t()
+        sigemptyset(&blocked)
+        sigaddset(&blocked, SIGINT)
+        sigaddset(&blocked, SIGTERM)
+        pthread_sigmask(SIG_BLOCK, &blocked, nil)
+        let waiting = ThreadGroup(count: 1) { [progress, blocked] in
+            var signals = blocked
+            var number: Int32 = 0
+            sigwait(&signals, &number)
+            progress.stop(
+                MartletError(.interrupted, "interrupted; run the command again to copy the rest"))
+            sigwait(&signals, &number)
+            _exit(ExitStatus.interrupted.rawValue)
+        }
+        waiting.detach()
+    }
+
+    /// Runs the transfer, with a progress bar on a terminal, and disconnects.
+    func run(on cell: Cell, _ transfer: (Cell) throws -> Void) rethrows {
+        defer { cell.disconnect() }
+        if !isQuiet, !isJSON, isatty(2) == 1 { ThreadGroup(count: 1) { self.showBar() }.detach() }
+        try transfer(cell)
+    }
+
+    private func showBar() {
+        var last = (time: start, bytes: 0 as UInt64)
+        var rate = 0.0
+        while true {
+            usleep(200_000)
+            if isFinished.load(ordering: .relaxed) { return }
+            let (state, now) = (progress.state, Clock.now)
+            let current = Double(state.summary.bytes - last.bytes) / (now - last.time).seconds
+            rate = rate == 0 ? current : 0.8 * rate + 0.2 * current
+            last = (now, state.summary.bytes)
+            Self.draw(state, rate)
+        }
+    }
+
+    private static func draw(_ state: TransferProgress.State, _ rate: Double) {
+        let (done, total) = (state.summary.bytes + state.bytesSkipped, state.bytesFound)
+        let share =
+            Double(min(done, total)) / Double(max(1, total))
+        let filled = Int(share * 20)
+        let bar = String(repeating: "#", count: filled) + String(repeating: ".", count: 20 - filled)
+        let rest = Double(total - min(total, done))
+        let left =
+            !state.isWalkComplete
+            ? "counting" : rate < 1 ? "-" : duration(Int64((rest / rate).rounded(.up)))
+        let text =
+            "[\(bar)] \(Amounts.human(done)) of \(Amounts.human(total))"
+            + "  \(Amounts.human(UInt64(max(0, rate))))/s  \(left)  \(state.summary.files) files"
+        let line = Array(("\r\u{1B}[K" + text).utf8)
+        _ = line.withUnsafeBytes { Glibc.write(2, $0.baseAddress, $0.count) }
+    }
+
+    private static func duration(_ seconds: Int64) -> String {
+        func two(_ value: Int64) -> String { value < 10 ? "0\(value)" : "\(value)" }
+        return "\(seconds / 3_600):\(two(seconds / 60 % 60)):\(two(seconds % 60))"
+    }
+
+    /// Prints the summary, and throws unless everything was copied.
+    func finish(_ verb: String, toStandardError: Bool = false) throws(MartletError) {
+        let show: (String) -> Void = toStandardError ? { write(error: $0) } : { print($0) }
+        isFinished.store(true, ordering: .relaxed)
+        let state = progress.state
+        let (summary, failures) = (state.summary, state.failures)
+        if !isQuiet, isatty(2) == 1 { Glibc.write(2, "\r\u{1B}[K", 4) }
+        let seconds = (Clock.now - start).seconds
+        if isJSON {
+            show(json(state, seconds).encoded(indented: true))
+        } else if !isQuiet, summary.objects > 0 {
+            let rate = UInt64(Double(summary.bytes) / max(seconds, 0.001))
+            show(
+                "\(verb) \(summary.files) files, \(summary.directories) directories, "
+                    + "\(summary.links) links; \(summary.skipped) unchanged; "
+                    + "\(Amounts.human(summary.bytes)) in \(Amounts.decimal(seconds, places: 1)) s "
+                    + "(\(Amounts.human(rate))/s)")
+        }
+        if let reason = state.stopReason { throw reason }
+        guard let first = failures.first?.error else { return }
+        if summary.objects == 0, failures.count == 1 {
+            throw MartletError(first.status, "nothing was copied")
+        }
+        throw MartletError(
+            summary.objects > 0 ? .partlyDone : .failed,
+            "\(failures.count) could not be copied; first error: \(first.message)")
+    }
+
+    private func json(_ state: TransferProgress.State, _ seconds: Double) -> JSON {
+        let summary = state.summary
+        let failures = state.failures.map {
+            JSON.object([("id", .string($0.path)), ("message", .string($0.error.message))])
+        }
+        return .object([
+            ("schema", .integer(1)), ("files", .unsigned(summary.files)),
+            ("directories", .unsigned(summary.directories)), ("links", .unsigned(summary.links)),
+            ("skipped", .unsigned(summary.skipped)), ("bytes", .unsigned(summary.bytes)),
+            ("seconds", .double(seconds)), ("failures", .array(failures)),
+        ])
+    }
+}
