@@ -20,11 +20,11 @@ public final class Cell: Sendable {
     }
 
     private let connection: Connection
-    private let caller: Caller
+    private let caller: CallerContext
 
     private init(_ connection: Connection, _ credentials: Credentials) {
         self.connection = connection
-        caller = Caller(fileSystem: connection.fileSystem, credentials: credentials)
+        caller = CallerContext(fileSystem: connection.fileSystem, credentials: credentials)
     }
 
     /// Takes over a client that is already connected.

@@ -26,12 +26,12 @@ public final class File: Sendable {
     private let handle: OpenFile
     private let path: RemotePath
     private let isWritable: Bool
-    private let caller: Caller
+    private let caller: CallerContext
     private let connection: Connection
     private let state = CloseGuard("the file")
 
     init(
-        _ handle: OpenFile, at path: RemotePath, isWritable: Bool, _ caller: Caller,
+        _ handle: OpenFile, at path: RemotePath, isWritable: Bool, _ caller: CallerContext,
         _ connection: Connection
     ) {
         self.handle = handle
@@ -50,7 +50,7 @@ public final class File: Sendable {
         }
     }
 
-    /// Fills `buffer` and returns the number of bytes, which is smaller only at the end of the file.
+    /// Fills `buffer` and returns the byte count, which is smaller only at the end of the file.
     public func read(
         into buffer: UnsafeMutableRawBufferPointer, at offset: UInt64
     ) throws(MartletError) -> Int {

@@ -79,7 +79,7 @@ public struct MartletError: Error, CustomStringConvertible, Sendable {
         self.message = message
     }
 
-    /// A file operation in the cell that failed.
+    /// A failed file operation in the cell. `what` is the subject of the message.
     package init(file error: FileError, _ what: String) {
         let status: Kind =
             switch error {
@@ -90,14 +90,17 @@ public struct MartletError: Error, CustomStringConvertible, Sendable {
             default: .failed
             }
         let reason =
-            error == .timedOut
-            ? "no answer in time (`martlet status` shows what is down; --deadline waits longer)"
-            : Self.text(of: error.errno)
+            switch error {
+            case .timedOut:
+                "no answer in time; check `martlet status`, or raise the timeout (--deadline)"
+            case .readOnly: "\(Self.text(of: EROFS)) (the client key is read-only)"
+            default: Self.text(of: error.errno)
+            }
         self.init(status, "\(what): \(reason)")
         errno = error.errno
     }
 
-    /// A system call that failed, by its errno.
+    /// A failed system call.
     package init(errno code: Int32, _ what: String) {
         let status: Kind =
             switch code {
@@ -112,35 +115,35 @@ public struct MartletError: Error, CustomStringConvertible, Sendable {
     package init(_ error: ClientError) {
         switch error {
         case .unreachable(let text):
-            self.init(.unreachable, "no master of the cell answers: \(text)")
+            self.init(.unreachable, "cannot reach the leading master: \(text)")
         case .refused(.wrongKey, let text):
-            self.init(.denied, "the cell refuses this key (cell.key or --key): \(text)")
+            self.init(.denied, "the cell refuses this key; check the key file: \(text)")
         case .refused(.otherCell, let text):
-            self.init(.denied, "that is another cell: \(text)")
+            self.init(.denied, "the address belongs to another cell: \(text)")
         case .refused(.duplicateIdentity, let text):
-            self.init(.usage, "no master answers there: \(text)")
+            self.init(.usage, "the address is not that of a master: \(text)")
         case .refused(let reason, let text):
             self.init(.failed, "the cell refuses the connection (\(reason)): \(text)")
         case .revoked:
             self.init(
                 .denied,
-                "this key was revoked, or its time is over: see `martlet key renew` and `key new`"
+                "the client key was revoked or has expired; see `martlet key renew` and `key new`"
             )
         case .session(let text):
-            self.init(.unreachable, "the masters open no session: \(text)")
+            self.init(.unreachable, "the masters did not open a session: \(text)")
         }
     }
 
-    /// What the cell can't be asked yet.
+    /// The leader does not support a request yet.
     package static var olderMasters: MartletError {
         MartletError(
-            .failed, "the master that leads is of an older release: upgrade all masters first")
+            .failed, "the leading master runs an older release; upgrade all masters first")
     }
 
     package static func text(of code: Int32) -> String { String(cString: strerror(code)) }
 }
 
-/// Carries out a file operation; what fails says what it was about.
+/// Runs a file operation, and prefixes the message of its error with `what`.
 package func attempt<Value>(
     _ what: @autoclosure () -> String, _ body: () throws(FileError) -> Value
 ) throws(MartletError) -> Value {

@@ -1,15 +1,14 @@
-// The local file system, as far as commands need it. Names need not be UTF-8: where a path is a
-// text it is that of its bytes (Base/NameText).
+// Operations on the local file system. Names need not be UTF-8: a path in a String stands for its
+// bytes (Base/NameText).
 
 import Base
 package import Glibc
 
-/// Work on local files; what fails says which path.
+/// Every error message names the path.
 package enum LocalFile {
     package typealias Owner = (user: uid_t, group: gid_t)
 
-    /// The whole content of a small file. `kind`: what it is meant to be, for the message if it is
-    /// too long for that.
+    /// Reads a small file. `kind` names the expected content, for the error about a larger file.
     package static func read(
         _ path: String, bound: Int = 1 << 20, as kind: String? = nil
     ) throws(MartletError) -> [UInt8] {
@@ -24,14 +23,14 @@ package enum LocalFile {
             if count == 0 { return bytes }
             bytes += buffer[..<count]
             if bytes.count > bound {
-                let problem = kind.map { "is no \($0)" } ?? "is too long"
+                let problem = kind.map { "is too large to be a \($0)" } ?? "is too large"
                 throw MartletError(.failed, "\(path) \(problem)")
             }
         }
     }
 
-    /// Writes a small file so that after a crash it is there as a whole or not at all. Devices and
-    /// pipes are not replaced: it is written into them. With an `owner` no umask counts.
+    /// Replaces a small file atomically and durably. Devices and pipes are written to, not
+    /// replaced. With an `owner`, the umask does not apply.
     package static func write(
         _ bytes: [UInt8], to path: String, mode: mode_t = 0o644, owner: Owner? = nil
     ) throws(MartletError) {
@@ -70,7 +69,7 @@ package enum LocalFile {
         syncDirectory(path.directoryPart)
     }
 
-    /// Opens what is there and is no regular file.
+    /// Opens an existing object that is not a regular file.
     private static func openStream(_ path: String) throws(MartletError) -> Int32? {
         if let given = LocalStream.descriptor(behind: path.pathBytes) {
             return try LocalStream.duplicate(given, path)
@@ -85,8 +84,8 @@ package enum LocalFile {
         _ = sync(directory: path.pathBytes)
     }
 
-    /// What happened to the names in a directory is on disk; else an errno. Directories that can't
-    /// be opened, and file systems that know no such thing, are left.
+    /// Makes the entries of a directory durable. Returns 0 or an errno. Directories that cannot be
+    /// opened and file systems without directory sync count as success.
     package static func sync(directory path: [UInt8]) -> Int32 {
         let directory = path.withPath { open($0, O_RDONLY | O_DIRECTORY | O_CLOEXEC) }
         guard directory >= 0 else { return 0 }
@@ -94,7 +93,7 @@ package enum LocalFile {
         return fsync(directory) == 0 || errno == EINVAL || errno == ENOTSUP ? 0 : errno
     }
 
-    /// Makes a directory and its parents, durably; one that is there is fine.
+    /// Creates a directory and its parents durably. An existing directory is no error.
     package static func makeDirectories(_ path: String) throws(MartletError) {
         let parent = path.directoryPart
         if path.withPath({ mkdir($0, 0o755) }) == 0 { return syncDirectory(parent) }
@@ -108,7 +107,7 @@ package enum LocalFile {
         syncDirectory(parent)
     }
 
-    /// What new files and directories do not allow (umask).
+    /// The umask. Reading it changes it for a moment, so only the command line may use this.
     package static let creationMask: mode_t = {
         let mask = umask(0)
         umask(mask)
@@ -123,14 +122,14 @@ package enum LocalFile {
 
     package static func status(_ path: String) -> stat? { status(path.pathBytes) }
 
-    /// Attributes; nil if there is nothing, or nothing that can be looked at.
+    /// The attributes; nil if the object does not exist or is not accessible.
     package static func status(_ path: [UInt8], followLast: Bool = true) -> stat? {
         var status = stat()
         let result = path.withPath { followLast ? stat($0, &status) : lstat($0, &status) }
         return result == 0 ? status : nil
     }
 
-    /// The names in a directory but "." and "..", sorted; an errno if it can't be read.
+    /// The sorted names in a directory, without "." and "..".
     package static func names(in path: [UInt8]) -> Result<[[UInt8]], LocalError> {
         guard let directory = path.withPath({ opendir($0) }) else {
             return .failure(LocalError(code: errno))
@@ -151,7 +150,7 @@ package enum LocalFile {
         return .success(names.sorted { $0.lexicographicallyPrecedes($1) })
     }
 
-    /// Removes a directory and all that is in it.
+    /// Removes a directory recursively.
     package static func removeTree(_ path: [UInt8]) throws(MartletError) {
         if case .success(let names) = LocalFile.names(in: path) {
             for name in names {
@@ -170,7 +169,7 @@ package enum LocalFile {
         }
     }
 
-    /// Gives a folder, with all that is in it, to who has the one above it; only root can.
+    /// Gives a tree to the owner of its parent directory. Does nothing unless run by root.
     package static func giveToOwner(ofFolderAbove path: String) throws(MartletError) {
         let path = absolute(path)
         let above = String(path[..<(path.lastIndex(of: "/") ?? path.startIndex)])
@@ -202,14 +201,14 @@ package enum LocalFile {
         return ([slash] + parts.joined(separator: [slash])).text
     }
 
-    /// The path without symbolic links, "." and ".."; nil if it leads to nothing.
+    /// The path without symbolic links, "." and ".."; nil if it does not exist.
     package static func real(_ path: [UInt8]) -> [UInt8]? {
         guard let real = path.withPath({ realpath($0, nil) }) else { return nil }
         defer { free(real) }
         return Array(UnsafeRawBufferPointer(start: real, count: strlen(real)))
     }
 
-    /// Where a symbolic link leads; nil: it is none.
+    /// The target of a symbolic link; nil for any other object.
     package static func target(ofLink path: [UInt8]) -> [UInt8]? {
         var bytes = [UInt8](repeating: 0, count: Limits.symlinkTarget + 1)
         let count = path.withPath { path in
@@ -227,7 +226,7 @@ package struct LocalError: Error, Sendable {
 }
 
 extension String {
-    /// What is before the last name.
+    /// The path without its last component.
     package var directoryPart: String { pathBytes.directoryPart.text }
     /// The path's bytes for the C library.
     package func withPath<Value>(_ body: (UnsafePointer<CChar>) -> Value) -> Value {
@@ -246,7 +245,7 @@ extension [UInt8] {
     package func appending(_ name: [UInt8]) -> [UInt8] {
         last == UInt8(ascii: "/") ? self + name : self + [UInt8(ascii: "/")] + name
     }
-    /// What is before the last name; "." if there is nothing.
+    /// The path without its last component; "." if nothing remains.
     package var directoryPart: [UInt8] {
         let slash = UInt8(ascii: "/")
         guard let end = lastIndex(where: { $0 != slash }),
@@ -254,11 +253,11 @@ extension [UInt8] {
         else { return [first == slash ? slash : UInt8(ascii: ".")] }
         return start == 0 ? [slash] : Array(self[..<start])
     }
-    /// What is after the last slash; trailing slashes do not count.
+    /// The last component. Final slashes are ignored.
     package var lastPart: [UInt8] { split(separator: UInt8(ascii: "/")).last.map(Array.init) ?? [] }
 
     /// A path, or the content of a file.
     package var text: String { String(path: self) }
-    /// A name or path in messages, tables and JSON: a newline in it ends no line.
+    /// A name or path for messages, tables and JSON, with newlines escaped.
     package var name: String { String(name: self) }
 }

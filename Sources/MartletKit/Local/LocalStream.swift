@@ -1,4 +1,4 @@
-// Local paths that stand for something open: `-`, /dev/stdin, /dev/stdout, /dev/fd/N.
+// Local paths that stand for an open descriptor: `-`, /dev/stdin, /dev/stdout, /dev/fd/N.
 
 import Base
 import Glibc
@@ -7,8 +7,8 @@ package enum LocalStream {
     /// Standard input or output, where a path is wanted.
     package static let dash = [UInt8(ascii: "-")]
 
-    /// The descriptor that a path leads to, over any symbolic links; nil: it leads to no such
-    /// thing. What counts is what was open when the program began: ask before anything is opened.
+    /// The descriptor that a path resolves to, if any. Only inherited descriptors are meant, so
+    /// call this before opening any file.
     package static func descriptor(behind path: [UInt8]) -> Int32? {
         let own = Array("/proc/\(getpid())/fd".utf8)
         var path = path
@@ -42,7 +42,7 @@ package enum LocalStream {
         }
     }
 
-    /// A descriptor of our own for one that the program was given.
+    /// Duplicates an inherited descriptor.
     package static func duplicate(_ file: Int32, _ name: String) throws(MartletError) -> Int32 {
         let copy = fcntl(file, F_DUPFD_CLOEXEC, 3)
         guard copy >= 0 else { throw MartletError(errno: errno, name) }
@@ -50,8 +50,8 @@ package enum LocalStream {
     }
 }
 
-/// Waits until a descriptor can be read or written, a fifth of a second at most; false: not yet.
+/// Waits up to 200 ms for a descriptor to become ready. Returns false on timeout.
 package func isReady(_ file: Int32, for events: Int32) -> Bool {
-    var question = pollfd(fd: file, events: Int16(events), revents: 0)
-    return poll(&question, 1, 200) != 0
+    var request = pollfd(fd: file, events: Int16(events), revents: 0)
+    return poll(&request, 1, 200) != 0
 }

@@ -6,20 +6,20 @@ import Glibc
 import Transport
 import Wire
 
-/// Which cell is meant, and who says so.
+/// The selected cell and key, and the source of each setting.
 package struct CellChoice {
-    /// A value, and the option, variable or file that has it.
+    /// A value, and the option, variable or file that supplied it.
     package struct Told {
         package var value: String
         package var from: String
     }
     package let cell: Told
-    /// Nil: that of the folder.
+    /// Nil if the folder's own key is used.
     package let key: Told?
     package let address: CellAddress
 
-    /// A CELL as it is written on a command line: a folder if it starts with `/` or `.` or has a
-    /// cell; with a key hosts, else the name of a cell that a file has.
+    /// Parses a CELL argument. It is a folder if it starts with `/` or `.` or contains a cell.
+    /// Otherwise it is a list of hosts if there is a key, or else the name of a configuration.
     package init(_ text: String, from: String = "", key: String?) throws(MartletError) {
         if text.hasPrefix("/") || text.hasPrefix(".") || CellFolder(text).isCell {
             self.init(folder: Told(value: text, from: from), key: Self.key(key))
@@ -33,10 +33,10 @@ package struct CellChoice {
             let names = CellFile.names
             throw MartletError(
                 .usage,
-                "'\(text)' is no folder, and no file in "
+                "'\(text)' is neither a cell folder nor the name of a configuration file in "
                     + CellFile.folders.joined(separator: " or ")
-                    + " names a cell so.\(NearestName.hint(for: text, of: names)) A list of hosts "
-                    + "needs --key FILE (made by `martlet init`), or MARTLET_KEY=FILE")
+                    + ".\(NearestName.hint(for: text, of: names)) A list of hosts "
+                    + "needs --key FILE (created by `martlet init`) or MARTLET_KEY=FILE")
         }
     }
     package init(_ file: CellFile, key: String?) throws(MartletError) {
@@ -51,7 +51,7 @@ package struct CellChoice {
             self.init(hosts: told, key: key)
         } else {
             throw MartletError(
-                .usage, "\(file.path) does not say which key the cell has: add key = FILE")
+                .usage, "\(file.path) names no key file; add the line key = FILE")
         }
     }
     private init(hosts: Told, key: Told) {
@@ -60,8 +60,8 @@ package struct CellChoice {
         address = .hosts(
             hosts.value.split(separator: ",").map(\.trimmed), key: key.value)
     }
-    /// Who names a client's key beside a folder must not get the folder's own, nor by a slip in
-    /// that name. A cell's key, and what the variable says of other cells, count for nothing there.
+    /// If a client key is given with a folder, the folder's own key must never be used instead,
+    /// even if the path is misspelled. A cell key is ignored, as is an unreadable MARTLET_KEY.
     private init(folder: Told, key: Told?) {
         let text = key.flatMap { try? TextFile(reading: $0.value) }
         let file = text.flatMap { try? KeyFile($0, from: "") }
@@ -77,7 +77,7 @@ package struct CellChoice {
 
 /// Where a cell is.
 package enum CellAddress {
-    /// `key`: a client's own, in place of the folder's.
+    /// `key`: a client key to use instead of the folder's key.
     case folder(CellFolder, key: String?)
     case hosts([String], key: String)
 
@@ -107,7 +107,8 @@ package enum CellAddress {
         case .hosts(let hosts, let path):
             let file = try KeyFile(reading: path)
             guard let cell = file.cell else {
-                throw MartletError(.denied, "\(path) names no cell id after the key")
+                throw MartletError(
+                    .denied, "\(path) has no cell ID after the key; copy the file again")
             }
             return try CellTarget(cell, file, hosts: hosts)
         }
@@ -127,16 +128,16 @@ package enum CellAddress {
             throw MartletError(
                 .unreachable,
                 "there is neither a folder nor a host '\(hosts.joined(separator: ","))': CELL is a "
-                    + "folder made by `martlet up`, or HOST[:PORT],…")
+                    + "folder created by `martlet up`, or HOST[:PORT],…")
         }
         if Clock.now >= end { throw MartletError(.unreachable, "\(first)") }
     }
 }
 
 extension CellTarget {
-    /// By masters that are known as HOST[:PORT] only.
+    /// A cell whose masters are known only as HOST[:PORT].
     package init(_ cell: CellID, _ file: KeyFile, hosts: [String]) throws(MartletError) {
-        guard !hosts.isEmpty else { throw MartletError(.usage, "no master is named") }
+        guard !hosts.isEmpty else { throw MartletError(.usage, "the list of masters is empty") }
         let masters = try hosts.map { (host) throws(MartletError) in
             let address = PeerAddress(network: try networkAddress(host), socket: "", machine: "")
             return MasterTarget(id: nil, address: address)
@@ -145,7 +146,7 @@ extension CellTarget {
     }
 }
 
-/// `HOST:PORT` as it is written on a command line; without a port that of masters, or this one.
+/// Normalizes `HOST[:PORT]`. The default port is that of masters.
 package func networkAddress(_ text: String, port: Int = 7_420) throws(MartletError) -> String {
     guard let name = NetworkName(text.trimmed, defaultPort: port), name.port > 0 else {
         throw MartletError(

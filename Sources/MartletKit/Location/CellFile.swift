@@ -1,35 +1,33 @@
-// Cells by name: NAME.conf in ~/.config/martlet or /etc/martlet says where a cell is and which key
-// it has, so that commands and fstab need no more than the name, or nothing where there is one.
+// Named cells. NAME.conf in ~/.config/martlet or /etc/martlet holds the address and the key file of
+// a cell. Commands and fstab then need only the name, or nothing if there is one cell.
 //
 //   # The cell of the office.
 //   cell = 10.77.0.1,10.77.0.2,10.77.0.3
 //   key = office.key
 //
 // Invariants:
-//  1. What a command line or a variable says goes before files, the user's files before the host's.
-//  2. A line that says nothing known is an error, never ignored.
+//  1. Options and variables override files, and the user's files override the host's.
+//  2. An unknown line is an error.
 
 import Base
-import Glibc
 
 package struct CellFile {
     package let name: String
     package let path: String
     /// As for --cell: a folder or hosts.
     package let cell: String
-    /// Absolute; nil where the cell is a folder, which has its own.
+    /// An absolute path. May be nil for a cell folder, which contains a key.
     package let key: String?
 
     private static let suffix = ".conf"
     private static let fields = ["cell", "key"]
 
-    /// Where they are looked for, the first one first.
+    /// The directories to search, in order of precedence.
     package static var folders: [String] {
-        let own = variable("XDG_CONFIG_HOME") ?? variable("HOME").map { "\($0)/.config" }
+        let own =
+            environmentVariable("XDG_CONFIG_HOME")
+            ?? environmentVariable("HOME").map { "\($0)/.config" }
         return (own.map { ["\($0)/martlet"] } ?? []) + ["/etc/martlet"]
-    }
-    private static func variable(_ name: String) -> String? {
-        getenv(name).map { String(cString: $0) }.flatMap { $0.isEmpty ? nil : $0 }
     }
 
     /// The names of all cells, each once, ascending.
@@ -45,14 +43,14 @@ package struct CellFile {
         return names.sorted()
     }
 
-    /// The cell of a name; nil: there is none.
+    /// The cell with this name, if any.
     package static func named(_ name: String) throws(MartletError) -> CellFile? {
         guard !name.isEmpty, !name.contains("/") else { return nil }
         let path = folders.map { "\($0)/\(name)\(suffix)" }.first(where: LocalFile.exists)
         guard let path else { return nil }
         return try CellFile(name, reading: path)
     }
-    /// The one that is meant where none is named: `default`, or the only one.
+    /// The default cell: the one named `default`, or the only one.
     package static func usual() throws(MartletError) -> CellFile? {
         let names = names
         guard let name = names.contains("default") ? "default" : names.first,
@@ -70,22 +68,23 @@ package struct CellFile {
             }
             let parts = words.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
             guard parts.count == 2, !parts[1].trimmed.isEmpty else {
-                throw wrong("'\(String(words.prefix(80)).printable)' is not NAME = VALUE")
+                throw wrong(
+                    "'\(String(words.prefix(80)).printable)' is not of the form NAME = VALUE")
             }
             let field = parts[0].trimmed
             guard Self.fields.contains(field) else {
                 throw wrong(
-                    "there is no setting '\(field.printable)'."
+                    "unknown setting '\(field.printable)'."
                         + NearestName.hint(for: field, of: Self.fields)
                 )
             }
             guard values.updateValue(parts[1].trimmed.unquoted, forKey: field) == nil else {
-                throw wrong("'\(field)' is said twice")
+                throw wrong("'\(field)' is set twice")
             }
         }
         guard let cell = values["cell"] else {
             throw MartletError(
-                .usage, "\(path) does not say where the cell is: cell = HOST[:PORT],…, or a folder")
+                .usage, "\(path) names no cell; add cell = HOST[:PORT],… or cell = FOLDER")
         }
         self.name = name
         self.path = path

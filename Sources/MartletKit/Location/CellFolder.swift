@@ -1,5 +1,5 @@
-// A cell on this machine: DIR/cell.json says what it consists of, DIR/cell.key proves identity,
-// DIR/NAME holds the data and log of one process, DIR/pids/NAME its process id.
+// A cell on this machine. DIR/cell.json lists its members, and DIR/cell.key is its key. DIR/NAME
+// holds the data and the log of one process, and DIR/pids/NAME its process ID.
 //
 // Invariants:
 //  1. cell.json is replaced as a whole; its format version is checked before anything else.
@@ -19,7 +19,7 @@ package struct Member: Sendable {
     package var name: String
     /// `127.0.0.1:PORT`; the disks of a chunk server take the ports from there on.
     package var address: String
-    /// A master that came later than the cell.
+    /// The master joined after the cell was created.
     package var hasJoined: Bool
 
     package init(id: Int, name: String, address: String, hasJoined: Bool = false) {
@@ -35,18 +35,18 @@ package struct MountRecord: Sendable {
     package init(path: String, options: [String]) { (self.path, self.options) = (path, options) }
 }
 
-/// What cell.json says.
+/// The content of cell.json.
 package struct CellDescription: Sendable {
     /// The format version of cell.json.
     package static let format: Int64 = 1
 
     package var cell: CellID
     package var goal: Int
-    /// Of the disks' logs; nil: as fits the disk.
+    /// The segment size of the disks' logs; nil to choose it from the disk size.
     package var segmentSize: Int?
-    /// Of each chunk server.
+    /// The number of disks per chunk server.
     package var disks: Int
-    /// Bytes that each of them may use; nil: all that is free.
+    /// The bytes that each disk may use; nil for all free space.
     package var capacity: Int?
     package var masters: [Member]
     package var chunkServers: [Member]
@@ -149,7 +149,8 @@ package struct CellFolder: Sendable {
     package func description() throws(MartletError) -> CellDescription {
         guard isCell else {
             throw MartletError(
-                .notFound, "\(path) is not a cell: it has no cell.json (`martlet up DIR` makes one)"
+                .notFound,
+                "\(path) is not a cell: it has no cell.json (`martlet up DIR` creates one)"
             )
         }
         let text = try TextFile(reading: descriptionPath, bound: 1 << 20).text
@@ -162,8 +163,8 @@ package struct CellFolder: Sendable {
         guard format == CellDescription.format else {
             throw MartletError(
                 .refusedAsUnsafe,
-                "\(path) is a cell of format \(format); this release reads format "
-                    + "\(CellDescription.format) only: use the release that made it")
+                "\(path) has format \(format); this release reads only format "
+                    + "\(CellDescription.format). Use the release that created the cell")
         }
         guard let description = CellDescription(json) else {
             throw MartletError(.failed, "\(descriptionPath) is damaged: a field is missing")
@@ -176,7 +177,7 @@ package struct CellFolder: Sendable {
         try LocalFile.write(Array(text.utf8), to: descriptionPath)
     }
 
-    /// How a client on this machine reaches the cell, by the cell's key if no other is named.
+    /// The connection target for a local client. `key` overrides the cell key.
     package func target(key: String? = nil) throws(MartletError) -> CellTarget {
         let description = try description()
         let keys = KeyRing(try KeyFile(reading: key ?? keyPath).keys)
@@ -187,7 +188,7 @@ package struct CellFolder: Sendable {
                     id: MasterID(rawValue: UInt16(master.id)), address: address(of: master))
             })
     }
-    /// How processes on this machine reach one of them.
+    /// The address of a member for processes on this machine.
     package func address(of member: Member) -> PeerAddress {
         PeerAddress(
             network: member.address, socket: socket(of: member.name), machine: thisMachine())

@@ -16,8 +16,8 @@ final class Connection: Sendable {
     }
 
     init(to address: CellAddress, label: String, deadline: Interval) throws(MartletError) {
-        try address.resolveHosts(within: deadline)
         let target = try address.target()
+        try address.resolveHosts(within: deadline)
         guard !target.masters.isEmpty else { throw MartletError(.usage, "the cell has no master") }
         let fileSystem = FileSystem(
             target: target, options: ClientOptions(label: label, deadline: deadline))

@@ -1,5 +1,5 @@
-// Key files: a line for each key; two while the cell's key changes, the old one first, as older
-// releases read no other.
+// Key files have one line per key. During a key rotation there are two. The old key comes first,
+// because older releases read only the first line.
 //
 //   KEY CELL [tls] [client=GRANT authority=POINT]
 //
@@ -8,7 +8,7 @@
 //   tls      from other hosts it opens nothing without TLS
 //   client   a client's own key: its number, and the public key of the cell's authority
 //
-// Invariant: a process that runs goes on with the keys it has when the file is no good.
+// Invariant: a running process keeps its keys if the file becomes invalid.
 
 package import Base
 import Glibc
@@ -23,7 +23,7 @@ package struct KeyFile: Sendable {
     /// At least one, the newest first.
     package let keys: [CellKey]
     package let cell: CellID?
-    /// The number of a client's own key.
+    /// The ID of a client key; nil for the cell key.
     package var grant: UInt64? { keys[0].grant?.id }
 
     package init(_ keys: [CellKey], of cell: CellID?) {
@@ -32,20 +32,20 @@ package struct KeyFile: Sendable {
     }
 
     package init(reading path: String) throws(MartletError) {
-        let kind = "cell key (martlet init makes one)"
+        let kind = "cell key (`martlet init` creates one)"
         try self.init(try TextFile(reading: path, as: kind), from: path)
         guard let mode = LocalFile.status(path)?.st_mode, mode & S_IFMT == S_IFREG,
             mode & 0o044 != 0, !Self.hasWarned.exchange(true, ordering: .relaxed)
         else { return }
         let danger =
             grant == nil
-            ? "the cell's key, and so do anything to its data" : "this key, and all that it opens"
-        Warnings.report("others can read \(danger): chmod 600 \(path.shellQuoted)")
+            ? "the cell's key, which gives full access to all data" : "this client key"
+        Warnings.report("other users can read \(danger); run chmod 600 \(path.shellQuoted)")
     }
 
-    /// `source`: where the text is from, for people. Words that mean nothing are somebody's notes.
+    /// `source` names the file in messages. Unknown words are ignored as notes.
     package init(_ file: TextFile, from source: String) throws(MartletError) {
-        func wrong(_ what: String) -> MartletError { .init(.denied, "\(source) holds \(what)") }
+        func wrong(_ what: String) -> MartletError { .init(.denied, "\(source) contains \(what)") }
         var keys: [CellKey] = []
         var cells: Set<CellID> = []
         for line in file.lines {
@@ -64,7 +64,7 @@ package struct KeyFile: Sendable {
                 guard let id = UInt64(client, radix: 16), id != 0,
                     let point = value("authority=").flatMap({ [UInt8](hexadecimal: $0) }),
                     point.count == 65
-                else { throw wrong("a part of a client's key only: copy it anew") }
+                else { throw wrong("only a part of a client key; copy the file again") }
                 key.grant = CellKey.Grant(id: id, authority: point)
             }
             keys.insert(key, at: 0)
@@ -72,7 +72,7 @@ package struct KeyFile: Sendable {
         guard !keys.isEmpty else { throw wrong("no key (64 hexadecimal digits)") }
         guard cells.count < 2, keys.count <= Hello.mostKeys,
             keys.allSatisfy({ $0.grant?.id == keys[0].grant?.id })
-        else { throw wrong("keys that do not belong together: each needs a file of its own") }
+        else { throw wrong("unrelated keys; put each in its own file") }
         self.init(keys, of: cells.first)
     }
 
@@ -88,21 +88,21 @@ package struct KeyFile: Sendable {
         }.joined()
     }
 
-    /// For its owner only; where it replaces a file, for those who had that: services run as
-    /// another user than the operator.
+    /// Writes a new file with mode 0600. A replaced file keeps its owner and group access, because
+    /// services run as another user than the operator.
     package func write(to path: String, owner: LocalFile.Owner? = nil) throws(MartletError) {
         let old = LocalFile.status(path)
         try LocalFile.write(
             Array(text.utf8), to: path, mode: (old?.st_mode ?? 0o600) & 0o660,
             owner: old.map { ($0.st_uid, $0.st_gid) } ?? owner)
     }
-    /// Makes a new cell's key file.
+    /// Creates the key file of a new cell.
     package static func make(at path: String, cell: CellID) throws(MartletError) {
         try KeyFile([.fresh()], of: cell).write(to: path)
     }
 
-    /// Keeps the keys of this process as the file has them, for as long as it lives. A server
-    /// takes only the next step of a change: any other key would lock it out.
+    /// Reloads the key file every second for the life of the process. A server accepts only the
+    /// next step of a rotation, because any other key would lock it out.
     package static func follow(
         _ path: String, _ ring: KeyRing, of cell: CellID, isServer: Bool = false
     ) {
@@ -117,37 +117,37 @@ package struct KeyFile: Sendable {
         _ path: String, _ ring: KeyRing, of cell: CellID, isServer: Bool = false,
         while pause: @escaping @Sendable () -> Bool
     ) -> ThreadGroup {
-        // A link is followed each time: it may lead elsewhere then.
+        // Symbolic links stay unresolved, because their targets may change.
         let path = path.hasPrefix("/") ? path : LocalFile.absolute(".") + "/" + path
         let log = Logger(label: "keys")
         return ThreadGroup(count: 1) {
-            var told: String?
+            var reported: String?
             while pause() {
-                // A pipe has said what it had.
+                // A pipe cannot be read twice.
                 guard LocalFile.status(path).map({ $0.st_mode & S_IFMT }) == S_IFREG else {
                     continue
                 }
                 do throws(MartletError) {
                     let file = try KeyFile(reading: path)
                     guard file.keys != ring.all else {
-                        told = nil
+                        reported = nil
                         continue
                     }
                     guard file.cell ?? cell == cell, file.grant == ring.current.grant?.id else {
-                        throw MartletError(.denied, "\(path) is of another cell or client now")
+                        throw MartletError(.denied, "\(path) now belongs to another cell or client")
                     }
                     guard !isServer || file.keys.contains(where: ring.all.contains) else {
                         throw MartletError(
-                            .denied, "\(path) has none of them; a restart takes it as it is")
+                            .denied, "\(path) has none of the current keys; restart to use it")
                     }
                     ring.replace(with: file.keys)
-                    let which = file.keys.count > 1 ? "its new and its old key are" : "its key is"
+                    let which = file.keys.count > 1 ? "the new and the old key are" : "its key is"
                     log.notice("\(path) has changed: \(which) in use")
                 } catch {
-                    if told != error.message {
-                        log.error("the keys stay as they are: \(error.message)")
+                    if reported != error.message {
+                        log.error("the key file was not reloaded: \(error.message)")
                     }
-                    told = error.message
+                    reported = error.message
                 }
             }
         }
@@ -155,7 +155,7 @@ package struct KeyFile: Sendable {
 }
 
 extension CellKey {
-    /// One that nobody else has, for a cell that uses TLS.
+    /// A new random key, for a cell that uses TLS.
     package static func fresh() -> CellKey {
         guard let key = CellKey(bytes: randomBytes(32), isSecure: true) else {
             preconditionFailure("a key has 32 bytes")

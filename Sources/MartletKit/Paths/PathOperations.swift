@@ -3,7 +3,7 @@
 import Base
 import Client
 
-extension Caller {
+extension CallerContext {
     func open(
         _ path: RemotePath, _ options: File.Options, mode: UInt16
     ) throws(MartletError) -> OpenFile {

@@ -1,29 +1,29 @@
-// Paths in the cell as commands get them.
+// Paths in the cell: validation and resolution.
 
 package import Base
 package import Client
 
 /// An absolute path in the cell.
 package struct RemotePath: Sendable {
-    /// As it was given.
+    /// The bytes as the caller gave them.
     package let given: [UInt8]
     /// For messages, tables and JSON.
     package var text: String { given.name }
     /// In the form that `Cell` takes.
     package var argument: String { given.text }
-    /// Its components, without empty ones and ".".
+    /// The components, without empty ones and ".".
     package let names: [[UInt8]]
-    /// It ends in a slash: a directory is meant.
+    /// The path ends in a slash, so it must name a directory.
     package let meansDirectory: Bool
 
-    /// A path as it was given.
+    /// Validates a path.
     package init(_ argument: String) throws(MartletError) {
         let bytes = argument.pathBytes
         given = bytes
         guard bytes.first == UInt8(ascii: "/") else {
             throw MartletError(
                 .usage,
-                "'\(bytes.name)' is not an absolute path of the cell (it must begin with '/')")
+                "'\(bytes.name)' is not an absolute path; paths in the cell begin with '/'")
         }
         guard !bytes.contains(0) else {
             throw MartletError(.usage, "'\(bytes.name)': a path must not contain a zero byte")
@@ -32,17 +32,17 @@ package struct RemotePath: Sendable {
             .filter { $0 != [UInt8(ascii: ".")] }
         guard !names.contains([UInt8(ascii: "."), UInt8(ascii: ".")]) else {
             throw MartletError(
-                .usage, "'\(bytes.name)': '..' is not allowed in a path of the cell")
+                .usage, "'\(bytes.name)': '..' is not allowed in a path in the cell")
         }
         if let long = names.first(where: { $0.count > Limits.nameLength }) {
             throw MartletError(
                 .failed,
-                "'\(long.name)': a name has at most \(Limits.nameLength) bytes, not "
-                    + "\(long.count)", errno: FileError.nameTooLong.errno)
+                "'\(long.name)': the name is too long; the limit is \(Limits.nameLength) bytes, "
+                    + "it has \(long.count)", errno: FileError.nameTooLong.errno)
         }
         meansDirectory = bytes.last == UInt8(ascii: "/") || names.isEmpty
     }
-    /// The path of these names.
+    /// The path with these components.
     package init(names: [[UInt8]]) {
         self.names = names
         given = Self.path(names)
@@ -50,10 +50,10 @@ package struct RemotePath: Sendable {
     }
 
     package var name: [UInt8] { names.last ?? [] }
-    /// What is below this directory.
+    /// The path of an entry of this directory.
     package func appending(_ name: [UInt8]) -> RemotePath { RemotePath(names: names + [name]) }
 
-    /// A slash at the end asks for a directory.
+    /// The normalized path. It keeps a final slash.
     private var bytes: [UInt8] {
         let path = Self.path(names)
         return meansDirectory ? path.appending([]) : path
@@ -62,9 +62,9 @@ package struct RemotePath: Sendable {
         names.isEmpty ? [UInt8(ascii: "/")] : names.reduce(into: []) { $0 = $0.appending($1) }
     }
 
-    /// The object itself; symbolic links on the way are followed, the last one if `followLast`.
+    /// The object at this path. A symbolic link in the last component is followed if `followLast`.
     func resolve(
-        as caller: Caller, followLast: Bool = true
+        as caller: CallerContext, followLast: Bool = true
     ) throws(MartletError) -> Attributes {
         try attempt(text) { () throws(FileError) in
             try caller.resolve(bytes, followLast: followLast)
@@ -76,12 +76,13 @@ package struct RemotePath: Sendable {
         in fileSystem: FileSystem, followLast: Bool = true
     ) throws(MartletError) -> Attributes {
         try resolve(
-            as: Caller(fileSystem: fileSystem, credentials: .commandLine), followLast: followLast)
+            as: CallerContext(fileSystem: fileSystem, credentials: .commandLine),
+            followLast: followLast)
     }
 
-    /// The same, or nil if it is not there.
+    /// Like `resolve`, but nil if the path does not exist.
     func resolveIfPresent(
-        as caller: Caller, followLast: Bool = true
+        as caller: CallerContext, followLast: Bool = true
     ) throws(MartletError) -> Attributes? {
         do throws(FileError) {
             return try caller.resolve(bytes, followLast: followLast)
@@ -91,24 +92,24 @@ package struct RemotePath: Sendable {
         }
     }
 
-    /// The directory that holds the last name, which the root has not.
-    func resolveParent(as caller: Caller) throws(MartletError) -> Attributes {
+    /// The parent directory. Fails for the root.
+    func resolveParent(as caller: CallerContext) throws(MartletError) -> Attributes {
         guard !names.isEmpty else {
-            throw MartletError(.refusedAsUnsafe, "'/' can't be made, moved or removed")
+            throw MartletError(.refusedAsUnsafe, "'/' cannot be created, moved or removed")
         }
-        let parent = try attempt("the directory of \(text)") { () throws(FileError) in
+        let parent = try attempt("the parent directory of \(text)") { () throws(FileError) in
             try caller.resolve(Self.path(names.dropLast()), followLast: true)
         }
         guard parent.kind == .directory else {
-            throw MartletError(file: .notDirectory, "the directory of \(text)")
+            throw MartletError(file: .notDirectory, "the parent directory of \(text)")
         }
         return parent
     }
 
-    /// What has the last name, a symbolic link too, and the directory that holds it: for commands
-    /// that move or remove names. With a slash at the end it must be a directory.
+    /// The object that the last component names, not following a symbolic link, and its parent.
+    /// With a final slash the object must be a directory.
     func entry(
-        as caller: Caller
+        as caller: CallerContext
     ) throws(MartletError) -> (parent: InodeID, found: Attributes) {
         let parent = try resolveParent(as: caller).inode
         let found = try attempt(text) { () throws(FileError) in
@@ -119,14 +120,14 @@ package struct RemotePath: Sendable {
         return (parent, found)
     }
 
-    /// Where an object written to this path belongs: if the last name is a symbolic link, with
-    /// `followLast` where that leads. It need not be there. `parent`: its directory, if known.
+    /// The directory entry that a write to this path uses; it need not exist. With `followLast`, a
+    /// symbolic link in the last component is followed. `parent` saves a lookup.
     func place(
-        as caller: Caller, below parent: InodeID? = nil, followLast: Bool
+        as caller: CallerContext, below parent: InodeID? = nil, followLast: Bool
     ) throws(MartletError) -> RemotePlace {
         var path = self
         var parent = if let parent { parent } else { try resolveParent(as: caller).inode }
-        for _ in 0..<Caller.linksPerPath {
+        for _ in 0..<CallerContext.linksPerPath {
             let found = try attempt(text) { () throws(FileError) in
                 try caller.find(path.name, in: parent)
             }
@@ -136,10 +137,11 @@ package struct RemotePath: Sendable {
             let target = try attempt(text) { () throws(FileError) in
                 try caller.fileSystem.readLink(found.inode)
             }
-            // ".." is where the directory is, which only its inode tells.
+            // The parent is resolved by the cell, because ".." in the target cannot be removed
+            // textually.
             let isAbsolute = target.first == UInt8(ascii: "/")
             let way = isAbsolute ? target : Self.path(path.names.dropLast()).appending(target)
-            parent = try attempt("the directory of \(text)") { () throws(FileError) in
+            parent = try attempt("the parent directory of \(text)") { () throws(FileError) in
                 try caller.resolve(way.directoryPart, followLast: true).inode
             }
             path = RemotePath(names: way.split(separator: UInt8(ascii: "/")).map(Array.init))
@@ -152,13 +154,13 @@ package struct RemotePath: Sendable {
 struct RemotePlace: Sendable {
     var parent: InodeID
     var name: [UInt8]
-    /// What has the name now.
+    /// The object that currently has the name.
     var existing: Attributes?
 }
 
 extension FileSystem {
-    /// Calls `body` with each name of a directory, in pages. With attributes, of those too that
-    /// another client has for itself and has to give back first.
+    /// Calls `body` with each entry of a directory, page by page. With `withAttributes`, it also
+    /// fetches those of directories that are delegated to another client, which recalls them.
     package func forEachEntry(
         of directory: InodeID, withAttributes: Bool = true, atMost most: Int = .max,
         _ cancellation: Cancellation? = nil,
@@ -177,7 +179,7 @@ extension FileSystem {
                     do throws(FileError) {
                         entry.attributes = try attributes(entry.inode, cancellation)
                     } catch {
-                        // Removed meanwhile.
+                        // The entry has been removed since the page was read.
                         guard error == .stale else { throw error }
                         continue
                     }

@@ -9,7 +9,7 @@ package struct TreeUsage {
     package private(set) var files: UInt64 = 0
     package private(set) var directories: UInt64 = 0
 
-    init(_ root: Attributes, _ caller: Caller) throws(FileError) {
+    init(_ root: Attributes, _ caller: CallerContext) throws(FileError) {
         var pending: [Attributes] = []
         var seen: Set<InodeID> = []
         func add(_ attributes: Attributes) {

@@ -1,4 +1,4 @@
-// Threads of commands: a bounded queue of jobs, and a loop over many items.
+// Worker threads: a bounded job queue, and a parallel map.
 
 import Glibc
 import Synchronization
@@ -58,7 +58,7 @@ package final class JobQueue<Job: Sendable>: @unchecked Sendable {
     }
 }
 
-/// Some threads that do the same, and the wait for their end.
+/// Threads that run the same function.
 package struct ThreadGroup: ~Copyable {
     private var threads: [pthread_t] = []
 
@@ -76,24 +76,24 @@ package struct ThreadGroup: ~Copyable {
                     Unmanaged<Box>.fromOpaque(argument!).takeRetainedValue().body()
                     return nil
                 }, box.toOpaque())
-            precondition(result == 0, "no thread: errno \(result)")
+            precondition(result == 0, "cannot create a thread: errno \(result)")
             threads.append(thread)
         }
     }
 
     package consuming func join() { for thread in threads { pthread_join(thread, nil) } }
-    /// They end when they like.
+    /// Lets the threads run on without a join.
     package consuming func detach() { for thread in threads { pthread_detach(thread) } }
 }
 
-/// What the threads of `inParallel` share.
+/// The state that the threads of `inParallel` share.
 private final class Progression<Value: Sendable>: Sendable {
     let next = Atomic<Int>(0)
     let results: Mutex<[Value?]>
     init(count: Int) { results = Mutex(Array(repeating: nil, count: count)) }
 }
 
-/// Carries out `body` for each item on some threads; results in the order of the items.
+/// Runs `body` for each item on several threads. Results are in the order of the items.
 package func inParallel<Item: Sendable, Value: Sendable>(
     _ items: [Item], threads: Int, _ body: @escaping @Sendable (Item) -> Value
 ) -> [Value] {

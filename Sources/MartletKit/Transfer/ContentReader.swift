@@ -1,9 +1,9 @@
 // Reads a local file, pipe or device to its end.
 //
 // Invariants:
-//  1. The end is where nothing more can be read, whatever the size was: files of /proc have none,
-//     others grow or shrink meanwhile.
-//  2. Holes of a file are left out; `offset` goes over them.
+//  1. Reading ends at end of file, not at the size: files in /proc report none, and other files may
+//     grow or shrink.
+//  2. Holes are skipped, and `offset` advances over them.
 
 import Base
 import Glibc
@@ -12,14 +12,14 @@ struct ContentReader {
     let file: Int32
     /// For messages.
     let name: String
-    /// What a regular file had when it was opened; 0: it is read as it comes, without seeking.
+    /// The size of a regular file when it was opened. 0: read sequentially, without seeking.
     private let size: UInt64
     private let progress: TransferProgress
-    /// Where the next bytes come from; the size of the content at the end.
+    /// The offset of the next read; at the end, the size of the content.
     private(set) var offset: UInt64 = 0
-    /// The end of the stretch that is being read.
+    /// The end of the current data range.
     private var dataEnd: UInt64 = 0
-    /// Behind the last hole and stretch there were when it was looked for them.
+    /// The reader has passed the last known hole and data range.
     private var isAtTail: Bool
 
     init(file: Int32, name: String, size: UInt64, progress: TransferProgress) {
@@ -30,13 +30,13 @@ struct ContentReader {
         isAtTail = size == 0
     }
 
-    /// Reads on; 0 bytes are the end.
+    /// Reads the next piece. Returns 0 at the end.
     mutating func next(_ buffer: UnsafeMutableRawBufferPointer) throws(MartletError) -> Int {
         let start = offset
         if !isAtTail, offset == dataEnd { skipHole() }
         let room = isAtTail ? buffer.count : min(buffer.count, Int(dataEnd - offset))
         let count = try read(UnsafeMutableRawBufferPointer(rebasing: buffer[..<room]))
-        // A hole before data that is gone is gone too.
+        // The file has shrunk, so the hole before the lost data is gone too.
         if count == 0, !isAtTail { offset = start }
         offset += UInt64(count)
         progress.addBytes(
@@ -45,7 +45,7 @@ struct ContentReader {
         return count
     }
 
-    /// Goes to the next stretch of the file that is no hole, or to its end.
+    /// Advances to the next data range, or to the end of the file.
     private mutating func skipHole() {
         if let data = nextData() {
             offset = data.lowerBound
@@ -60,7 +60,7 @@ struct ContentReader {
     private func nextData() -> Range<UInt64>? {
         let start = lseek(file, off_t(offset), Self.seekData)
         if start < 0 {
-            // ENXIO: nothing but a hole follows. Else the file system knows no holes.
+            // ENXIO: only a hole follows. Other errors: the file system does not report holes.
             return errno == ENXIO || offset >= size ? nil : offset..<size
         }
         let end = lseek(file, start, Self.seekHole)
@@ -70,7 +70,7 @@ struct ContentReader {
     private static let seekData: Int32 = 3
     private static let seekHole: Int32 = 4
 
-    /// Waits for pipes and terminals until there is something, as long as the command goes on.
+    /// Waits for input from a pipe or a terminal until the transfer is stopped.
     private func read(_ room: UnsafeMutableRawBufferPointer) throws(MartletError) -> Int {
         while !progress.isStopped {
             if size == 0, !isReady(file, for: POLLIN) { continue }

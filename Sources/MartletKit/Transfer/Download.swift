@@ -31,23 +31,23 @@ package struct DownloadTarget {
     }
 }
 
-/// Walks the cell's tree on the calling thread, copies files on others.
+/// Walks the tree in the cell on the calling thread, and copies files on worker threads.
 final class Download {
-    private let caller: Caller
+    private let caller: CallerContext
     private let options: TransferOptions
     private let progress: TransferProgress
     private let downloader: FileDownloader
     private let queue = JobQueue<DownloadJob>()
-    /// Where the first name of a file with several went.
+    /// The local path of the first link to each file that has several.
     private var first: [InodeID: [UInt8]] = [:]
     private var links: [(first: [UInt8], job: DownloadJob)] = []
     private var directories: [(local: [UInt8], attributes: Attributes)] = []
-    /// Directories that get names, besides `directories`.
+    /// The local directories that receive the top-level sources.
     private var parents: Set<[UInt8]> = []
 
     private var fileSystem: FileSystem { caller.fileSystem }
 
-    init(_ caller: Caller, _ options: TransferOptions, _ progress: TransferProgress) {
+    init(_ caller: CallerContext, _ options: TransferOptions, _ progress: TransferProgress) {
         downloader = FileDownloader(caller: caller, options: options, progress: progress)
         self.caller = caller
         self.options = options
@@ -81,7 +81,7 @@ final class Download {
         }
     }
 
-    /// Nothing is left of dead copies there, and what got a name keeps it through a power cut.
+    /// Removes abandoned temporary files from a directory, and makes its entries durable.
     private func finish(_ directory: [UInt8]) {
         TemporaryName.clean(directory)
         let code = LocalFile.sync(directory: directory)
@@ -97,13 +97,14 @@ final class Download {
             let found = try source.resolve(as: caller, followLast: !options.recursive)
             if found.kind == .directory, !options.recursive {
                 throw MartletError(
-                    .failed, "\(source.text): is a directory (-r copies it)", errno: EISDIR)
+                    .failed, "\(source.text): is a directory; copy it recursively (-r)",
+                    errno: EISDIR)
             }
             if stream != nil, found.kind != .file {
-                throw MartletError(.failed, "\(source.text): is no file (\(found.kind))")
+                throw MartletError(.failed, "\(source.text): is not a regular file (\(found.kind))")
             }
-            let isThere = LocalFile.status(target).map { $0.st_mode & S_IFMT == S_IFDIR } ?? false
-            let goesInto = isInto || (found.kind != .directory && isThere && stream == nil)
+            let isPresent = LocalFile.status(target).map { $0.st_mode & S_IFMT == S_IFDIR } ?? false
+            let goesInto = isInto || (found.kind != .directory && isPresent && stream == nil)
             let local = goesInto ? target.appending(source.name) : target
             if stream == nil { parents.insert((LocalFile.real(local) ?? local).directoryPart) }
             add(
@@ -146,8 +147,8 @@ final class Download {
     private func addDirectory(_ job: DownloadJob) {
         if job.local.withPath({ mkdir($0, 0o700) }) != 0 {
             let code = errno
-            let there = LocalFile.status(job.local).map { $0.st_mode & S_IFMT }
-            guard code == EEXIST, there == S_IFDIR else {
+            let current = LocalFile.status(job.local).map { $0.st_mode & S_IFMT }
+            guard code == EEXIST, current == S_IFDIR else {
                 return progress.fail(job.remote, MartletError(errno: code, job.local.name))
             }
         }

@@ -1,35 +1,35 @@
-// One file of the cell to the local file system.
+// The download of one file.
 //
 //   temporary name ─► written, zeros left out ─► read back ─► times, mode ─► synced ─► renamed
 //
-// Invariant: until it is complete and verified the file has a temporary name of its own; what fails
-// takes that away. Of several copies to one name the last complete one is there.
+// Invariant: the copy has a unique temporary name until it is complete and verified. A failure
+// removes it. Of several downloads to one name, the last to complete wins.
 
 import Base
 import Client
 import Glibc
 
-/// A file of the cell on its way here.
+/// An object in the cell and its local destination.
 struct DownloadJob: Sendable {
     var attributes: Attributes
     /// For messages.
     var remote: String
     var local: [UInt8]
-    /// Open already: a descriptor that the command was given.
+    /// Set if the destination is an open descriptor.
     var descriptor: Int32?
-    /// The target was named on the command line; it was not found in a tree.
+    /// The caller named this destination; the walk of a tree did not find it.
     var isNamed = false
 }
 
-/// Copies files; used by several threads at once.
+/// Downloads files. Several threads use it at once.
 struct FileDownloader: Sendable {
-    let caller: Caller
+    let caller: CallerContext
     let options: TransferOptions
     let progress: TransferProgress
     private var fileSystem: FileSystem { caller.fileSystem }
     private static let step = 1 << 20
 
-    /// Copies the content of a file, unless the same file is there.
+    /// Copies the content of a file unless the local file is unchanged.
     func copy(_ job: DownloadJob) throws(MartletError) {
         let target: LocalTarget
         if let descriptor = job.descriptor {
@@ -44,13 +44,13 @@ struct FileDownloader: Sendable {
                 try LocalStream.write(
                     bytes, to: file, job.local.name, isStopped: { progress.isStopped })
             }
-        case .file(let path, let there):
-            if options.skipUnchanged, let there, isSame(there, job.attributes) {
+        case .file(let path, let current):
+            if options.skipUnchanged, let current, isSame(current, job.attributes) {
                 setAttributes(of: path, job.attributes)
                 return progress.count(.skipped, bytesSkipped: job.attributes.size)
             }
             let writer = try LocalFileWriter.open(
-                path, replacing: there, isNamed: job.isNamed, progress)
+                path, replacing: current, isNamed: job.isNamed, progress)
             let (whole, fresh) = try read(job) { (bytes, offset) throws(MartletError) in
                 try Self.writeSparse(bytes, at: offset, writer.file, path)
             }
@@ -64,12 +64,12 @@ struct FileDownloader: Sendable {
         progress.count(.file)
     }
 
-    private func isSame(_ there: stat, _ attributes: Attributes) -> Bool {
-        there.st_mode & S_IFMT == S_IFREG && UInt64(there.st_size) == attributes.size
-            && Timestamp(there.st_mtim) == attributes.modified
+    private func isSame(_ current: stat, _ attributes: Attributes) -> Bool {
+        current.st_mode & S_IFMT == S_IFREG && UInt64(current.st_size) == attributes.size
+            && Timestamp(current.st_mtim) == attributes.modified
     }
 
-    /// Gives the content to `body`, piece by piece; what it was, and the newest attributes.
+    /// Passes the content to `body` in pieces. Returns its checksum and the attributes at open.
     @discardableResult
     private func read(
         _ job: DownloadJob, _ body: (UnsafeRawBufferPointer, UInt64) throws(MartletError) -> Void
@@ -94,7 +94,7 @@ struct FileDownloader: Sendable {
         }
     }
 
-    /// Writes what is not zero, in units of pages.
+    /// Writes only the pages that are not all zeros.
     private static func writeSparse(
         _ bytes: UnsafeRawBufferPointer, at offset: UInt64, _ file: Int32, _ local: [UInt8]
     ) throws(MartletError) {
@@ -124,7 +124,7 @@ struct FileDownloader: Sendable {
             && (count == 1 || memcmp(page, page + 1, count - 1) == 0)
     }
 
-    /// Reads back what was written.
+    /// Reads the file back and compares its checksum.
     private static func check(
         _ whole: ChecksummedRange, _ file: Int32, _ local: [UInt8]
     ) throws(MartletError) {
@@ -139,11 +139,11 @@ struct FileDownloader: Sendable {
         }
         guard seen == whole else {
             throw MartletError(
-                .failed, "\(local.name): what the disk gives back is not what was written")
+                .failed, "\(local.name): verification failed: the local disk returned other data")
         }
     }
 
-    /// Owner (as root), mode and times; what can't be set is left.
+    /// Sets the mode, the times and, as root, the owner. Errors are ignored.
     func setAttributes(of local: [UInt8], _ attributes: Attributes) {
         local.withPath { path in
             if geteuid() == 0 { lchown(path, attributes.user, attributes.group) }
@@ -153,11 +153,11 @@ struct FileDownloader: Sendable {
         }
     }
 
-    /// Symbolic links, fifos, sockets and devices, as what they are.
+    /// Recreates a symbolic link, FIFO, socket or device node.
     func copySpecial(_ job: DownloadJob) throws(MartletError) {
         let (attributes, local) = (job.attributes, job.local)
         let type = Self.type(of: attributes.kind)
-        let there = LocalFile.status(local, followLast: false).map { $0.st_mode & S_IFMT }
+        let current = LocalFile.status(local, followLast: false).map { $0.st_mode & S_IFMT }
         let result: Int32
         let temporary = local.directoryPart.appending(TemporaryName.next())
         if attributes.kind == .symlink {
@@ -168,11 +168,11 @@ struct FileDownloader: Sendable {
                 setAttributes(of: local, attributes)
                 return progress.count(.skipped)
             }
-            try Self.checkReplaceable(there, local)
+            try Self.checkReplaceable(current, local)
             result = target.withPath { old in temporary.withPath { symlink(old, $0) } }
         } else {
-            if there == type { return progress.count(.skipped) }
-            try Self.checkReplaceable(there, local)
+            if current == type { return progress.count(.skipped) }
+            try Self.checkReplaceable(current, local)
             result = temporary.withPath {
                 mknod($0, type | mode_t(attributes.mode), dev_t(attributes.device))
             }
@@ -183,16 +183,16 @@ struct FileDownloader: Sendable {
         progress.count(.link)
     }
 
-    /// One more name for a file that was copied.
+    /// Creates an additional hard link to a downloaded file.
     func link(_ first: [UInt8], to job: DownloadJob) throws(MartletError) {
-        // What went into a device has no second name.
+        // Content that was written to a device cannot be linked.
         guard let first = LocalFile.real(first), let status = LocalFile.status(first),
             status.st_mode & S_IFMT == S_IFREG
         else { return try copy(job) }
-        let there = LocalFile.status(job.local, followLast: false)
-        let isThere = there.map { FileKey($0) } == FileKey(status)
-        if !isThere {
-            try Self.checkReplaceable(there.map { $0.st_mode & S_IFMT }, job.local)
+        let current = LocalFile.status(job.local, followLast: false)
+        let isPresent = current.map { FileKey($0) } == FileKey(status)
+        if !isPresent {
+            try Self.checkReplaceable(current.map { $0.st_mode & S_IFMT }, job.local)
             let temporary = job.local.directoryPart.appending(TemporaryName.next())
             guard first.withPath({ old in temporary.withPath { Glibc.link(old, $0) } }) == 0 else {
                 throw MartletError(errno: errno, job.local.name)
@@ -202,13 +202,13 @@ struct FileDownloader: Sendable {
         progress.count(.link, bytesSkipped: job.attributes.size)
     }
 
-    /// Devices, fifos, sockets and directories are not ours to replace.
+    /// Refuses to replace a directory or a special file.
     private static func checkReplaceable(
-        _ there: mode_t?, _ local: [UInt8]
+        _ current: mode_t?, _ local: [UInt8]
     ) throws(MartletError) {
-        if let there, there != S_IFREG, there != S_IFLNK {
+        if let current, current != S_IFREG, current != S_IFLNK {
             throw MartletError(
-                .refusedAsUnsafe, "\(local.name) is there and is no file: remove it first")
+                .refusedAsUnsafe, "\(local.name) exists and is not a regular file; remove it first")
         }
     }
 
@@ -217,7 +217,7 @@ struct FileDownloader: Sendable {
     ) throws(MartletError) {
         let result = temporary.withPath { old in local.withPath { rename(old, $0) } }
         let code = errno
-        // A rename between two names of one file leaves both; after any other there is none.
+        // A rename between two links to one file keeps both, so the temporary name may remain.
         temporary.withPath { _ = unlink($0) }
         guard result == 0 else { throw MartletError(errno: code, local.name) }
     }

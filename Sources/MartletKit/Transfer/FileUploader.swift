@@ -1,19 +1,19 @@
-// One local file into the cell.
+// The upload of one file.
 //
 //   open, read ─► temporary name ─► flushed ─► read back ─► times, mode ─► renamed
 //
 // Invariants:
-//  1. Until it is complete and verified the file has a temporary name of its own; what fails takes
-//     that away. Of several copies to one name the last complete one is there.
-//  2. All that can be read is copied, whatever size the file had when it was opened. One that
-//     changes meanwhile keeps its old time in the cell, so that the next put copies it again.
+//  1. The copy has a unique temporary name until it is complete and verified. A failure removes it.
+//     Of several uploads to one name, the last to complete wins.
+//  2. The source is read to its end, whatever its size was when it was opened. If it changes during
+//     the upload, the copy keeps the old time, so the next upload repeats it.
 
 import Base
 import Client
 import Glibc
 import Synchronization
 
-/// Where each local file went.
+/// The copy of each uploaded file, for its additional hard links.
 final class Uploaded: Sendable {
     struct Copy {
         var inode: InodeID
@@ -25,7 +25,7 @@ final class Uploaded: Sendable {
 }
 
 extension Timestamp {
-    /// Clamped to what 64 bits of nanoseconds can say.
+    /// Clamps the time to the range of 64-bit nanoseconds.
     init(_ time: timespec) {
         let bound = Int(Int64.max / 1_000_000_000) - 1
         let seconds = Int64(max(-bound, min(bound, time.tv_sec)))
@@ -33,22 +33,22 @@ extension Timestamp {
     }
 }
 
-/// Copies files; used by several threads at once.
+/// Uploads files. Several threads use it at once.
 struct FileUploader: Sendable {
-    let caller: Caller
+    let caller: CallerContext
     let options: TransferOptions
     let progress: TransferProgress
     private var fileSystem: FileSystem { caller.fileSystem }
     private static let step = 1 << 20
 
-    /// The owner in the cell: root keeps the local one, others own what they copy.
+    /// The owner of a copy. Root preserves the local owner; other users own their copies.
     func owner(_ status: stat) -> (user: UInt32, group: UInt32) {
         let credentials = caller.credentials
         return credentials.user == 0
             ? (status.st_uid, status.st_gid) : (credentials.user, credentials.group)
     }
 
-    /// What is kept of a local object's attributes.
+    /// The local attributes that a copy preserves.
     func changes(for status: stat) -> AttributeChanges {
         var changes = AttributeChanges()
         if status.st_mode & S_IFMT != S_IFLNK { changes.mode = UInt16(status.st_mode & 0o7777) }
@@ -58,7 +58,8 @@ struct FileUploader: Sendable {
         return changes
     }
 
-    /// Copies the content of a file, pipe or device, unless the cell has the same file; its inode.
+    /// Copies the content of a file, pipe or device unless it is unchanged. Returns the copy's
+    /// inode.
     func copy(_ source: LocalSource, to place: RemotePlace) throws(MartletError) -> InodeID {
         let file = try source.open()
         defer { close(file) }
@@ -67,7 +68,7 @@ struct FileUploader: Sendable {
         let isFile = status.st_mode & S_IFMT == S_IFREG && source.descriptor == nil
         guard !isFile || UInt64(status.st_size) <= Limits.fileSize else {
             throw MartletError(
-                .failed, "\(source.name): larger than a file may be (\(Limits.fileSize) bytes)")
+                .failed, "\(source.name): exceeds the maximum file size (\(Limits.fileSize) bytes)")
         }
         if let existing = place.existing {
             try Self.check(existing, place.name)
@@ -89,14 +90,14 @@ struct FileUploader: Sendable {
                 place.parent, temporary, place.parent, place.name, flags: [], progress.cancellation)
         } catch {
             try? fileSystem.unlink(place.parent, temporary)
-            throw MartletError(file: error, source.name)
+            throw MartletError(file: error, "cannot upload \(source.name)")
         }
         progress.count(.file)
         if isFile { warnOfChange(file, status, source.name) }
         return inode
     }
 
-    /// What must not be replaced by a file.
+    /// Refuses to replace a directory or a special file.
     private static func check(
         _ existing: Attributes, _ name: [UInt8]
     ) throws(MartletError) {
@@ -106,11 +107,12 @@ struct FileUploader: Sendable {
         case .fifo, .socket, .characterDevice, .blockDevice:
             throw MartletError(
                 .refusedAsUnsafe,
-                "\(name.name) in the cell is no file (\(existing.kind)): `martlet rm` it first")
+                "\(name.name) in the cell is not a regular file (\(existing.kind)); "
+                    + "remove it with `martlet rm` first")
         }
     }
 
-    /// Attributes of what was no file: those of any new one.
+    /// The attributes of a copy whose source is a pipe or a device.
     private var newFile: AttributeChanges {
         var changes = AttributeChanges()
         changes.mode = options.streamMode
@@ -122,7 +124,7 @@ struct FileUploader: Sendable {
         guard fstat(file, &now) == 0,
             now.st_size != status.st_size || Timestamp(now.st_mtim) != Timestamp(status.st_mtim)
         else { return }
-        Warnings.report("\(name) changed while it was copied: the cell has what was read")
+        Warnings.report("\(name) changed during the upload; upload it again")
     }
 
     private func isSame(_ existing: Attributes, _ status: stat) -> Bool {
@@ -137,7 +139,7 @@ struct FileUploader: Sendable {
         if existing.mode != wanted.mode || existing.user != wanted.user
             || existing.group != wanted.group
         {
-            _ = try attempt(name) { () throws(FileError) in
+            _ = try attempt("cannot update the copy of \(name)") { () throws(FileError) in
                 try fileSystem.setAttributes(
                     existing.inode, wanted, size: nil, progress.cancellation)
             }
@@ -149,7 +151,7 @@ struct FileUploader: Sendable {
     private func store(
         _ reader: ContentReader, in parent: InodeID, _ name: [UInt8]
     ) throws(MartletError) -> InodeID {
-        let (remote, _) = try attempt(reader.name) { () throws(FileError) in
+        let (remote, _) = try attempt("cannot upload \(reader.name)") { () throws(FileError) in
             try fileSystem.create(
                 parent, name, mode: 0o600, user: caller.credentials.user,
                 group: caller.credentials.group, exclusive: true,
@@ -161,7 +163,7 @@ struct FileUploader: Sendable {
         do throws(MartletError) {
             var reader = reader
             let extents = try send(&reader, to: remote, buffer)
-            try attempt(reader.name) { () throws(FileError) in
+            try attempt("cannot upload \(reader.name)") { () throws(FileError) in
                 try fileSystem.flush(remote, progress.cancellation)
                 if (extents.last?.end ?? 0) < reader.offset {
                     _ = try fileSystem.setAttributes(
@@ -177,7 +179,7 @@ struct FileUploader: Sendable {
         return remote.inode
     }
 
-    /// Sends what is not a hole.
+    /// Sends the content without its holes.
     private func send(
         _ reader: inout ContentReader, to remote: OpenFile, _ buffer: UnsafeMutableRawBufferPointer
     ) throws(MartletError) -> [ChecksummedRange] {
@@ -187,7 +189,7 @@ struct FileUploader: Sendable {
             if count == 0 { return extents }
             let position = reader.offset - UInt64(count)
             let bytes = UnsafeRawBufferPointer(rebasing: buffer[..<count])
-            try attempt(reader.name) { () throws(FileError) in
+            try attempt("cannot upload \(reader.name)") { () throws(FileError) in
                 try fileSystem.write(remote, at: position, bytes, progress.cancellation)
             }
             if position != extents.last?.end { extents.append(ChecksummedRange(at: position)) }
@@ -195,7 +197,7 @@ struct FileUploader: Sendable {
         }
     }
 
-    /// Reads back what was sent.
+    /// Reads the sent ranges back and compares their checksums.
     private func check(
         _ extents: [ChecksummedRange], _ name: String, _ remote: OpenFile,
         _ buffer: UnsafeMutableRawBufferPointer
@@ -205,7 +207,8 @@ struct FileUploader: Sendable {
             while seen.length < extent.length {
                 let rest = Int(min(UInt64(buffer.count), extent.length - seen.length))
                 let room = UnsafeMutableRawBufferPointer(rebasing: buffer[..<rest])
-                let count = try attempt(name) { () throws(FileError) in
+                let count = try attempt("cannot verify the copy of \(name)") {
+                    () throws(FileError) in
                     try fileSystem.read(
                         remote, at: seen.end, into: room, progress.cancellation)
                 }
@@ -215,13 +218,13 @@ struct FileUploader: Sendable {
             guard seen == extent else {
                 throw MartletError(
                     .failed,
-                    "\(name): what the cell gives back is not what was written "
-                        + "(at \(extent.offset), \(extent.length) bytes)")
+                    "\(name): verification failed: the cell returned other data than was written "
+                        + "(offset \(extent.offset), \(extent.length) bytes)")
             }
         }
     }
 
-    /// Symbolic links, fifos, sockets and devices, as what they are.
+    /// Recreates a symbolic link, FIFO, socket or device node.
     func copySpecial(
         _ local: [UInt8], _ status: stat, to place: RemotePlace
     ) throws(MartletError) {
@@ -229,7 +232,7 @@ struct FileUploader: Sendable {
         let target = isSymlink ? LocalFile.target(ofLink: local) : []
         guard let target else { throw MartletError(errno: errno, local.name) }
         let temporary = TemporaryName.next()
-        let isThere = try attempt(local.name) { () throws(FileError) in
+        let isPresent = try attempt("cannot upload \(local.name)") { () throws(FileError) in
             if let existing = place.existing, existing.kind == kind(of: status),
                 isSymlink ? try fileSystem.readLink(existing.inode) == target : true
             {
@@ -259,7 +262,7 @@ struct FileUploader: Sendable {
             }
             return false
         }
-        progress.count(isThere ? .skipped : .link)
+        progress.count(isPresent ? .skipped : .link)
     }
 
     private func kind(of status: stat) -> FileKind {

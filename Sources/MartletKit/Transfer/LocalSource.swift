@@ -3,17 +3,17 @@
 import Base
 import Glibc
 
-/// A local object that `put` copies.
+/// A local object to upload.
 package struct LocalSource: Sendable {
     let path: [UInt8]
-    /// Set where the path stands for something open.
+    /// Set if the path stands for an open descriptor.
     private(set) var descriptor: Int32?
 
-    /// An object found in a directory.
+    /// A plain path, which never stands for a descriptor.
     init(path: [UInt8]) { self.path = path }
 
-    /// One that was named on the command line. `keepsLinks`: a symbolic link is copied as one, but
-    /// for those of the system that stand for a descriptor.
+    /// A path from the command line. With `keepsLinks`, a symbolic link is copied as a link, unless
+    /// it is a link in /dev or /proc that stands for a descriptor.
     package init(named path: [UInt8], keepsLinks: Bool) throws(MartletError) {
         self.path = path
         if path == LocalStream.dash {
@@ -34,18 +34,18 @@ package struct LocalSource: Sendable {
     /// For messages.
     var name: String { path == LocalStream.dash ? "standard input" : path.name }
 
-    /// The name that it gets in a directory: the one that was given, whatever it leads to.
+    /// The name of the copy in a target directory: the given name, even that of a symbolic link.
     func nameInDirectory() throws(MartletError) -> [UInt8] {
         guard path != LocalStream.dash else {
             throw MartletError(
-                .usage, "standard input has no name: say which it gets, as in `put - /DIR/NAME`")
+                .usage, "standard input has no name; name the target, as in `put - /DIR/NAME`")
         }
         let last = path.lastPart
         let isPlace = last.isEmpty || last == [0x2E] || last == [0x2E, 0x2E]
         return isPlace ? (LocalFile.real(path) ?? path).lastPart : last
     }
 
-    /// Attributes; a symbolic link's own if `keepsLinks`.
+    /// The attributes; with `keepsLinks`, those of a symbolic link itself.
     func status(keepsLinks: Bool) throws(MartletError) -> stat {
         var status = stat()
         let result: Int32
@@ -58,14 +58,14 @@ package struct LocalSource: Sendable {
         return status
     }
 
-    /// Opens it for reading; never waits for the other side of a fifo.
+    /// Opens the source for reading, without waiting for the writer of a FIFO.
     func open() throws(MartletError) -> Int32 {
         if let descriptor { return try LocalStream.duplicate(descriptor, name) }
         let flags = O_RDONLY | O_CLOEXEC | O_NOCTTY | O_NONBLOCK
         let file = path.withPath { Glibc.open($0, flags) }
         guard file < 0 else { return file }
         let code = errno
-        if code == ENXIO { throw MartletError(.failed, "\(name): a socket has no content") }
+        if code == ENXIO { throw MartletError(.failed, "\(name): a socket has no content to copy") }
         throw MartletError(errno: code, name)
     }
 }

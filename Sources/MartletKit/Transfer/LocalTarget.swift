@@ -1,4 +1,4 @@
-// Where `get` writes the content of a file.
+// Where a download writes the content of a file.
 //
 //   nothing, a file ─► written beside it, then renamed
 //   a file with other names, or in a folder that takes no new ones ─► written where it is, locked
@@ -10,13 +10,13 @@ import Base
 import Glibc
 
 enum LocalTarget {
-    /// A path that takes a new file; what is there now.
+    /// A path that receives a new file, and the object that it currently names.
     case file([UInt8], stat?)
-    /// An open descriptor that takes bytes in their order.
+    /// An open descriptor that is written sequentially.
     case stream(Int32)
 
-    /// What a path stands for. `isNamed`, on the command line: then a symbolic link is written
-    /// through, as cp(1) does it.
+    /// Classifies a path. If the caller named it (`isNamed`), a symbolic link is followed, as with
+    /// cp(1).
     init(_ path: [UInt8], isNamed: Bool, _ progress: TransferProgress) throws(MartletError) {
         var path = path
         var status = LocalFile.status(path, followLast: false)
@@ -24,7 +24,7 @@ enum LocalTarget {
             guard let real = LocalFile.real(path) else {
                 throw MartletError(
                     .failed,
-                    "\(path.name) is a symbolic link to nothing: remove it, or make its target")
+                    "\(path.name) is a symbolic link to nothing; remove it or create its target")
             }
             path = real
             status = LocalFile.status(path, followLast: false)
@@ -33,12 +33,12 @@ enum LocalTarget {
         case nil, S_IFREG, S_IFLNK: self = .file(path, status)
         case S_IFDIR: throw MartletError(errno: EISDIR, path.name)
         case S_IFSOCK:
-            throw MartletError(.failed, "\(path.name) is a socket: it takes no content")
+            throw MartletError(.failed, "\(path.name) is a socket and cannot be written to")
         default: self = .stream(try Self.open(path, progress))
         }
     }
 
-    /// Opens a device, or a fifo once somebody reads it.
+    /// Opens a device, or a FIFO once it has a reader.
     private static func open(_ path: [UInt8], _ progress: TransferProgress) throws(MartletError)
         -> Int32
     {
@@ -55,19 +55,20 @@ enum LocalTarget {
     }
 }
 
-/// A local file that is being written; appears under its name when it is whole.
+/// A local file that is being written. It gets its name when it is complete.
 final class LocalFileWriter {
     let file: Int32
     private let path: [UInt8]
-    /// Nil: it is written where it is.
+    /// Nil if the file is overwritten in place.
     private var temporary: [UInt8]?
 
-    /// `isNamed`: the file keeps its other names, and needs no room for new ones, as cp(1) has it.
+    /// With `isNamed`, the file keeps its hard links and needs no writable directory, as with
+    /// cp(1).
     static func open(
-        _ path: [UInt8], replacing there: stat?, isNamed: Bool, _ progress: TransferProgress
+        _ path: [UInt8], replacing current: stat?, isNamed: Bool, _ progress: TransferProgress
     ) throws(MartletError) -> LocalFileWriter {
-        let isFile = there.map { $0.st_mode & S_IFMT == S_IFREG } ?? false
-        let hasOtherNames = there.map { $0.st_nlink > 1 } ?? false
+        let isFile = current.map { $0.st_mode & S_IFMT == S_IFREG } ?? false
+        let hasOtherNames = current.map { $0.st_nlink > 1 } ?? false
         if !isFile || !hasOtherNames || !isNamed {
             let temporary = path.directoryPart.appending(TemporaryName.next())
             let flags = O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC
@@ -80,7 +81,7 @@ final class LocalFileWriter {
         let file = path.withPath { Glibc.open($0, O_RDWR | O_CLOEXEC) }
         guard file >= 0 else { throw MartletError(errno: errno, path.name) }
         let writer = LocalFileWriter(file, path, nil)
-        // Two that write in one place take turns.
+        // Concurrent in-place writers take turns.
         while flock(file, LOCK_EX | LOCK_NB) != 0 {
             if progress.isStopped { throw MartletError(file: .interrupted, path.name) }
             usleep(50_000)
@@ -98,10 +99,10 @@ final class LocalFileWriter {
         close(file)
     }
 
-    /// Where its attributes are set.
+    /// The path on which to set attributes.
     var place: [UInt8] { temporary ?? path }
 
-    /// It is whole: on disk, and under its name.
+    /// Syncs the complete file and gives it its name.
     func finish() throws(MartletError) {
         guard fsync(file) == 0 else { throw MartletError(errno: errno, path.name) }
         guard let temporary else { return }

@@ -1,11 +1,11 @@
-// The names under which `put` and `get` write files until they are complete.
+// The names under which transfers write files until they are complete.
 //
 //   .martlet-HOST-PID-START-NUMBER.part         HOST: of this boot and its process ids
 //
 // Invariants:
-//  1. No two copies write under one name, wherever they run.
-//  2. What a copy wrote is taken away by others only when its process is dead; that of another host
-//     counts as dead when nothing happened to the file for a day.
+//  1. No two transfers use the same name, on any host.
+//  2. A temporary file is removed by others only after its process has died. A file from another
+//     host counts as abandoned when it has not changed for a day.
 
 import Base
 import Client
@@ -15,14 +15,14 @@ import Synchronization
 enum TemporaryName {
     private static let head = ".martlet-"
     private static let tail = ".part"
-    private static let patience: Int64 = 86_400
-    /// Pages of a large directory that are looked through for what was left.
+    private static let abandonedAfter: Int64 = 86_400
+    /// The number of pages of a directory that are searched for abandoned files.
     private static let pages = 16
 
     private static let host: String = {
         let space = LocalFile.target(ofLink: Array("/proc/self/ns/pid".utf8)) ?? []
         let boot = Array(thisMachine().utf8)
-        // A host that can't be told from others leaves what only time condemns.
+        // Without a host identity, this process's files can be abandoned only by age.
         let number =
             boot.isEmpty || space.isEmpty
             ? UInt64.random(in: 0 ... .max)
@@ -37,14 +37,14 @@ enum TemporaryName {
     }()
     private static let count = Atomic<UInt64>(0)
 
-    /// A name that nobody else has.
+    /// Returns a unique name.
     static func next() -> [UInt8] {
         let number = count.wrappingAdd(1, ordering: .relaxed).newValue
         return Array("\(head)\(host)-\(process)-\(number)\(tail)".utf8)
     }
 
-    /// Whether nobody writes under this name any more. `changed`: when something happened to the
-    /// file last, in seconds since 1970.
+    /// Whether the writer of a temporary file is gone. `changed` returns the file's ctime in
+    /// seconds since 1970.
     private static func isAbandoned(_ name: [UInt8], changed: () -> Int64?) -> Bool {
         guard name.starts(with: head.utf8), name.suffix(tail.utf8.count).elementsEqual(tail.utf8)
         else { return false }
@@ -52,14 +52,14 @@ enum TemporaryName {
             separator: UInt8(ascii: "-")
         ).map { String(decoding: $0, as: UTF8.self) }
         guard words.count == 4, words[0] == host, let pid = pid_t(words[1]) else {
-            return changed().map { Int64(time(nil)) - $0 > patience } ?? false
+            return changed().map { Int64(time(nil)) - $0 > abandonedAfter } ?? false
         }
         if kill(pid, 0) != 0, errno == ESRCH { return true }
-        // Where processes of others are hidden, one that runs has no start time.
+        // If /proc hides other users' processes, a running process has no start time.
         return startTime(ofProcess: pid).map { "\($0)" != words[2] } ?? false
     }
 
-    /// Takes away what dead copies left in a local directory; what can't be is left.
+    /// Removes abandoned files from a local directory. Errors are ignored.
     static func clean(_ directory: [UInt8]) {
         guard case .success(let names) = LocalFile.names(in: directory) else { return }
         for name in names {
@@ -71,8 +71,8 @@ enum TemporaryName {
         }
     }
 
-    /// The same in a directory of the cell, as far as the first entries of a large one go.
-    static func clean(_ directory: InodeID, as caller: Caller) {
+    /// Removes abandoned files from the first pages of a directory in the cell.
+    static func clean(_ directory: InodeID, as caller: CallerContext) {
         var cookie: UInt64 = 0
         for _ in 0..<pages {
             guard
@@ -84,9 +84,9 @@ enum TemporaryName {
             cookie = last.cookie
         }
     }
-    /// Takes away an entry if a dead copy left it.
+    /// Removes an entry if it is abandoned and the caller owns it.
     static func clean(
-        _ entry: DirectoryEntry, in directory: InodeID, as caller: Caller
+        _ entry: DirectoryEntry, in directory: InodeID, as caller: CallerContext
     ) {
         let isAbandoned = isAbandoned(entry.name) {
             (try? caller.fileSystem.lookup(directory, entry.name)).map {

@@ -4,20 +4,20 @@ import Base
 import Client
 import Glibc
 
-/// A local file on its way into the cell.
+/// A local object and its destination in the cell.
 private struct UploadJob: Sendable {
     var source: LocalSource
     var status: stat
     var place: RemotePlace
 }
 
-/// A name for a file that another name brings.
+/// An additional hard link to a file that another job uploads.
 private struct UploadLink: Sendable {
     var key: FileKey
     var job: UploadJob
 }
 
-/// Which local file it is, whatever its names.
+/// The identity of a local file, shared by its hard links.
 struct FileKey: Hashable, Sendable {
     var device: UInt
     var number: UInt
@@ -27,9 +27,9 @@ struct FileKey: Hashable, Sendable {
     }
 }
 
-/// Walks the local tree on the calling thread, copies files on others.
+/// Walks the local tree on the calling thread, and copies files on worker threads.
 final class Upload {
-    private let caller: Caller
+    private let caller: CallerContext
     private let options: TransferOptions
     private let progress: TransferProgress
     private let uploader: FileUploader
@@ -37,12 +37,12 @@ final class Upload {
     private let uploaded = Uploaded()
     private var links: [UploadLink] = []
     private var known: Set<FileKey> = []
-    /// Directories get their times when nothing is written into them any more.
+    /// The times of directories are set last, because each new entry changes them.
     private var directories: [(inode: InodeID, changes: AttributeChanges)] = []
 
     private var fileSystem: FileSystem { caller.fileSystem }
 
-    init(_ caller: Caller, _ options: TransferOptions, _ progress: TransferProgress) {
+    init(_ caller: CallerContext, _ options: TransferOptions, _ progress: TransferProgress) {
         uploader = FileUploader(caller: caller, options: options, progress: progress)
         self.caller = caller
         self.options = options
@@ -50,19 +50,19 @@ final class Upload {
     }
 
     func run(_ sources: [LocalSource], to target: RemotePath) throws(MartletError) {
-        let there = try target.resolveIfPresent(as: caller)
+        let current = try target.resolveIfPresent(as: caller)
         let isInto = sources.count > 1 || target.meansDirectory
-        if isInto, there?.kind != .directory {
-            throw there == nil
+        if isInto, current?.kind != .directory {
+            throw current == nil
                 ? MartletError(
-                    .notFound, "\(target.text): no such directory (`martlet mkdir` makes it)")
+                    .notFound, "\(target.text): no such directory; create it with `martlet mkdir`")
                 : MartletError(file: .notDirectory, target.text)
         }
         let workers = startWorkers()
         var parents: Set<InodeID> = []
         for source in sources {
             do throws(MartletError) {
-                parents.insert(try addTop(source, target, there, isInto))
+                parents.insert(try addTop(source, target, current, isInto))
             } catch {
                 progress.fail(source.name, error)
             }
@@ -90,27 +90,27 @@ final class Upload {
         }
     }
 
-    /// One source of the command line; the directory that it goes to. What is copied as a file is
-    /// written through a symbolic link in the cell, as cp(1) does it.
+    /// Adds a top-level source, and returns the directory that receives it. File content is written
+    /// through a symbolic link in the cell, as with cp(1).
     private func addTop(
-        _ source: LocalSource, _ target: RemotePath, _ there: Attributes?, _ isInto: Bool
+        _ source: LocalSource, _ target: RemotePath, _ current: Attributes?, _ isInto: Bool
     ) throws(MartletError) -> InodeID {
         let status = try source.status(keepsLinks: options.recursive)
         let kind = status.st_mode & S_IFMT
         if kind == S_IFDIR, !options.recursive {
             throw MartletError(
-                .failed, "\(source.name): is a directory (-r copies it)", errno: EISDIR)
+                .failed, "\(source.name): is a directory; copy it recursively (-r)", errno: EISDIR)
         }
         var path = target
         var parent: InodeID?
-        if let there, there.kind == .directory {
+        if let current, current.kind == .directory {
             if kind == S_IFDIR, !isInto {
-                try attempt(target.text) { () throws(FileError) in try requireFilling(there) }
-                fill(source.path, status, there, isNew: false)
-                return there.inode
+                try attempt(target.text) { () throws(FileError) in try requireFilling(current) }
+                fill(source.path, status, current, isNew: false)
+                return current.inode
             }
             path = target.appending(try source.nameInDirectory())
-            parent = there.inode
+            parent = current.inode
         }
         let isContent = kind == S_IFREG || source.descriptor != nil || !options.recursive
         let place = try path.place(as: caller, below: parent, followLast: isContent)
@@ -163,13 +163,13 @@ final class Upload {
                 device: 0, progress.cancellation)
             fill(job.source.path, job.status, made, isNew: true)
         } catch {
-            // Another put may have made it meanwhile.
+            // Another upload may have created the directory since the lookup.
             if error == .exists, let existing = try? fileSystem.lookup(place.parent, place.name) {
                 var again = job
                 again.place.existing = existing
                 return addDirectory(again)
             }
-            progress.fail(name, MartletError(file: error, name))
+            progress.fail(name, MartletError(file: error, "cannot upload \(name)"))
         }
     }
 
@@ -179,7 +179,7 @@ final class Upload {
         if !caller.owns(directory) { try caller.require([.write, .search], on: directory) }
     }
 
-    /// Copies what is in a local directory into one of the cell.
+    /// Copies the entries of a local directory into a directory of the cell.
     private func fill(_ local: [UInt8], _ status: stat, _ directory: Attributes, isNew: Bool) {
         let inode = directory.inode
         var existing: [[UInt8]: Attributes] = [:]
@@ -217,19 +217,22 @@ final class Upload {
         progress.count(.directory)
     }
 
-    /// Names of files that are there now.
+    /// Creates the additional hard links, after their files have been uploaded.
     private func finishLinks() {
         for link in links where !progress.isStopped {
             let name = link.job.source.name
             guard let copy = uploaded.copy(of: link.key) else {
-                progress.fail(name, MartletError(.failed, "\(name): its file was not copied"))
+                progress.fail(
+                    name,
+                    MartletError(
+                        .failed, "\(name): the file that this hard link refers to was not copied"))
                 continue
             }
             do throws(FileError) {
                 try finish(link.job.place, copy)
                 progress.count(.link, bytesSkipped: UInt64(link.job.status.st_size))
             } catch {
-                progress.fail(name, MartletError(file: error, name))
+                progress.fail(name, MartletError(file: error, "cannot upload \(name)"))
             }
         }
     }
@@ -240,7 +243,7 @@ final class Upload {
             do throws(FileError) {
                 return try finish(place, copy.inode)
             } catch {
-                // Another put may have replaced the copy meanwhile; it may still have it open.
+                // Another upload may have replaced the copy, and may still hold it open.
                 guard error == .stale || error == .notFound else { throw error }
                 let now = try fileSystem.lookup(
                     copy.place.parent, copy.place.name, progress.cancellation)
@@ -257,13 +260,13 @@ final class Upload {
                 _ = try fileSystem.link(inode, place.parent, place.name, progress.cancellation)
                 return
             } catch {
-                // Another put may have made the name meanwhile.
+                // Another upload may have created the name since the lookup.
                 if error != .exists { throw error }
             }
         }
         let temporary = TemporaryName.next()
         _ = try fileSystem.link(inode, place.parent, temporary, progress.cancellation)
-        // A rename between two names of one file leaves both; after any other there is none.
+        // A rename between two links to one file keeps both, so the temporary name may remain.
         defer { try? fileSystem.unlink(place.parent, temporary) }
         try fileSystem.rename(place.parent, temporary, place.parent, place.name, flags: [])
     }
@@ -279,7 +282,9 @@ final class Upload {
             }
         }
         for error in failures.compactMap({ $0 }) {
-            progress.fail("directories", MartletError(file: error, "times of a directory"))
+            progress.fail(
+                "directories", MartletError(file: error, "cannot set the attributes of a directory")
+            )
         }
     }
 }

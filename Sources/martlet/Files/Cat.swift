@@ -6,7 +6,7 @@ import MartletKit
 
 struct Cat: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "cat", abstract: "Write files of the cell to standard output.")
+        commandName: "cat", abstract: "Write files to standard output.")
 
     @Argument(help: "Absolute paths in the cell; - is standard input.")
     var paths: [String]

@@ -10,11 +10,11 @@ import Wire
 
 struct DiskUsage: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "du", abstract: "Sum up the sizes of files below paths of the cell.")
+        commandName: "du", abstract: "Show the total size of the files below each path.")
 
     @Argument(help: "Absolute paths in the cell.")
     var paths: [String] = ["/"]
-    @Flag(name: .short, help: "Sizes for people.")
+    @Flag(name: .short, help: "Print sizes in KiB, MiB and so on.")
     var human = false
     @Flag(help: "Print JSON.")
     var json = false
@@ -46,9 +46,9 @@ struct DiskUsage: ParsableCommand {
 
 struct DiskFree: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "df", abstract: "Show the capacity of the cell and what is free.")
+        commandName: "df", abstract: "Show the capacity and the free space of the cell.")
 
-    @Flag(name: .short, help: "Sizes for people.")
+    @Flag(name: .short, help: "Print sizes in KiB, MiB and so on.")
     var human = false
     @Flag(help: "Print JSON.")
     var json = false

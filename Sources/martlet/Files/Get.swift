@@ -6,21 +6,25 @@ import MartletKit
 
 struct Get: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "get", abstract: "Copy files of the cell here.",
+        commandName: "get", abstract: "Download files from the cell.",
         discussion: """
-            One directory becomes LOCAL itself, or adds to it; LOCAL/ or several sources go into \
-            LOCAL. Modes, times, symbolic and hard links are kept, runs of zeros become holes. \
-            What is there already with the same size and time is skipped, so an interrupted get \
-            can be run again. `-` is standard output; into pipes and devices the content is written.
+            A single source directory becomes LOCAL, or is merged with it. If LOCAL ends in a \
+            slash or there are several sources, they are copied into LOCAL. Modes, times, \
+            symbolic links and hard links are preserved, and runs of zeros become holes. Files \
+            with the same size and modification time are skipped, so an interrupted get can be \
+            repeated; a partly copied file starts over. `-` is standard output. Pipes and devices \
+            are written to, not replaced.
             """)
 
-    @Argument(help: "Absolute paths in the cell, and the local target.")
+    @Argument(help: "Absolute paths in the cell, followed by the local target.")
     var paths: [String]
     @OptionGroup var transfer: TransferFlags
     @OptionGroup var cell: CellOptions
 
     func validate() throws {
-        if paths.count < 2 { throw ValidationError("get needs REMOTE… and LOCAL") }
+        if paths.count < 2 {
+            throw ValidationError("get needs one or more REMOTE sources and a LOCAL target")
+        }
     }
 
     mutating func run() throws {

@@ -7,13 +7,13 @@ import MartletKit
 
 struct List: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "ls", abstract: "List directories of the cell.")
+        commandName: "ls", abstract: "List the contents of directories.")
 
     @Argument(help: "Absolute paths in the cell.")
     var paths: [String] = ["/"]
-    @Flag(name: .short, help: "Mode, links, owner, size and time too.")
+    @Flag(name: .short, help: "Also show mode, link count, owner, size and time.")
     var long = false
-    @Option(help: "Show at most so many names of each directory.")
+    @Option(help: "Maximum number of entries to show per directory.")
     var limit: Int = .max
     @Flag(help: "Print JSON.")
     var json = false

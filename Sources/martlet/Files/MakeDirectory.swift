@@ -5,11 +5,11 @@ import MartletKit
 
 struct MakeDirectory: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "mkdir", abstract: "Make directories in the cell.")
+        commandName: "mkdir", abstract: "Create directories.")
 
     @Argument(help: "Absolute paths in the cell.")
     var paths: [String]
-    @Flag(name: .short, help: "Parents too; a directory that is there is no error.")
+    @Flag(name: .short, help: "Create missing parents, and accept existing directories.")
     var parents = false
     @OptionGroup var cell: CellOptions
 

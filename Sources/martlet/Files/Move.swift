@@ -6,11 +6,11 @@ import MartletKit
 
 struct Move: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "mv", abstract: "Rename or move objects of the cell.")
+        commandName: "mv", abstract: "Rename or move files and directories.")
 
     @Argument(help: "Absolute paths in the cell; the last one is the target.")
     var paths: [String]
-    @Flag(name: .short, help: "Never replace what is there.")
+    @Flag(name: .short, help: "Fail instead of replacing an existing target.")
     var noReplace = false
     @OptionGroup var cell: CellOptions
 

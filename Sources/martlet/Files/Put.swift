@@ -6,22 +6,25 @@ import MartletKit
 
 struct Put: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "put", abstract: "Copy local files into the cell.",
+        commandName: "put", abstract: "Upload local files to the cell.",
         discussion: """
-            One directory becomes REMOTE itself, or adds to it; REMOTE/ or several sources go \
-            into REMOTE. Modes, times, symbolic and hard links and holes are kept. What is there \
-            already with the same size and time is skipped, so an interrupted put can be run \
-            again. `-` is standard input; of pipes and devices the content is copied, with -r \
-            they are copied as what they are.
+            A single source directory becomes REMOTE, or is merged with it. If REMOTE ends in a \
+            slash or there are several sources, they are copied into REMOTE. Modes, times, \
+            symbolic links, hard links and holes are preserved. Files with the same size and \
+            modification time are skipped, so an interrupted put can be repeated; a partly copied \
+            file starts over. `-` is standard input. Pipes and devices are read; with -r they are \
+            copied as special files.
             """)
 
-    @Argument(help: "Local files, and the target in the cell.")
+    @Argument(help: "The local sources, followed by the target path in the cell.")
     var paths: [String]
     @OptionGroup var transfer: TransferFlags
     @OptionGroup var cell: CellOptions
 
     func validate() throws {
-        if paths.count < 2 { throw ValidationError("put needs LOCAL… and REMOTE") }
+        if paths.count < 2 {
+            throw ValidationError("put needs one or more LOCAL sources and a REMOTE target")
+        }
     }
 
     mutating func run() throws {

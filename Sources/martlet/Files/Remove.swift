@@ -5,13 +5,13 @@ import MartletKit
 
 struct Remove: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "rm", abstract: "Remove files of the cell, or directories with -r.")
+        commandName: "rm", abstract: "Remove files, or directories with -r.")
 
     @Argument(help: "Absolute paths in the cell.")
     var paths: [String]
-    @Flag(name: .short, help: "Directories and all they hold.")
+    @Flag(name: .short, help: "Remove directories recursively.")
     var recursive = false
-    @Flag(name: .short, help: "What is not there is no error.")
+    @Flag(name: .short, help: "Ignore paths that do not exist.")
     var force = false
     @OptionGroup var cell: CellOptions
 

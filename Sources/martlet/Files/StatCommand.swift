@@ -7,7 +7,7 @@ import MartletKit
 
 struct StatCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "stat", abstract: "Show the attributes of objects of the cell.")
+        commandName: "stat", abstract: "Show the attributes of files and directories.")
 
     @Argument(help: "Absolute paths in the cell.")
     var paths: [String]

@@ -9,15 +9,15 @@ import Synchronization
 
 /// The options of put and get.
 struct TransferFlags: ParsableArguments {
-    @Flag(name: [.customShort("r"), .long], help: "Directories and all they hold.")
+    @Flag(name: [.customShort("r"), .long], help: "Copy directories recursively.")
     var recursive = false
-    @Option(name: .shortAndLong, help: "Files copied at the same time.")
+    @Option(name: .shortAndLong, help: "Number of files to copy in parallel.")
     var jobs = 8
-    @Flag(inversion: .prefixedNo, help: "Read back and compare what was copied.")
+    @Flag(inversion: .prefixedNo, help: "Read each copy back and compare checksums.")
     var verify = true
-    @Flag(name: .shortAndLong, help: "Copy also what is there with the same size and time.")
+    @Flag(name: .shortAndLong, help: "Copy files even if size and time are unchanged.")
     var force = false
-    @Flag(name: .shortAndLong, help: "No progress and no summary.")
+    @Flag(name: .shortAndLong, help: "Do not show the progress or the summary.")
     var quiet = false
     @Flag(help: "Print the summary as JSON.")
     var json = false
@@ -127,7 +127,7 @@ final class TransferDisplay: Sendable {
         }
         throw MartletError(
             summary.objects > 0 ? .partlyDone : .failed,
-            "\(failures.count) could not be copied; first error: \(first.message)")
+            "\(failures.count) of the objects could not be copied; first error: \(first.message)")
     }
 
     private func json(_ state: TransferProgress.State, _ seconds: Double) -> JSON {

@@ -1,4 +1,4 @@
-// The words of the command line, as the parser gets them.
+// Prepares the command line for the parser.
 
 import ArgumentParser
 import Base
@@ -6,8 +6,8 @@ import Glibc
 import MartletKit
 
 enum Arguments {
-    /// All but the program's name. Bytes that are no UTF-8 are kept (Base/NameText), which
-    /// Swift's own list does not do.
+    /// The arguments. Unlike `CommandLine.arguments`, this preserves bytes that are not valid UTF-8
+    /// (Base/NameText).
     static let given: [String] = (0..<Int(CommandLine.argc)).compactMap { index in
         CommandLine.unsafeArgv[index].map { word in
             Array(UnsafeRawBufferPointer(start: word, count: strlen(word))).text
@@ -19,11 +19,11 @@ enum Arguments {
         "-h", "--help", "-help", "--version", "--generate-completion-script",
         "--experimental-dump-help", "--help-hidden", "-help-hidden",
     ]
-    /// Options of most commands that have a value.
+    /// Common options that take a value.
     private static let valued = ["--cell", "--key", "--deadline"]
 
-    /// Puts options that come before the command behind it, and the value of an option that looks
-    /// like one itself, `--deadline -1`, to its option.
+    /// Moves options that precede the command behind it, and joins an option with a value that
+    /// looks like an option, as in `--deadline -1`.
     static func arranged(
         _ words: [String], for root: any ParsableCommand.Type
     ) -> [String] {

@@ -1,4 +1,4 @@
-// Which cell a command talks to, and how long it waits.
+// The options that select a cell and set the request timeout.
 
 import ArgumentParser
 import Base
@@ -12,25 +12,25 @@ import Wire
 struct CellOptions: ParsableArguments {
     @Option(
         help: """
-            The cell: a folder made by `up`, HOST[:PORT],…, or the NAME of a file in /etc/martlet. \
-            Also from MARTLET_CELL.
+            The cell: a folder created by `up`, HOST[:PORT],…, or the NAME of a configuration \
+            file (see `martlet config`). Defaults to MARTLET_CELL.
             """)
     var cell: String?
-    @Option(help: "The key file; a folder has the cell's own. Also from MARTLET_KEY.")
+    @Option(help: "The key file; a cell folder contains one. Defaults to MARTLET_KEY.")
     var key: String?
-    @Option(help: "Give up after so many seconds without an answer.")
+    @Option(help: "Timeout for each request to the cell, in seconds.")
     var deadline: Double = Limits.commandDeadline.seconds
 
     func validate() throws { try Self.check(deadline: deadline) }
     static func check(deadline: Double) throws {
         if !(deadline > 0 && deadline < 1e9) {
-            throw ValidationError("--deadline must be a number of seconds above 0")
+            throw ValidationError("--deadline must be a positive number of seconds")
         }
     }
 
     var interval: Interval { Interval(nanoseconds: Int64(deadline * 1e9)) }
 
-    /// Connects, within the deadline. `forFiles`: a client's own key is enough for the command.
+    /// Connects within the deadline. With `forFiles`, a client key is sufficient.
     func connect(_ label: String, forFiles: Bool = false) throws(MartletError) -> FileSystem {
         let address = try address()
         try address.resolveHosts(within: interval)
@@ -62,19 +62,20 @@ struct CellOptions: ParsableArguments {
         }
     }
 
-    /// The cell that is meant, for its operator.
+    /// The selected cell. Fails unless the key is the cell key.
     func target() throws(MartletError) -> CellTarget {
         let address = try address()
         let target = try address.target()
         guard target.keys.current.grant == nil else {
             throw MartletError(
                 .denied,
-                "\(address.keyPath) is a client's key, for files only: this needs the cell's")
+                "\(address.keyPath) is a client key, which gives access to files only; "
+                    + "this command needs the cell's key")
         }
         return target
     }
 
-    /// Its folder, if it has one.
+    /// The folder of the selected cell, if it has one.
     func folder() throws(MartletError) -> CellFolder? {
         if case .folder(let folder, _) = try address() { folder } else { nil }
     }
@@ -83,14 +84,14 @@ struct CellOptions: ParsableArguments {
         guard let choice = try choice() else {
             throw MartletError(
                 .usage,
-                "which cell? Give --cell CELL, or set MARTLET_CELL=CELL "
-                    + "(a folder made by `martlet up`, or HOST[:PORT],… with --key FILE), or name "
-                    + "one in /etc/martlet (martlet config --help)")
+                "no cell is selected. Use --cell CELL or set MARTLET_CELL=CELL, where CELL is a "
+                    + "folder created by `martlet up`, or HOST[:PORT],… with --key FILE. Or add a "
+                    + "configuration file to /etc/martlet (see `martlet config --help`)")
         }
         return choice.address
     }
 
-    /// What the command line, variables and files say; nil: nothing.
+    /// The cell that options, variables or configuration files select, if any.
     func choice() throws(MartletError) -> CellChoice? {
         if let cell { return try CellChoice(cell, from: "--cell", key: key) }
         if let cell = environmentVariable("MARTLET_CELL") {

@@ -1,4 +1,4 @@
-// `martlet config`: which cell commands talk to, and who says so.
+// `martlet config`: the selected cell, and the source of that setting.
 
 import ArgumentParser
 import MartletAdmin
@@ -6,10 +6,11 @@ import MartletKit
 
 struct ConfigCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "config", abstract: "Show which cell commands talk to, and who says so.",
+        commandName: "config", abstract: "Show the selected cell and the source of that setting.",
         discussion: """
-            NAME.conf in ~/.config/martlet or /etc/martlet names a cell: `cell = HOST,…` and \
-            `key = FILE`. Options go before variables, these before files.
+            A file NAME.conf in ~/.config/martlet or /etc/martlet describes a cell with the lines \
+            `cell = HOST,…` and `key = FILE`. Options override environment variables, which \
+            override these files.
             """)
 
     @OptionGroup var cell: CellOptions

@@ -35,10 +35,10 @@ extension MartletError {
     init(_ error: MountError) {
         switch error {
         case .notDirectory(let path):
-            let what = LocalFile.exists(path) ? "this is no directory" : "no such directory"
+            let what = LocalFile.exists(path) ? "not a directory" : "no such directory"
             self.init(.notFound, "\(path): \(what)")
         case .alreadyMounted(let path):
-            self.init(.refusedAsUnsafe, "\(path): a Martlet is mounted there already")
+            self.init(.refusedAsUnsafe, "\(path): a Martlet file system is mounted there already")
         case .system(let what, let code): self.init(errno: code, what)
         case .fuse(let text): self.init(.failed, text)
         }

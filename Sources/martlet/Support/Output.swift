@@ -1,10 +1,10 @@
 // Standard output and standard error.
 //
 // Invariants:
-//  1. What can't be written ends the command: as cat(1) ends, by SIGPIPE, where nobody reads any
-//     more, else with the reason and an exit code that is not success.
-//  2. Names are the bytes that they are in pipes and files; on a terminal nothing of them moves the
-//     cursor or ends a line.
+//  1. A failed write ends the command. If the reader has gone, it ends by SIGPIPE like cat(1);
+//     otherwise it prints the reason and exits with an error code.
+//  2. Pipes and files receive names byte for byte. On a terminal, control characters in names are
+//     escaped.
 
 import Base
 import Glibc
@@ -13,11 +13,11 @@ import Synchronization
 
 enum StandardOutput {
     static let isTerminal = isatty(1) == 1
-    /// How the command ends when its output can't be written.
+    /// The exit code to use if the output cannot be written.
     static let failure = Atomic<Int32>(ExitStatus.failed.rawValue)
 
-    /// Descriptors 0 to 2 are taken, so that no file or socket becomes one of them and gets what
-    /// is printed. Those that were closed fail as they did before.
+    /// Occupies closed descriptors 0 to 2, so that no file or socket takes their place and receives
+    /// output. Using them still fails, because they are opened in the wrong direction.
     static func keepStandardDescriptors() {
         for file in 0...2 as ClosedRange<Int32> where fcntl(file, F_GETFD) < 0 {
             _ = open("/dev/null", file == 0 ? O_WRONLY : O_RDONLY)
@@ -44,7 +44,7 @@ enum StandardOutput {
     }
 }
 
-/// Prints results. Takes the place of Swift's own function, which tells nobody what went wrong.
+/// Prints a result. Shadows Swift's `print`, which ignores write errors.
 func print(_ text: String) {
     let bytes = StandardOutput.isTerminal ? Array(text.printable.utf8) : text.pathBytes
     (bytes + [UInt8(ascii: "\n")]).withUnsafeBytes { line in

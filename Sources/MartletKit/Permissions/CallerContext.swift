@@ -7,7 +7,7 @@ import Base
 import Client
 
 /// A file system, and the user for whom it is used.
-struct Caller: Sendable {
+struct CallerContext: Sendable {
     /// The most symbolic links that one path may traverse, as on Linux.
     static let linksPerPath = 40
 
@@ -33,7 +33,7 @@ struct Caller: Sendable {
         if object.user == credentials.user {
             return Rights(mode: object.mode >> 6).contains(wanted)
         }
-        // With an ACL, the group bits of the mode are its mask. Linux ignores the ACL if they are 0.
+        // With an ACL, the group bits are its mask. Linux ignores the ACL if they are 0.
         let groupRights = Rights(mode: object.mode >> 3)
         var groups = [(id: object.group, rights: groupRights)]
         if !groupRights.isEmpty, let entries = try accessList(of: object) {
