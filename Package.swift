@@ -53,7 +53,10 @@ func tests(
 
 let package = Package(
     name: "martlet",
-    products: [.executable(name: "martlet", targets: ["martlet"])],
+    products: [
+        .executable(name: "martlet", targets: ["martlet"]),
+        .library(name: "MartletKit", targets: ["MartletKit"]),
+    ],
     dependencies: [
         // Warnings are errors here, so a deprecation in a later minor release would stop the build.
         // Sources/Transport/SharedBytes.swift uses what only this minor release is known to have.
@@ -120,6 +123,7 @@ let package = Package(
         tests("ExplorationTests", "Base", "Exploration"),
         program("explore", "Base", "Exploration", path: "tools/explore"),
         program("workload", "Base", path: "tools/workload"),
+        program("reconnect", "MartletKit", path: "tools/reconnect"),
         program("lossyfs", "CFuse", path: "tools/lossyfs"),
         program(
             "bench", "Base", "Namespace", "Store", "Storage", "Transport", "Client", "Wire", log,
@@ -141,6 +145,6 @@ let package = Package(
             settings: unoptimized),
         tests("MountTests", "Base", "Mount"),
         tests("ChunkServerTests", "Base", "Replication", "Store", "Wire", "Node", "ChunkServer"),
-        tests("ClusterTests", "Base", settings: unoptimized),
+        tests("ClusterTests", "Base", "MartletKit", settings: unoptimized),
     ]
 )

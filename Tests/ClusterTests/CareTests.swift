@@ -190,7 +190,7 @@ import Testing
             try run([Cell.program, "umount", point])
             try writeFile(folder + "/work.conf", Array("cell = a\nkye = b\n".utf8))
             let typo = try attempt("status")
-            #expect(typo.status == 2 && typo.errors.contains("line 2: there is no setting 'kye'"))
+            #expect(typo.status == 2 && typo.errors.contains("line 2: unknown setting 'kye'"))
             #expect(typo.errors.contains("Did you mean 'key'?"))
         }
     }

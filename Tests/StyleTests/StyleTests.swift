@@ -9,7 +9,7 @@ private let pureModules: Set<String> = [
 ]
 /// Who may speak to the system directly.
 private let systemModules: Set<String> = [
-    "Storage", "Transport", "Node", "Client", "Mount", "martlet",
+    "Storage", "Transport", "Node", "Client", "Mount", "MartletKit", "MartletAdmin", "martlet",
 ]
 
 private func isPure(_ file: TextFile) -> Bool {
@@ -111,7 +111,7 @@ func functionLengths() {
     let start =
         #/
         ^(\ *)(?:@[\w()]+\ )*
-        (?:(?:package|private|fileprivate|internal|static|mutating|nonmutating|consuming|borrowing
+        (?:(?:public|package|private|fileprivate|internal|static|mutating|nonmutating|consuming|borrowing
         |override|final|convenience|required|isolated|nonisolated|prefix|infix|postfix)\ )*
         (?:func|init|deinit|subscript)\b
         /#
@@ -193,11 +193,9 @@ func rules() {
     expectNone(violations)
 }
 
-@Test("Nothing is public, and tests see what other modules see")
+@Test("Only MartletKit is public, and tests see what other modules see")
 func nothingPublic() {
-    expectNone(
-        places(Repository.swift) {
-            $0.contains(/^\s*(?:public|open)\s+(?:final\s+)?[a-z]+\s/)
-                || $0.contains(/@testable\simport/)
-        })
+    let others = Repository.swift.filter { !$0.path.hasPrefix("Sources/MartletKit/") }
+    expectNone(places(others) { $0.contains(/^\s*(?:public|open)\s+(?:final\s+)?[a-z]+\s/) })
+    expectNone(places(Repository.swift) { $0.contains(/@testable\simport/) })
 }
