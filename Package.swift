@@ -53,7 +53,10 @@ func tests(
 
 let package = Package(
     name: "martlet",
-    products: [.executable(name: "martlet", targets: ["martlet"])],
+    products: [
+        .executable(name: "martlet", targets: ["martlet"]),
+        .library(name: "MartletKit", targets: ["MartletKit"]),
+    ],
     dependencies: [
         // Warnings are errors here, so a deprecation in a later minor release would stop the build.
         // Sources/Transport/SharedBytes.swift uses what only this minor release is known to have.
@@ -93,8 +96,11 @@ let package = Package(
             log),
         module("Client", "Base", "Namespace", "Caching", "Blocks", "Wire", "Transport", log),
         module("Mount", "Base", "Wire", "Transport", "Client", "CFuse", log),
+        module("MartletKit", "Base", "Wire", "Transport", "Client", log),
+        module("MartletAdmin", "Base", "MartletKit"),
         program(
-            "martlet", "Base", "Placement", "Store", "Master", "ChunkServer", "Client", "Mount",
+            "martlet", "MartletKit", "MartletAdmin", "Base", "Placement", "Store", "Master",
+            "ChunkServer", "Client", "Mount",
             "Transport", "Wire", "Node", log, arguments, path: "Sources/martlet",
             files: ["Page/index.html", "Page/page.css", "Page/page.js"], settings: unoptimized),
         tests("StyleTests", "Base", "Wire"),
@@ -117,6 +123,7 @@ let package = Package(
         tests("ExplorationTests", "Base", "Exploration"),
         program("explore", "Base", "Exploration", path: "tools/explore"),
         program("workload", "Base", path: "tools/workload"),
+        program("reconnect", "MartletKit", path: "tools/reconnect"),
         program("lossyfs", "CFuse", path: "tools/lossyfs"),
         program(
             "bench", "Base", "Namespace", "Store", "Storage", "Transport", "Client", "Wire", log,
@@ -138,7 +145,7 @@ let package = Package(
             settings: unoptimized),
         tests("MountTests", "Base", "Mount"),
         tests("ChunkServerTests", "Base", "Replication", "Store", "Wire", "Node", "ChunkServer"),
-        tests("ClusterTests", "Base", settings: unoptimized),
+        tests("ClusterTests", "Base", "MartletKit", settings: unoptimized),
     ]
 )
 

@@ -1,0 +1,165 @@
+// Key files have one line per key. During a key rotation there are two. The old key comes first,
+// because older releases read only the first line.
+//
+//   KEY CELL [tls] [client=GRANT authority=POINT]
+//
+//   KEY      64 hexadecimal digits
+//   CELL     the id of the cell, 32 of them; it may be missing where cell.json tells it
+//   tls      from other hosts it opens nothing without TLS
+//   client   a client's own key: its number, and the public key of the cell's authority
+//
+// Invariant: a running process keeps its keys if the file becomes invalid.
+
+package import Base
+import Glibc
+import Logging
+import Synchronization
+package import Transport
+package import Wire
+
+package struct KeyFile: Sendable {
+    private static let hasWarned = Atomic<Bool>(false)
+
+    /// At least one, the newest first.
+    package let keys: [CellKey]
+    package let cell: CellID?
+    /// The ID of a client key; nil for the cell key.
+    package var grant: UInt64? { keys[0].grant?.id }
+
+    package init(_ keys: [CellKey], of cell: CellID?) {
+        self.keys = keys
+        self.cell = cell
+    }
+
+    package init(reading path: String) throws(MartletError) {
+        let kind = "cell key (`martlet init` creates one)"
+        try self.init(try TextFile(reading: path, as: kind), from: path)
+        guard let mode = LocalFile.status(path)?.st_mode, mode & S_IFMT == S_IFREG,
+            mode & 0o044 != 0, !Self.hasWarned.exchange(true, ordering: .relaxed)
+        else { return }
+        let danger =
+            grant == nil
+            ? "the cell's key, which gives full access to all data" : "this client key"
+        Warnings.report("other users can read \(danger); run chmod 600 \(path.shellQuoted)")
+    }
+
+    /// `source` names the file in messages. Unknown words are ignored as notes.
+    package init(_ file: TextFile, from source: String) throws(MartletError) {
+        func wrong(_ what: String) -> MartletError { .init(.denied, "\(source) contains \(what)") }
+        var keys: [CellKey] = []
+        var cells: Set<CellID> = []
+        for line in file.lines {
+            let words = line.content.split(whereSeparator: \.isWhitespace)
+            cells.formUnion(words.prefix(2).compactMap { CellID(hexadecimal: $0) })
+            guard var key = CellKey(hexadecimal: words[0]) else {
+                // A damaged new key must not pass for a note.
+                guard keys.isEmpty || words[0].count(where: \.isHexDigit) > 40 else { continue }
+                throw wrong("no key in line \(line.number): a key has 64 hexadecimal digits")
+            }
+            func value(_ name: String) -> Substring? {
+                words.first { $0.hasPrefix(name) }?.dropFirst(name.count)
+            }
+            key.isSecure = words.contains("tls")
+            if let client = value("client=") {
+                guard let id = UInt64(client, radix: 16), id != 0,
+                    let point = value("authority=").flatMap({ [UInt8](hexadecimal: $0) }),
+                    point.count == 65
+                else { throw wrong("only a part of a client key; copy the file again") }
+                key.grant = CellKey.Grant(id: id, authority: point)
+            }
+            keys.insert(key, at: 0)
+        }
+        guard !keys.isEmpty else { throw wrong("no key (64 hexadecimal digits)") }
+        guard cells.count < 2, keys.count <= Hello.mostKeys,
+            keys.allSatisfy({ $0.grant?.id == keys[0].grant?.id })
+        else { throw wrong("unrelated keys; put each in its own file") }
+        self.init(keys, of: cells.first)
+    }
+
+    package var text: String {
+        keys.reversed().map { key in
+            var words = [key.bytes.hexadecimal] + (cell.map { ["\($0)"] } ?? [])
+            if key.isSecure { words.append("tls") }
+            if let grant = key.grant {
+                words.append("client=\(String(grant.id, radix: 16))")
+                words.append("authority=\(grant.authority.hexadecimal)")
+            }
+            return words.joined(separator: " ") + "\n"
+        }.joined()
+    }
+
+    /// Writes a new file with mode 0600. A replaced file keeps its owner and group access, because
+    /// services run as another user than the operator.
+    package func write(to path: String, owner: LocalFile.Owner? = nil) throws(MartletError) {
+        let old = LocalFile.status(path)
+        try LocalFile.write(
+            Array(text.utf8), to: path, mode: (old?.st_mode ?? 0o600) & 0o660,
+            owner: old.map { ($0.st_uid, $0.st_gid) } ?? owner)
+    }
+    /// Creates the key file of a new cell.
+    package static func make(at path: String, cell: CellID) throws(MartletError) {
+        try KeyFile([.fresh()], of: cell).write(to: path)
+    }
+
+    /// Reloads the key file every second for the life of the process. A server accepts only the
+    /// next step of a rotation, because any other key would lock it out.
+    package static func follow(
+        _ path: String, _ ring: KeyRing, of cell: CellID, isServer: Bool = false
+    ) {
+        _ = follow(path, ring, of: cell, isServer: isServer) {
+            sleep(1)
+            return true
+        }
+    }
+
+    /// Reloads the file after each `pause`, until that returns false.
+    static func follow(
+        _ path: String, _ ring: KeyRing, of cell: CellID, isServer: Bool = false,
+        while pause: @escaping @Sendable () -> Bool
+    ) -> ThreadGroup {
+        // Symbolic links stay unresolved, because their targets may change.
+        let path = path.hasPrefix("/") ? path : LocalFile.absolute(".") + "/" + path
+        let log = Logger(label: "keys")
+        return ThreadGroup(count: 1) {
+            var reported: String?
+            while pause() {
+                // A pipe cannot be read twice.
+                guard LocalFile.status(path).map({ $0.st_mode & S_IFMT }) == S_IFREG else {
+                    continue
+                }
+                do throws(MartletError) {
+                    let file = try KeyFile(reading: path)
+                    guard file.keys != ring.all else {
+                        reported = nil
+                        continue
+                    }
+                    guard file.cell ?? cell == cell, file.grant == ring.current.grant?.id else {
+                        throw MartletError(.denied, "\(path) now belongs to another cell or client")
+                    }
+                    guard !isServer || file.keys.contains(where: ring.all.contains) else {
+                        throw MartletError(
+                            .denied, "\(path) has none of the current keys; restart to use it")
+                    }
+                    ring.replace(with: file.keys)
+                    let which = file.keys.count > 1 ? "the new and the old key are" : "its key is"
+                    log.notice("\(path) has changed: \(which) in use")
+                } catch {
+                    if reported != error.message {
+                        log.error("the key file was not reloaded: \(error.message)")
+                    }
+                    reported = error.message
+                }
+            }
+        }
+    }
+}
+
+extension CellKey {
+    /// A new random key, for a cell that uses TLS.
+    package static func fresh() -> CellKey {
+        guard let key = CellKey(bytes: randomBytes(32), isSecure: true) else {
+            preconditionFailure("a key has 32 bytes")
+        }
+        return key
+    }
+}

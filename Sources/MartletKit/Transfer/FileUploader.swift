@@ -1,0 +1,278 @@
+// The upload of one file.
+//
+//   open, read ─► temporary name ─► flushed ─► read back ─► times, mode ─► renamed
+//
+// Invariants:
+//  1. The copy has a unique temporary name until it is complete and verified. A failure removes it.
+//     Of several uploads to one name, the last to complete wins.
+//  2. The source is read to its end, whatever its size was when it was opened. If it changes during
+//     the upload, the copy keeps the old time, so the next upload repeats it.
+
+import Base
+import Client
+import Glibc
+import Synchronization
+
+/// The copy of each uploaded file, for its additional hard links.
+final class Uploaded: Sendable {
+    struct Copy {
+        var inode: InodeID
+        let place: RemotePlace
+    }
+    private let copies = Mutex<[FileKey: Copy]>([:])
+    func set(_ key: FileKey, _ copy: Copy) { copies.withLock { $0[key] = copy } }
+    func copy(of key: FileKey) -> Copy? { copies.withLock { $0[key] } }
+}
+
+extension Timestamp {
+    /// Clamps the time to the range of 64-bit nanoseconds.
+    init(_ time: timespec) {
+        let bound = Int(Int64.max / 1_000_000_000) - 1
+        let seconds = Int64(max(-bound, min(bound, time.tv_sec)))
+        self.init(nanoseconds: seconds * 1_000_000_000 + Int64(time.tv_nsec))
+    }
+}
+
+/// Uploads files. Several threads use it at once.
+struct FileUploader: Sendable {
+    let caller: CallerContext
+    let options: TransferOptions
+    let progress: TransferProgress
+    private var fileSystem: FileSystem { caller.fileSystem }
+    private static let step = 1 << 20
+
+    /// The owner of a copy. Root preserves the local owner; other users own their copies.
+    func owner(_ status: stat) -> (user: UInt32, group: UInt32) {
+        let credentials = caller.credentials
+        return credentials.user == 0
+            ? (status.st_uid, status.st_gid) : (credentials.user, credentials.group)
+    }
+
+    /// The local attributes that a copy preserves.
+    func changes(for status: stat) -> AttributeChanges {
+        var changes = AttributeChanges()
+        if status.st_mode & S_IFMT != S_IFLNK { changes.mode = UInt16(status.st_mode & 0o7777) }
+        (changes.user, changes.group) = owner(status)
+        changes.accessed = .at(Timestamp(status.st_atim))
+        changes.modified = .at(Timestamp(status.st_mtim))
+        return changes
+    }
+
+    /// Copies the content of a file, pipe or device unless it is unchanged. Returns the copy's
+    /// inode.
+    func copy(_ source: LocalSource, to place: RemotePlace) throws(MartletError) -> InodeID {
+        let file = try source.open()
+        defer { close(file) }
+        var status = stat()
+        guard fstat(file, &status) == 0 else { throw MartletError(errno: errno, source.name) }
+        let isFile = status.st_mode & S_IFMT == S_IFREG && source.descriptor == nil
+        guard !isFile || UInt64(status.st_size) <= Limits.fileSize else {
+            throw MartletError(
+                .failed, "\(source.name): exceeds the maximum file size (\(Limits.fileSize) bytes)")
+        }
+        if let existing = place.existing {
+            try Self.check(existing, place.name)
+            if isFile, options.skipUnchanged, caller.owns(existing), isSame(existing, status) {
+                try skip(existing, status, source.name)
+                return existing.inode
+            }
+        }
+        let temporary = TemporaryName.next()
+        let reader = ContentReader(
+            file: file, name: source.name, size: isFile ? UInt64(status.st_size) : 0,
+            progress: progress)
+        let inode = try store(reader, in: place.parent, temporary)
+        do throws(FileError) {
+            _ = try fileSystem.setAttributes(
+                inode, isFile ? changes(for: status) : newFile, size: nil,
+                progress.cancellation)
+            try fileSystem.rename(
+                place.parent, temporary, place.parent, place.name, flags: [], progress.cancellation)
+        } catch {
+            try? fileSystem.unlink(place.parent, temporary)
+            throw MartletError(file: error, "cannot upload \(source.name)")
+        }
+        progress.count(.file)
+        if isFile { warnOfChange(file, status, source.name) }
+        return inode
+    }
+
+    /// Refuses to replace a directory or a special file.
+    private static func check(
+        _ existing: Attributes, _ name: [UInt8]
+    ) throws(MartletError) {
+        switch existing.kind {
+        case .file, .symlink: return
+        case .directory: throw MartletError(file: .isDirectory, "\(name.name) in the cell")
+        case .fifo, .socket, .characterDevice, .blockDevice:
+            throw MartletError(
+                .refusedAsUnsafe,
+                "\(name.name) in the cell is not a regular file (\(existing.kind)); "
+                    + "remove it with `martlet rm` first")
+        }
+    }
+
+    /// The attributes of a copy whose source is a pipe or a device.
+    private var newFile: AttributeChanges {
+        var changes = AttributeChanges()
+        changes.mode = options.streamMode
+        return changes
+    }
+
+    private func warnOfChange(_ file: Int32, _ status: stat, _ name: String) {
+        var now = stat()
+        guard fstat(file, &now) == 0,
+            now.st_size != status.st_size || Timestamp(now.st_mtim) != Timestamp(status.st_mtim)
+        else { return }
+        Warnings.report("\(name) changed during the upload; upload it again")
+    }
+
+    private func isSame(_ existing: Attributes, _ status: stat) -> Bool {
+        existing.kind == .file && existing.size == UInt64(status.st_size)
+            && existing.modified == Timestamp(status.st_mtim)
+    }
+
+    private func skip(
+        _ existing: Attributes, _ status: stat, _ name: String
+    ) throws(MartletError) {
+        let wanted = changes(for: status)
+        if existing.mode != wanted.mode || existing.user != wanted.user
+            || existing.group != wanted.group
+        {
+            _ = try attempt("cannot update the copy of \(name)") { () throws(FileError) in
+                try fileSystem.setAttributes(
+                    existing.inode, wanted, size: nil, progress.cancellation)
+            }
+        }
+        progress.count(.skipped, bytesSkipped: UInt64(status.st_size))
+    }
+
+    /// Writes the content under a temporary name, and reads it back.
+    private func store(
+        _ reader: ContentReader, in parent: InodeID, _ name: [UInt8]
+    ) throws(MartletError) -> InodeID {
+        let (remote, _) = try attempt("cannot upload \(reader.name)") { () throws(FileError) in
+            try fileSystem.create(
+                parent, name, mode: 0o600, user: caller.credentials.user,
+                group: caller.credentials.group, exclusive: true,
+                options: OpenOptions(read: true, write: true), progress.cancellation)
+        }
+        defer { fileSystem.release(remote) }
+        let buffer = UnsafeMutableRawBufferPointer.allocate(byteCount: Self.step, alignment: 4_096)
+        defer { buffer.deallocate() }
+        do throws(MartletError) {
+            var reader = reader
+            let extents = try send(&reader, to: remote, buffer)
+            try attempt("cannot upload \(reader.name)") { () throws(FileError) in
+                try fileSystem.flush(remote, progress.cancellation)
+                if (extents.last?.end ?? 0) < reader.offset {
+                    _ = try fileSystem.setAttributes(
+                        remote.inode, AttributeChanges(), size: reader.offset, progress.cancellation
+                    )
+                }
+            }
+            if options.verify { try check(extents, reader.name, remote, buffer) }
+        } catch {
+            try? fileSystem.unlink(parent, name)
+            throw error
+        }
+        return remote.inode
+    }
+
+    /// Sends the content without its holes.
+    private func send(
+        _ reader: inout ContentReader, to remote: OpenFile, _ buffer: UnsafeMutableRawBufferPointer
+    ) throws(MartletError) -> [ChecksummedRange] {
+        var extents: [ChecksummedRange] = []
+        while true {
+            let count = try reader.next(buffer)
+            if count == 0 { return extents }
+            let position = reader.offset - UInt64(count)
+            let bytes = UnsafeRawBufferPointer(rebasing: buffer[..<count])
+            try attempt("cannot upload \(reader.name)") { () throws(FileError) in
+                try fileSystem.write(remote, at: position, bytes, progress.cancellation)
+            }
+            if position != extents.last?.end { extents.append(ChecksummedRange(at: position)) }
+            extents[extents.count - 1].append(bytes)
+        }
+    }
+
+    /// Reads the sent ranges back and compares their checksums.
+    private func check(
+        _ extents: [ChecksummedRange], _ name: String, _ remote: OpenFile,
+        _ buffer: UnsafeMutableRawBufferPointer
+    ) throws(MartletError) {
+        for extent in extents {
+            var seen = ChecksummedRange(at: extent.offset)
+            while seen.length < extent.length {
+                let rest = Int(min(UInt64(buffer.count), extent.length - seen.length))
+                let room = UnsafeMutableRawBufferPointer(rebasing: buffer[..<rest])
+                let count = try attempt("cannot verify the copy of \(name)") {
+                    () throws(FileError) in
+                    try fileSystem.read(
+                        remote, at: seen.end, into: room, progress.cancellation)
+                }
+                if count == 0 { break }
+                seen.append(UnsafeRawBufferPointer(rebasing: room[..<count]))
+            }
+            guard seen == extent else {
+                throw MartletError(
+                    .failed,
+                    "\(name): verification failed: the cell returned other data than was written "
+                        + "(offset \(extent.offset), \(extent.length) bytes)")
+            }
+        }
+    }
+
+    /// Recreates a symbolic link, FIFO, socket or device node.
+    func copySpecial(
+        _ local: [UInt8], _ status: stat, to place: RemotePlace
+    ) throws(MartletError) {
+        let isSymlink = status.st_mode & S_IFMT == S_IFLNK
+        let target = isSymlink ? LocalFile.target(ofLink: local) : []
+        guard let target else { throw MartletError(errno: errno, local.name) }
+        let temporary = TemporaryName.next()
+        let isPresent = try attempt("cannot upload \(local.name)") { () throws(FileError) in
+            if let existing = place.existing, existing.kind == kind(of: status),
+                isSymlink ? try fileSystem.readLink(existing.inode) == target : true
+            {
+                return true
+            }
+            let isDevice = [.characterDevice, .blockDevice].contains(kind(of: status))
+            if isDevice, !caller.credentials.isPrivileged { throw .notPermitted }
+            let owner = owner(status)
+            let made =
+                isSymlink
+                ? try fileSystem.makeSymlink(
+                    place.parent, temporary, target: target, user: owner.user, group: owner.group,
+                    progress.cancellation)
+                : try fileSystem.makeNode(
+                    place.parent, temporary, kind: kind(of: status),
+                    mode: UInt16(status.st_mode & 0o7777), user: owner.user, group: owner.group,
+                    device: UInt32(truncatingIfNeeded: status.st_rdev), progress.cancellation)
+            do throws(FileError) {
+                _ = try fileSystem.setAttributes(
+                    made.inode, changes(for: status), size: nil, progress.cancellation)
+                try fileSystem.rename(
+                    place.parent, temporary, place.parent, place.name, flags: [],
+                    progress.cancellation)
+            } catch {
+                try? fileSystem.unlink(place.parent, temporary)
+                throw error
+            }
+            return false
+        }
+        progress.count(isPresent ? .skipped : .link)
+    }
+
+    private func kind(of status: stat) -> FileKind {
+        switch status.st_mode & S_IFMT {
+        case S_IFLNK: .symlink
+        case S_IFIFO: .fifo
+        case S_IFSOCK: .socket
+        case S_IFCHR: .characterDevice
+        case S_IFBLK: .blockDevice
+        default: .file
+        }
+    }
+}

@@ -1,0 +1,82 @@
+// `martlet du` and `martlet df`.
+
+import ArgumentParser
+import Base
+import Client
+import Glibc
+import MartletAdmin
+import MartletKit
+import Wire
+
+struct DiskUsage: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "du", abstract: "Show the total size of the files below each path.")
+
+    @Argument(help: "Absolute paths in the cell.")
+    var paths: [String] = ["/"]
+    @Flag(name: .short, help: "Print sizes in KiB, MiB and so on.")
+    var human = false
+    @Flag(help: "Print JSON.")
+    var json = false
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        let paths = try paths.map(RemotePath.init(_:))
+        let cell = try cell.open("du")
+        defer { cell.disconnect() }
+        var entries: [JSON] = []
+        for path in paths {
+            let sum = try cell.usage(of: path.argument)
+            entries.append(
+                .object([
+                    ("id", .string(path.text)), ("bytes", .unsigned(sum.bytes)),
+                    ("files", .unsigned(sum.files)), ("directories", .unsigned(sum.directories)),
+                ]))
+            let isHuman = human || isatty(1) == 1
+            if !json {
+                print("\(isHuman ? Amounts.human(sum.bytes) : "\(sum.bytes)")\t\(path.text.shown)")
+            }
+        }
+        if json {
+            let fields: [(String, JSON)] = [("schema", .integer(1)), ("paths", .array(entries))]
+            print(JSON.object(fields).encoded(indented: true))
+        }
+    }
+}
+
+struct DiskFree: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "df", abstract: "Show the capacity and the free space of the cell.")
+
+    @Flag(name: .short, help: "Print sizes in KiB, MiB and so on.")
+    var human = false
+    @Flag(help: "Print JSON.")
+    var json = false
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        let fileSystem = try cell.connect("df", forFiles: true)
+        defer { fileSystem.close() }
+        let found = try attempt("df") { () throws(FileError) in try fileSystem.statistics() }
+        let used = found.capacity - min(found.capacity, found.free)
+        if json {
+            let fields: [(String, JSON)] = [
+                ("schema", .integer(1)), ("capacity", .unsigned(found.capacity)),
+                ("used", .unsigned(used)), ("free", .unsigned(found.free)),
+                ("files", .unsigned(found.files)),
+            ]
+            return print(JSON.object(fields).encoded(indented: true))
+        }
+        func size(_ bytes: UInt64) -> String {
+            human || isatty(1) == 1 ? Amounts.human(bytes) : "\(bytes)"
+        }
+        let share =
+            found.capacity == 0
+            ? "-" : Amounts.decimal(100 * Double(used) / Double(found.capacity), places: 0) + "%"
+        print(
+            table([
+                ["CAPACITY", "USED", "FREE", "USE", "FILES"],
+                [size(found.capacity), size(used), size(found.free), share, "\(found.files)"],
+            ]))
+    }
+}

@@ -1,0 +1,41 @@
+// `martlet get`: files of the cell to the local file system.
+
+import ArgumentParser
+import Base
+import MartletKit
+
+struct Get: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "get", abstract: "Download files from the cell.",
+        discussion: """
+            A single source directory becomes LOCAL, or is merged with it. If LOCAL ends in a \
+            slash or there are several sources, they are copied into LOCAL. Modes, times, \
+            symbolic links and hard links are preserved, and runs of zeros become holes. Files \
+            with the same size and modification time are skipped, so an interrupted get can be \
+            repeated; a partly copied file starts over. `-` is standard output. Pipes and devices \
+            are written to, not replaced.
+            """)
+
+    @Argument(help: "Absolute paths in the cell, followed by the local target.")
+    var paths: [String]
+    @OptionGroup var transfer: TransferFlags
+    @OptionGroup var cell: CellOptions
+
+    func validate() throws {
+        if paths.count < 2 {
+            throw ValidationError("get needs one or more REMOTE sources and a LOCAL target")
+        }
+    }
+
+    mutating func run() throws {
+        let sources = try paths.dropLast().map(RemotePath.init(_:))
+        let target = try DownloadTarget(
+            paths[paths.count - 1].pathBytes, sources: sources.count, allowsStream: true)
+        let display = TransferDisplay(transfer)
+        try display.run(on: try cell.open("get")) { cell in
+            try cell.download(sources, to: target, transfer.options, display.progress)
+        }
+        // Standard output must carry nothing but the file.
+        try display.finish("got", toStandardError: target.stream != nil)
+    }
+}

@@ -1,0 +1,108 @@
+// The options that select a cell and set the request timeout.
+
+import ArgumentParser
+import Base
+import Client
+import Glibc
+import MartletKit
+import Transport
+import Wire
+
+/// The options of every command that talks to a cell.
+struct CellOptions: ParsableArguments {
+    @Option(
+        help: """
+            The cell: a folder created by `up`, HOST[:PORT],…, or the NAME of a configuration \
+            file (see `martlet config`). Defaults to MARTLET_CELL.
+            """)
+    var cell: String?
+    @Option(help: "The key file; a cell folder contains one. Defaults to MARTLET_KEY.")
+    var key: String?
+    @Option(help: "Timeout for each request to the cell, in seconds.")
+    var deadline: Double = Limits.commandDeadline.seconds
+
+    func validate() throws { try Self.check(deadline: deadline) }
+    static func check(deadline: Double) throws {
+        if !(deadline > 0 && deadline < 1e9) {
+            throw ValidationError("--deadline must be a positive number of seconds")
+        }
+    }
+
+    var interval: Interval { Interval(nanoseconds: Int64(deadline * 1e9)) }
+
+    /// Connects within the deadline. With `forFiles`, a client key is sufficient.
+    func connect(_ label: String, forFiles: Bool = false) throws(MartletError) -> FileSystem {
+        let address = try address()
+        try address.resolveHosts(within: interval)
+        let target = forFiles ? try address.target() : try target()
+        KeyFile.follow(address.keyPath, target.keys, of: target.cell)
+        return try Self.connect(
+            to: target,
+            ClientOptions(label: "martlet \(label)", deadline: interval))
+    }
+
+    /// Connects for a file command.
+    func open(_ label: String) throws(MartletError) -> Cell {
+        Cell(try connect(label, forFiles: true), as: .commandLine)
+    }
+
+    static func connect(
+        to target: CellTarget, retryingUntil end: Instant = .zero, _ options: ClientOptions
+    ) throws(MartletError) -> FileSystem {
+        signal(SIGPIPE, SIG_IGN)
+        let fileSystem = FileSystem(target: target, options: options)
+        while true {
+            do throws(ClientError) {
+                try fileSystem.connect()
+                return fileSystem
+            } catch {
+                if case .unreachable = error, Clock.now < end { continue }
+                throw MartletError(error, of: target)
+            }
+        }
+    }
+
+    /// The selected cell. Fails unless the key is the cell key.
+    func target() throws(MartletError) -> CellTarget {
+        let address = try address()
+        let target = try address.target()
+        guard target.keys.current.grant == nil else {
+            throw MartletError(
+                .denied,
+                "\(address.keyPath) is a client key, which gives access to files only; "
+                    + "this command needs the cell's key")
+        }
+        return target
+    }
+
+    /// The folder of the selected cell, if it has one.
+    func folder() throws(MartletError) -> CellFolder? {
+        if case .folder(let folder, _) = try address() { folder } else { nil }
+    }
+
+    func address() throws(MartletError) -> CellAddress {
+        guard let choice = try choice() else {
+            throw MartletError(
+                .usage,
+                "no cell is selected. Use --cell CELL or set MARTLET_CELL=CELL, where CELL is a "
+                    + "folder created by `martlet up`, or HOST[:PORT],… with --key FILE. Or add a "
+                    + "configuration file to /etc/martlet (see `martlet config --help`)")
+        }
+        return choice.address
+    }
+
+    /// The cell that options, variables or configuration files select, if any.
+    func choice() throws(MartletError) -> CellChoice? {
+        if let cell { return try CellChoice(cell, from: "--cell", key: key) }
+        if let cell = environmentVariable("MARTLET_CELL") {
+            return try CellChoice(cell, from: "MARTLET_CELL", key: key)
+        }
+        return try CellFile.usual().map { (file) throws(MartletError) in
+            try CellChoice(file, key: key)
+        }
+    }
+
+    /// The key file that --key or MARTLET_KEY names.
+    static func keyPath(_ given: String?) -> String? { given ?? environmentVariable("MARTLET_KEY") }
+
+}
