@@ -4,7 +4,7 @@
 //  1. Members are in ascending order; ids are never given twice (S8): a new one is above `lastID`.
 //  2. At most one member is a learner; it becomes a voter, or leaves, before anything else changes.
 
-/// One master.
+/// A master of the cell. One that is named on a command line is a voter whose disk is not known.
 package struct MasterMember: Hashable, Sendable {
     package var id: MasterID
     package var address: PeerAddress
