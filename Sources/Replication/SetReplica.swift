@@ -115,7 +115,7 @@ package struct SetReplica: Hashable, Sendable {
     var appended = Fifo<Append>()
     var unplaced = 0
 
-    var peers: [Peer] = []
+    var peers: [ReplicaProgress] = []
     var window = RecordWindow()
     /// Records from the disk that members lack.
     var loaded: [RecordNumber: Record] = [:]

@@ -106,7 +106,7 @@ struct LearnerPace: Hashable, Sendable {
 
 extension SetReplica {
     /// Bytes that may be on their way to a member. A member gets what writers wait for besides.
-    func mostUnderWay(to peer: Peer) -> Int {
+    func mostUnderWay(to peer: ReplicaProgress) -> Int {
         let isUrgent = configuration?.members.count == 1 || !hasEnoughMembers
         return peer.isVoter || isUrgent ? LearnerPace.most : peer.pace.window(now: now)
     }

@@ -23,7 +23,8 @@ extension SetReplica {
         peers.removeAll { $0.isLearner }
         drops = []
         peers.append(
-            Peer(disk: learner, isLearner: true, pace: LearnerPace(since: now), heard: now))
+            ReplicaProgress(
+                disk: learner, isLearner: true, pace: LearnerPace(since: now), heard: now))
         askLearner(peers.count - 1)
     }
 
@@ -38,10 +39,10 @@ extension SetReplica {
     }
 
     /// It did not say what it has, or is silent since: its process may be a new one.
-    func isLost(_ peer: Peer) -> Bool { peer.state == nil || isSilent(peer) }
+    func isLost(_ peer: ReplicaProgress) -> Bool { peer.state == nil || isSilent(peer) }
 
     /// It owes an answer, and several beacons brought none (C7).
-    private func isSilent(_ peer: Peer) -> Bool {
+    private func isSilent(_ peer: ReplicaProgress) -> Bool {
         let owes: Bool
         switch phase {
         case .asking: owes = peer.state == nil

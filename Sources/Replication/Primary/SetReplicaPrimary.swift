@@ -3,7 +3,7 @@
 package import Base
 
 /// What the primary knows of another member, or of its learner, in the epoch it promised.
-struct Peer: Hashable, Sendable {
+struct ReplicaProgress: Hashable, Sendable {
     let disk: DiskID
     /// It is being filled and is no member (C9).
     var isLearner = false
@@ -47,7 +47,7 @@ struct Peer: Hashable, Sendable {
 extension SetReplica {
     /// A new epoch with this replica as primary: hears every member first.
     mutating func ask(_ next: SetConfiguration) {
-        peers = next.backups.map { Peer(disk: $0, heard: now) }
+        peers = next.backups.map { ReplicaProgress(disk: $0, heard: now) }
         phase = .asking
         servesFrom = now
         ownDelay = AnswerDelay()
@@ -91,7 +91,7 @@ extension SetReplica {
     }
 
     /// The last record of a member that no start kills which it has not seen.
-    private func live(_ peer: Peer) -> RecordNumber {
+    private func live(_ peer: ReplicaProgress) -> RecordNumber {
         guard let state = peer.state else { return .none }
         return starts.reduce(state.durable) { last, start in
             start.configuration.epoch > state.adopted ? min(last, start.keepThrough) : last
