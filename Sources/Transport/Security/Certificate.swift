@@ -1,62 +1,69 @@
-// Certificates of the cell's own authority, by libcrypto. The authority is a number made of the
-// cell's key: each server knows it without being told, and makes a certificate for itself when it
-// needs one.
+// Certificates of the cell's certificate authority, built with libcrypto. The authority's private
+// key is derived from the cell key, so each server issues its own certificate when it needs one.
 
 import Base
 import CCrypto
 import Glibc
 package import Wire
 
-/// A key pair on P-256, or its public half.
+/// A key pair on P-256, or only its public key.
 final class KeyPair {
     fileprivate let raw: OpaquePointer
-    /// Empty where only the public half is known.
-    private let number: [UInt8]
+    /// The public key: an uncompressed point of 65 bytes.
+    let point: [UInt8]
 
-    private init(_ raw: OpaquePointer, number: [UInt8] = []) {
-        self.raw = raw
-        self.number = number
+    /// Nil if `point` is not on the curve. `scalar` is the private key, if it is known.
+    init?(point: [UInt8], scalar: OpaquePointer? = nil) {
+        guard point.count == 65 else { return nil }
+        let builder = OSSL_PARAM_BLD_new()
+        let context = EVP_PKEY_CTX_new_id(EVP_PKEY_EC, nil)
+        // libcrypto keeps pointers to the names, and until `to_param` to the values.
+        let names = ["group", "pub", "priv"].map { (name: String) in strdup(name) }
+        defer {
+            for name in names { free(name) }
+            EVP_PKEY_CTX_free(context)
+            OSSL_PARAM_BLD_free(builder)
+        }
+        let parameters = point.withUnsafeBytes { point in
+            let curve = OBJ_nid2sn(NID_X9_62_prime256v1)
+            let isComplete =
+                OSSL_PARAM_BLD_push_utf8_string(builder, names[0], curve, 0) == 1
+                && OSSL_PARAM_BLD_push_octet_string(builder, names[1], point.baseAddress, 65) == 1
+                && (scalar == nil || OSSL_PARAM_BLD_push_BN(builder, names[2], scalar) == 1)
+            return isComplete ? OSSL_PARAM_BLD_to_param(builder) : nil
+        }
+        guard let parameters else { return nil }
+        defer { OSSL_PARAM_free(parameters) }
+        var key: OpaquePointer?
+        guard EVP_PKEY_fromdata_init(context) == 1,
+            EVP_PKEY_fromdata(context, &key, martlet_key_pair_selection, parameters) == 1, let key
+        else { return nil }
+        (raw, self.point) = (key, point)
     }
     deinit { EVP_PKEY_free(raw) }
 
-    /// RFC 5915, and RFC 5480 for the public half alone: what comes before the number, the curve,
-    /// and what comes before the point.
-    private static let head: [UInt8] = [0x02, 0x01, 0x01, 0x04, 0x20]
-    private static let curve: [UInt8] = [
-        0xA0, 0x0A, 0x06, 0x08, 0x2A, 0x86, 0x48, 0xCE, 0x3D, 0x03, 0x01, 0x07,
-    ]
-    private static let pointHead: [UInt8] = [0xA1, 0x44, 0x03, 0x42, 0x00]
-    private static let publicHead: [UInt8] = [
-        0x30, 0x59, 0x30, 0x13, 0x06, 0x07, 0x2A, 0x86, 0x48, 0xCE, 0x3D, 0x02, 0x01, 0x06, 0x08,
-        0x2A, 0x86, 0x48, 0xCE, 0x3D, 0x03, 0x01, 0x07, 0x03, 0x42, 0x00,
-    ]
-
-    /// Of a secret number of 32 bytes; nil for one in 2^32, which the curve may not have.
+    /// From a private key of 32 bytes, big endian. Nil for the one value in 2^32 that may exceed
+    /// the order of the curve. The test must not change: it selects the authority of a cell key.
     convenience init?(secret: [UInt8]) {
         guard secret.count == 32, secret.prefix(4) != [0xFF, 0xFF, 0xFF, 0xFF] else { return nil }
-        let coded = [0x30, 0x31] + Self.head + secret + Self.curve
-        let raw = coded.withUnsafeBufferPointer { buffer in
-            var start = buffer.baseAddress
-            return d2i_PrivateKey(EVP_PKEY_EC, nil, &start, coded.count)
+        let group = EC_GROUP_new_by_curve_name(NID_X9_62_prime256v1)
+        let (scalar, product) = (BN_bin2bn(secret, 32, nil), EC_POINT_new(group))
+        defer {
+            BN_clear_free(scalar)
+            EC_POINT_free(product)
+            EC_GROUP_free(group)
         }
-        guard let raw else { return nil }
-        self.init(raw, number: secret)
+        var point = [UInt8](repeating: 0, count: 65)
+        guard let scalar, let product, EC_POINT_mul(group, product, scalar, nil, nil, nil) == 1,
+            EC_POINT_point2oct(group, product, POINT_CONVERSION_UNCOMPRESSED, &point, 65, nil) == 65
+        else { return nil }
+        self.init(point: point, scalar: scalar)
     }
-    /// The public half alone, a point of 65 bytes.
-    convenience init?(point: [UInt8]) {
-        let coded = Self.publicHead + point
-        let raw = coded.withUnsafeBufferPointer { buffer in
-            var start = buffer.baseAddress
-            return d2i_PUBKEY(nil, &start, coded.count)
-        }
-        guard point.count == 65, let raw else { return nil }
-        self.init(raw)
-    }
-    /// One that nobody else has.
+    /// A new random key pair.
     static func fresh() -> KeyPair {
         while true { if let pair = KeyPair(secret: freshNonce()) { return pair } }
     }
-    /// That of a cell's authority.
+    /// The key pair of a cell's certificate authority.
     static func authority(of key: CellKey) -> KeyPair {
         var number: UInt64 = 1
         while true {
@@ -65,22 +72,18 @@ final class KeyPair {
         }
     }
 
-    /// The public half.
-    var point: [UInt8] { Array(coded { i2d_PUBKEY(raw, $0) }.suffix(65)) }
     /// The key identifier of RFC 7093, method 1: 20 bytes, in hexadecimal.
     fileprivate var identifier: String { Digest(sha256: point).bytes.prefix(20).hexadecimal }
-    /// Both halves.
-    var secret: [UInt8] {
-        [0x30, 0x77] + Self.head + number + Self.curve + Self.pointHead + point
-    }
+    /// The private key as DER (RFC 5915).
+    var secret: [UInt8] { coded { i2d_PrivateKey(raw, $0) } }
 }
 
-/// What a function of libcrypto writes: it says how long that is where it gets no place for it.
+/// Calls an `i2d` function of libcrypto twice: without a buffer for the length, then to encode.
 private func coded(
     _ write: (UnsafeMutablePointer<UnsafeMutablePointer<UInt8>?>?) -> Int32
 ) -> [UInt8] {
     let length = Int(write(nil))
-    precondition(length > 0, "libcrypto has no memory")
+    precondition(length > 0, "libcrypto is out of memory")
     return [UInt8](unsafeUninitializedCapacity: length) { buffer, count in
         var place = buffer.baseAddress
         count = Int(write(&place))
@@ -89,25 +92,25 @@ private func coded(
 
 /// Certificates, as DER.
 enum Certificate {
-    /// Seconds that one is valid: before now, for clocks that are behind, and from now on.
+    /// Validity in seconds: before now, to allow for clock skew, and after now.
     private static let (before, after) = (2 * 86_400, 30 * 86_400)
     private static let authorityAfter = 3_650 * 86_400
     /// The name that every server answers to.
     static let commonHostName = "martlet"
 
-    /// What the authority is called: by its key, so that a new one has another name.
+    /// The authority's common name. It includes part of the key, so it changes in a key rotation.
     private static func name(of authority: KeyPair) -> String {
         "Martlet cell " + authority.point.suffix(8).hexadecimal
     }
 
-    /// That of an authority of which maybe only the public half is known here: whoever trusts it
-    /// does so for its key, so anybody may have signed it. `by`: for those who trust another one.
+    /// The certificate of an authority. A trust root is trusted for its public key, so any `signer`
+    /// will do. With `other` it is cross-signed, for callers that trust only that authority.
     static func ofAuthority(
         _ authority: KeyPair, signedBy signer: KeyPair, by other: KeyPair? = nil,
         constraints: NameConstraints? = nil, now: Int
     ) -> [UInt8] {
         var extensions = [
-            // Of two, while the cell's key changes.
+            // A chain has two authorities during a key rotation.
             (NID_basic_constraints, "critical,CA:TRUE,pathlen:1"),
             (NID_key_usage, "critical,keyCertSign"),
         ]
@@ -116,7 +119,7 @@ enum Certificate {
             authority, name(of: authority), issuer: other ?? authority, signer, extensions,
             valid: now - before...now + (other == nil ? authorityAfter : after))
     }
-    /// That of a server, for `martlet` and these host names and IP addresses.
+    /// A server certificate for `martlet` and these host names and IP addresses.
     static func ofServer(
         _ server: KeyPair, names: [String] = [], addresses: [String] = [], authority: KeyPair,
         now: Int
@@ -146,7 +149,9 @@ enum Certificate {
         _ subject: KeyPair, _ name: String, issuer: KeyPair, _ signer: KeyPair,
         _ extensions: [(Int32, String)], valid: ClosedRange<Int>
     ) -> [UInt8] {
-        guard let certificate = X509_new() else { preconditionFailure("libcrypto has no memory") }
+        guard let certificate = X509_new() else {
+            preconditionFailure("libcrypto is out of memory")
+        }
         defer { X509_free(certificate) }
         var isMade =
             X509_set_version(certificate, 2) == 1
@@ -160,16 +165,21 @@ enum Certificate {
         var context = X509V3_CTX()
         let common = [
             (NID_ext_key_usage, "serverAuth"), (NID_subject_key_identifier, subject.identifier),
-            // SEQUENCE { [0] keyIdentifier }: libcrypto would need the issuer's certificate.
-            (NID_authority_key_identifier, "DER:30168014" + issuer.identifier),
         ]
         for (kind, value) in extensions + common {
             let made = X509V3_EXT_conf_nid(nil, &context, kind, value)
             isMade = isMade && made != nil && X509_add_ext(certificate, made, -1) == 1
             X509_EXTENSION_free(made)
         }
-        isMade = isMade && X509_sign(certificate, signer.raw, EVP_sha256()) > 0
-        precondition(isMade, "libcrypto makes no certificate")
+        // The configuration syntax would need the issuer's certificate for this extension.
+        var key = AUTHORITY_KEYID()
+        key.keyid = s2i_ASN1_OCTET_STRING(nil, nil, issuer.identifier)
+        defer { ASN1_OCTET_STRING_free(key.keyid) }
+        isMade =
+            isMade && key.keyid != nil
+            && X509_add1_ext_i2d(certificate, NID_authority_key_identifier, &key, 0, 0) == 1
+            && X509_sign(certificate, signer.raw, EVP_sha256()) > 0
+        precondition(isMade, "libcrypto failed to build a certificate")
         return coded { i2d_X509(certificate, $0) }
     }
     private static func set(_ field: OpaquePointer?, _ name: String) -> Bool {
@@ -183,7 +193,7 @@ extension CellKey {
     /// Identifies the cell key without revealing it. A client key has the fingerprint of the cell
     /// key from which it was derived.
     package var fingerprint: UInt64 { authorityPoint.suffix(8).reduce(0) { $0 << 8 | UInt64($1) } }
-    /// The client's own key of this number, as its client needs it.
+    /// The client key with this id, including the authority's public key.
     package func granted(_ id: UInt64) -> CellKey {
         granted(Grant(id: id, authority: authorityPoint))
     }
@@ -192,13 +202,12 @@ extension CellKey {
         let authority = KeyPair.authority(of: self)
         let bytes = Certificate.ofAuthority(
             authority, signedBy: authority, constraints: constraints, now: time(nil))
-        let lines = stride(from: 0, to: bytes.count, by: 48).map { start in
-            let part = Array(bytes[start...].prefix(48))
-            var line = [UInt8](repeating: 0, count: 65)
-            let count = EVP_EncodeBlock(&line, part, Int32(part.count))
-            return String(decoding: line.prefix(Int(count)), as: UTF8.self)
-        }
-        return (["-----BEGIN CERTIFICATE-----"] + lines + ["-----END CERTIFICATE-----"])
-            .joined(separator: "\n")
+        let memory = BIO_new(BIO_s_mem())
+        defer { BIO_free(memory) }
+        let length = PEM_write_bio(memory, "CERTIFICATE", "", bytes, bytes.count)
+        precondition(length > 0, "libcrypto is out of memory")
+        var text = [UInt8](repeating: 0, count: BIO_ctrl_pending(memory))
+        BIO_read(memory, &text, Int32(text.count))
+        return String(decoding: text.dropLast(), as: UTF8.self)
     }
 }
