@@ -14,6 +14,7 @@
 //  3. Waiting requests are bounded in number and bytes (S10).
 
 package import Base
+import DequeModule
 package import Node
 import Replication
 package import Store
@@ -93,7 +94,7 @@ package struct ChunkServerCore: NodeCore {
     var waiters: [UInt64: Waiter] = [:]
     var lastTag: UInt64 = 0
     /// Waiters for records that the store was not asked for yet.
-    var loads = Fifo<UInt64>()
+    var loads = Deque<UInt64>()
     var isLoading = false
     /// Requests without an answer.
     var openRequests: [ConnectionID: Int] = [:]

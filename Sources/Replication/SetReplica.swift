@@ -30,6 +30,7 @@
 // starts over unless its last start is in the primary's history.
 
 package import Base
+import DequeModule
 
 /// A replica of one set; see the head of this file.
 package struct SetReplica: Hashable, Sendable {
@@ -112,7 +113,7 @@ package struct SetReplica: Hashable, Sendable {
     var ownDelay = AnswerDelay()
 
     /// Appends in the order of the log: those with a place, then those still without.
-    var appended = Fifo<Append>()
+    var appended = Deque<Append>()
     var unplaced = 0
 
     var peers: [ReplicaProgress] = []

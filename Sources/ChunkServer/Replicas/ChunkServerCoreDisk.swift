@@ -2,6 +2,7 @@
 // Invariant: a record that a replica has numbered or accepted is logged, or the disk has failed.
 
 import Base
+import DequeModule
 import Node
 import Replication
 import Store

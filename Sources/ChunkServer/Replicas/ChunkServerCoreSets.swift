@@ -1,6 +1,7 @@
 // The sets of a disk: what a replica wants done, what its peers say, and what the masters order.
 
 import Base
+import DequeModule
 import Node
 import Replication
 import Store
@@ -12,7 +13,7 @@ struct HostedSet: Sendable {
     /// Where the members are, as far as known.
     var servers: [(disk: DiskID, server: ServerID)] = []
     /// Writes that wait for the replica, oldest first.
-    var waiting = Fifo<PendingWrite>()
+    var waiting = Deque<PendingWrite>()
     /// Trims that were logged and are not committed: the highest of each chunk.
     var trims: [ChunkID: UInt32] = [:]
     /// Reads that wait for a trim of their chunk.

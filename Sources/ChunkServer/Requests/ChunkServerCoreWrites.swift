@@ -10,6 +10,7 @@
 //  4. Nothing of a fenced session gets a number (C16).
 
 import Base
+import DequeModule
 import Node
 import Replication
 import Store

@@ -2,6 +2,7 @@
 // the serving primary.
 
 package import Base
+import DequeModule
 
 extension SetReplica {
     // MARK: a backup

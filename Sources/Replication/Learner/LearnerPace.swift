@@ -13,6 +13,7 @@
 // Invariant: writes wait for a learner only while it stores something.
 
 import Base
+import DequeModule
 
 /// What was sent to a member and not acknowledged, in the order of the numbers.
 struct SentRecords: Hashable, Sendable {
@@ -20,7 +21,7 @@ struct SentRecords: Hashable, Sendable {
         var number: RecordNumber
         var bytes: Int
     }
-    private var records = Fifo<Sent>()
+    private var records = Deque<Sent>()
     private(set) var bytes = 0
 
     /// What a record costs on its way and on the disk, if it brings nothing.
@@ -42,9 +43,8 @@ struct SentRecords: Hashable, Sendable {
     }
     /// They were lost, and are sent again.
     mutating func removeAbove(_ number: RecordNumber) {
-        while !records.isEmpty, records[records.count - 1].number > number {
-            bytes -= records[records.count - 1].bytes
-            records.removeLast()
+        while let last = records.last, last.number > number {
+            bytes -= records.removeLast().bytes
         }
     }
 }

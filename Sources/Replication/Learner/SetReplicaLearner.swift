@@ -11,6 +11,7 @@
 //               masters' decision is on its way.
 
 package import Base
+import DequeModule
 
 extension SetReplica {
     // MARK: the primary of a learner

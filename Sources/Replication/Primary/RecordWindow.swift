@@ -5,6 +5,7 @@
 //  2. `bytes` is the sum of the records' bytes.
 
 import Base
+import DequeModule
 
 /// See the head of this file.
 struct RecordWindow: Hashable, Sendable {
@@ -14,7 +15,7 @@ struct RecordWindow: Hashable, Sendable {
         /// Who waits for the commit.
         var tags: [UInt64] = []
     }
-    private var entries = Fifo<Entry>()
+    private var entries = Deque<Entry>()
     private(set) var bytes = 0
     /// The numbers of the writes in the window (C15).
     private var duplicates: [DuplicateKey: RecordNumber] = [:]
@@ -67,8 +68,7 @@ struct RecordWindow: Hashable, Sendable {
 
     /// Removes the records above `number`.
     mutating func removeAbove(_ number: RecordNumber, _ each: (Entry) -> Void) {
-        while !entries.isEmpty, entries[entries.count - 1].record.number > number {
-            let entry = entries[entries.count - 1]
+        while let entry = entries.last, entry.record.number > number {
             entries.removeLast()
             forget(entry.record)
             each(entry)
