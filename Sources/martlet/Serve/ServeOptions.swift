@@ -57,7 +57,7 @@ struct ServeOptions: ParsableArguments {
     /// that others are given: --address, or a master's own entry in --peers. A joining master may
     /// have none, because `martlet master add` supplies it.
     func checkReachable(
-        by masters: [MasterAddress], advertised: String?, isMaster: Bool = false
+        by masters: [MasterMember], advertised: String?, isMaster: Bool = false
     ) throws(MartletError) {
         guard let bound = NetworkName(listen) else { return }
         let told = advertised.flatMap { NetworkName($0) }
@@ -133,7 +133,7 @@ struct ServeOptions: ParsableArguments {
 
     /// What a loop is told; the loops of further disks listen beside the first one.
     func configuration(
-        _ identity: PeerIdentity, _ keys: KeyRing, _ masters: [MasterAddress], disk: String,
+        _ identity: PeerIdentity, _ keys: KeyRing, _ masters: [MasterMember], disk: String,
         position: Int = 0, told: String? = nil
     ) -> ServerConfiguration {
         /// The port of a further disk.
@@ -185,9 +185,9 @@ func halt(_ logger: Logger) -> @Sendable (String) -> Void {
 }
 
 /// Reads `1=HOST:PORT[@SOCKET],…`.
-func masterAddresses(_ text: String) throws(MartletError) -> [MasterAddress] {
+func masterAddresses(_ text: String) throws(MartletError) -> [MasterMember] {
     let machine = thisMachine()
-    var addresses: [MasterAddress] = []
+    var addresses: [MasterMember] = []
     for item in text.split(separator: ",") {
         let parts = item.split(separator: "=", maxSplits: 1)
         guard parts.count == 2, let id = UInt16(parts[0].trimmed), id > 0 else {
@@ -195,7 +195,7 @@ func masterAddresses(_ text: String) throws(MartletError) -> [MasterAddress] {
         }
         let places = parts[1].split(separator: "@", maxSplits: 1).map(String.init)
         addresses.append(
-            MasterAddress(
+            MasterMember(
                 id: MasterID(rawValue: id),
                 address: PeerAddress(
                     network: try networkAddress(places.first ?? ""),
