@@ -79,8 +79,8 @@ import Testing
     func problems() {
         let cases = [
             ("", "number"), ("G", "number"), (".5G", "number"), ("1,5G", "1.5G"), ("10x", "'x'"),
-            ("10 G", "' G'"), ("10GG", "'GG'"), ("1.5.5G", "'.5G'"), ("-1", "below 0"),
-            ("9999999999999999999", "more than"), ("9000P", "more than"), ("١G", "number"),
+            ("10 G", "' G'"), ("10GG", "'GG'"), ("1.5.5G", "'.5G'"), ("-1", "negative"),
+            ("9999999999999999999", "too large"), ("9000P", "too large"), ("١G", "number"),
         ]
         for (text, word) in cases {
             #expect {

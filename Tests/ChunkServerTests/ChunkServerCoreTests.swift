@@ -176,7 +176,7 @@ import Wire
         #expect(
             cell.alarms.count {
                 $0.contains("inode \(cell.extent(data).chunk.inode), the 65536 bytes from 0")
-                    && !$0.contains("only copy")
+                    && !$0.contains("only replica")
             } == 1)
     }
 

@@ -35,7 +35,9 @@ struct ListenerTests {
             Issue.record("wrong key accepted")
             return
         }
-        #expect(connect(address, cell: other) == .refused(.otherCell, "this is cell \(cell)"))
+        #expect(
+            connect(address, cell: other)
+                == .refused(.otherCell, "the server belongs to cell \(cell)"))
         guard case .refused(.duplicateIdentity, _)? = connect(address, expects: { $0.node == 2 })
         else {
             Issue.record("another master in its place accepted")
@@ -183,7 +185,7 @@ struct ListenerTests {
         ) { try second.listen(network: address.network) }
         #expect(
             throws: TransportError.cannotListen(
-                address: path, reason: "another process listens there")
+                address: path, reason: "another process is listening on it")
         ) { try second.listen(socket: path) }
         #expect(throws: TransportError.self) { try second.listen(network: "127.0.0.1") }
         let long = "/tmp/" + String(repeating: "x", count: 110)
@@ -216,7 +218,8 @@ struct ListenerTests {
         let other = EchoServer()
         defer { other.stop() }
         #expect(
-            throws: TransportError.cannotListen(address: path, reason: "something else is there")
+            throws: TransportError.cannotListen(
+                address: path, reason: "the path exists and is not a socket")
         ) { try other.listen(network: "", socket: path) }
         #expect(access(path, F_OK) == 0)
     }

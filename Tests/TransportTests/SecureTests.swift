@@ -91,7 +91,9 @@ struct SecureTests {
         #expect(call(address, KeyRing(own)) == nil)
         for role in [PeerRole.master, .chunkServer] {
             #expect(
-                isRefused(call(address, KeyRing(own), as: role), because: "makes no \(role.words)"))
+                isRefused(
+                    call(address, KeyRing(own), as: role),
+                    because: "\(role.words) needs the cell key"))
         }
         for id in [0, 6] as [UInt64] {
             var forged = own

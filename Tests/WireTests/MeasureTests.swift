@@ -61,7 +61,8 @@ import Wire
         let lines = Measures(list).text.split(separator: "\n").map(String.init)
         #expect(
             lines.prefix(9) == [
-                "# HELP martlet_chunkserver_up 1 if the leader hears of the chunk server.",
+                "# HELP martlet_chunkserver_up "
+                    + "1 if the leader is in contact with the chunk server.",
                 "# TYPE martlet_chunkserver_up gauge",
                 #"martlet_chunkserver_up{chunkserver="a\"\\\n<b>"} 1"#,
                 #"martlet_chunkserver_up{chunkserver="b"} 0"#,

@@ -371,56 +371,59 @@ package struct Refusal: Error, Hashable, Sendable, CustomStringConvertible {
         switch cause {
         case .unknownServer: "there is no chunk server \(subject)"
         case .tooFewDisks:
-            "its sets have \(subject) copies, and fewer disks than that would be left: add a "
-                + "chunk server first"
+            "too few disks would remain for \(subject) replicas: add a chunk server first"
         case .holdsCopy:
-            "set \(subject) has a copy on it: drain it first (martlet chunkserver drain)"
+            "the server holds a replica of set \(subject): drain it first (martlet "
+                + "chunkserver drain)"
         case .stale:
-            "set \(subject) has changed since the plan was made: plan again (martlet rebalance "
-                + "plan)"
+            "set \(subject) has changed since the plan was made: create a new plan (martlet "
+                + "rebalance plan)"
         case .openPlan:
-            "plan \(subject) is still open: see martlet rebalance status, or cancel it"
+            "plan \(subject) is still open: wait for it (martlet rebalance status) or cancel it"
         case .unknownPlan: "there is no open plan \(subject)"
-        case .badMove: "the move of set \(subject) goes from or to a disk that it can't"
+        case .badMove: "the move of set \(subject) has an invalid source or target disk"
         case .emptyPlan: "the plan has no moves"
         case .unknownSet: "there is no set \(subject)"
-        case .changedSet: "set \(subject) has changed meanwhile: look at it again (martlet fsck)"
+        case .changedSet:
+            "set \(subject) has changed in the meantime: check it again (martlet fsck)"
         case .mayBeNeeded:
-            "set \(subject) lacks copies, and may need the one there: wait until martlet health "
-                + "shows no such sets, or, if its disk is gone for good, add --force"
+            "set \(subject) is under-replicated and may need the replica on this server: "
+                + "wait until martlet health reports no such sets, or add --force if the disk is "
+                + "permanently lost"
         case .unknownClient: "there is no client \(subject) (martlet client list)"
         case .olderMaster:
-            "master \(subject) is of an older release, or was not heard since it is of this one: "
-                + "upgrade and start all masters first"
-        case .badSetting: "that value makes no sense"
-        case .usedName: "another key has that name (martlet key list)"
-        case .tooManyKeys: "a cell has \(subject) keys at most: revoke some (martlet key list)"
-        case .unknownKey: "there is no key of that name (martlet key list)"
-        case .nothingToAdopt: "every set goes on already: there is nothing to adopt"
+            "master \(subject) runs an older release, or has not reported since its "
+                + "upgrade: upgrade and start all masters first"
+        case .badSetting: "the value is not valid for this setting"
+        case .usedName: "a key with this name already exists (martlet key list)"
+        case .tooManyKeys:
+            "the cell has reached its limit of \(subject) keys: revoke some (martlet key list)"
+        case .unknownKey: "no such key (martlet key list)"
+        case .nothingToAdopt: "all replica sets are already online: there is nothing to adopt"
         default: aboutMasters
         }
     }
     private var aboutMasters: String {
         switch cause {
         case .changeOpen where subject == 0:
-            "another change of the masters is under way: try again"
+            "another membership change is in progress: try again later"
         case .changeOpen:
-            "master \(subject) is still joining: wait until it has a vote, or take it back "
+            "master \(subject) is still joining: wait until it is a voter, or remove it "
                 + "(martlet master remove \(subject))"
         case .usedMaster:
-            "a new master needs an id that none ever had: above \(subject)"
+            "master ids cannot be reused: choose an id above \(subject)"
         case .unknownMaster: "there is no master \(subject) (martlet master list)"
-        case .usedAddress: "master \(subject) has that address"
+        case .usedAddress: "master \(subject) already uses this address"
         case .tooManyMasters: "a cell has at most \(subject) masters"
         case .tooFewMasters:
-            "fewer than \(subject) masters would be left: add one first, or replace it"
+            "fewer than \(subject) masters would remain: add a master first, or replace this one"
         case .masterBehind:
-            "master \(subject) is down, has no vote, or lacks too much of the log: wait, or take "
-                + "another"
+            "master \(subject) is down, is not a voter, or lags too far behind: wait, or "
+                + "choose another master"
         case .noMajority:
-            "only \(subject) of the masters that would be left are up and in step, and that is "
-                + "no majority of them: start the others first"
-        case .leadsAlready: "master \(subject) leads already"
+            "only \(subject) of the remaining masters are up to date, which is no majority: "
+                + "start the others first"
+        case .leadsAlready: "master \(subject) is already the leader"
         default: preconditionFailure("described elsewhere")
         }
     }

@@ -20,21 +20,22 @@ package struct ByteSize: Hashable, Sendable {
             fraction = rest.dropFirst().prefix { Self.isDigit($0) }
             rest = rest.dropFirst(fraction.count + 1)
         }
-        if text.hasPrefix("-") { throw Problem(description: "a size is not below 0") }
+        if text.hasPrefix("-") { throw Problem(description: "a size cannot be negative") }
         if rest.first == UInt8(ascii: ","), !whole.isEmpty {
-            throw Problem(description: "the decimal point is '.', as in 1.5G")
+            throw Problem(description: "use '.' as the decimal point, as in 1.5G")
         }
         guard !whole.isEmpty else {
-            throw Problem(description: "a size is a number and a unit, as in 4096, 512M or 1.5G")
+            throw Problem(
+                description: "expected a number with an optional unit, such as 4096, 512M or 1.5G")
         }
         let unit = String(decoding: rest, as: UTF8.self)
         guard let factor = Self.factor(unit) else {
             throw Problem(
-                description: "there is no unit '\(unit)': K, M, G, T and P are powers of 1024, "
-                    + "KB, MB, GB, TB and PB of 1000")
+                description: "unknown unit '\(unit)': K, M, G, T and P are powers of 1024; KB, MB, "
+                    + "GB, TB and PB are powers of 1000")
         }
         guard let size = Self.product(whole, fraction.prefix(9), factor) else {
-            throw Problem(description: "that is more than can be counted")
+            throw Problem(description: "the size is too large")
         }
         self.bytes = size
     }

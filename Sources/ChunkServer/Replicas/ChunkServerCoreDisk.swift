@@ -28,15 +28,15 @@ extension ChunkServerCore {
                     ": inode \($0.chunk.inode), the \(Limits.block) bytes from \($0.offset)"
                 }
                 let last =
-                    sets[index].replica.members == [disk] ? ", and this is the only copy" : ""
+                    sets[index].replica.members == [disk] ? ", and this is the only replica" : ""
                 alarm(
                     "record \(number) of set \(set) is damaged on disk \(disk)" + (place ?? "")
                         + last)
                 step(index, .damaged(number))
             case .failed(.tooSmall(let capacity, let least)):
                 fail(
-                    "\(capacity) bytes are too few, it needs \(least): give it more space, or "
-                        + "smaller segments")
+                    "the capacity of \(capacity) bytes is below the minimum of \(least): "
+                        + "add space, or use smaller segments")
             case .failed(let failure): fail("\(failure)")
             }
         }
@@ -93,13 +93,13 @@ extension ChunkServerCore {
         else { return }
         // The commit that let it be given up may have replaced it.
         guard store.isDamaged(set, number) else { return repair(record) }
-        var what = "of which nothing is known"
+        var what = "(content unknown)"
         if case .write(let extent) = record.body {
             let place = DamagedPlace(chunk: extent.chunk, block: extent.block)
             let offset = place.offset + UInt64(extent.start)
             what = "(inode \(extent.chunk.inode), \(extent.length) bytes from \(offset))"
         }
-        alarm("record \(number) of set \(set) \(what) is given up: no copy has it")
+        alarm("record \(number) of set \(set) \(what) is lost: no replica has it")
         repair(record)
     }
 

@@ -267,8 +267,8 @@ extension ChunkServerCore {
         let odd = digests.filter { $0.digest.content != right?.digest.content }.map(\.disk)
         let verdict =
             right == nil
-            ? "nobody can tell which is right"
-            : "it is written anew as most, or the last records, have it"
+            ? "the correct replica cannot be determined"
+            : "the block is rewritten from the majority or from the latest records"
         alarm(
             "set \(replica.set) chunk \(open.request.chunk) block \(block): copies differ at "
                 + "record \(open.request.number), on disks "

@@ -286,8 +286,8 @@ extension ChunkServerCore {
         if store.isIndexFull, !saidIndexFull {
             let bound = configuration.index.memory >> 20
             alarm(
-                "the index of disk \(disk) takes the \(bound) MiB of memory that it may: the disk "
-                    + "counts as full; give it more with --index-memory, or move data away")
+                "the index of disk \(disk) has reached its memory limit of \(bound) MiB, so "
+                    + "the disk counts as full: raise --index-memory, or move data to other disks")
         }
         // It may go up and down at the bound.
         let isBelow = store.indexMemory < configuration.index.memory / 8 * 7

@@ -3,5 +3,5 @@
 extension ChunkServer {
     /// Why the loop of such a disk halts.
     package static let removed =
-        "this chunk server was removed from its cell: start it with an empty folder"
+        "this chunk server was removed from its cell: start it with an empty directory"
 }

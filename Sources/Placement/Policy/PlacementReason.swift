@@ -51,7 +51,7 @@ package struct MemberReason: Hashable, Sendable, CustomStringConvertible {
                 switch pick.separation {
                 case .otherRack: "another rack"
                 case .otherHost: "another host"
-                case .otherServer: "another server of the same host"
+                case .otherServer: "another server on the same host"
                 case .otherDisk: "another disk of the same server"
                 }
             let other = pick.preferredTo.map { ", preferred to \(name($0))" } ?? ""

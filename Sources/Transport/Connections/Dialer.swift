@@ -135,5 +135,5 @@ package final class Dialer: Sendable {
 }
 
 private struct BadAddress: Error, CustomStringConvertible {
-    var description: String { "not an address of the form HOST:PORT" }
+    var description: String { "the address must have the form HOST:PORT" }
 }

@@ -135,7 +135,7 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     @discardableResult
     package func closeIfKeyRetired() -> Bool {
         guard isOpen, pass?.isGood() == false else { return false }
-        refuse(Refused(reason: .wrongKey, text: "the cell has another key now"))
+        refuse(Refused(reason: .wrongKey, text: "the cell key has changed"))
         return true
     }
     /// Sends what was gathered.

@@ -93,7 +93,7 @@ package final class Listener: Sendable {
         _ network: String, _ resolver: HostResolver
     ) throws(TransportError) -> [SocketAddress] {
         guard let name = NetworkName(network) else {
-            throw .cannotListen(address: network, reason: "not of the form HOST:PORT")
+            throw .cannotListen(address: network, reason: "expected HOST:PORT")
         }
         switch resolver.resolve([name.host])[0] {
         case .failure(let failure): throw .cannotListen(address: network, reason: "\(failure)")
@@ -190,15 +190,15 @@ package final class Listener: Sendable {
     private static func clear(_ path: String) throws(TransportError) {
         guard path.utf8.count <= PeerAddress.socketPathBound else {
             let bound = PeerAddress.socketPathBound
-            throw .cannotListen(address: path, reason: "a socket's path has \(bound) bytes at most")
+            throw .cannotListen(address: path, reason: "a socket path is limited to \(bound) bytes")
         }
         var status = stat()
         guard lstat(path, &status) == 0 else { return }
         guard status.st_mode & S_IFMT == S_IFSOCK else {
-            throw .cannotListen(address: path, reason: "something else is there")
+            throw .cannotListen(address: path, reason: "the path exists and is not a socket")
         }
         guard !answers(path) else {
-            throw .cannotListen(address: path, reason: "another process listens there")
+            throw .cannotListen(address: path, reason: "another process is listening on it")
         }
         unlink(path)
     }

@@ -42,7 +42,7 @@ package enum TransportError: Error, Hashable, Sendable, CustomStringConvertible 
         case .timedOut: "no answer in time"
         case .closed(let reason): "connection closed: \(reason)"
         case .cancelled: "cancelled"
-        case .overloaded: "too many requests wait on this connection"
+        case .overloaded: "too many requests are pending on this connection"
         }
     }
 }

@@ -49,7 +49,7 @@ package struct WebReply: Sendable {
     package init(status: Int = 200, _ text: String) {
         self.init(status: status, body: Array((text.hasSuffix("\n") ? text : text + "\n").utf8))
     }
-    package static var notFound: WebReply { WebReply(status: 404, "there is no such page") }
+    package static var notFound: WebReply { WebReply(status: 404, "page not found") }
 }
 
 /// Answers a question, on the connection's event loop; the answer may come later, from any thread.
@@ -141,7 +141,7 @@ final class ProtocolChoice: ChannelInboundHandler, RemovableChannelHandler, @unc
     }
 
     private static let pointToTLS: WebPages = { _, reply in
-        reply(WebReply(status: 426, "this cell takes only TLS from other hosts: ask https://"))
+        reply(WebReply(status: 426, "this cell accepts only TLS from other hosts: use https://"))
     }
 }
 
@@ -256,7 +256,7 @@ package final class WebDoor: Sendable {
     /// Blocks until it listens. Error: cannotListen.
     package init(on address: String, _ pages: @escaping WebPages) throws(TransportError) {
         guard let name = NetworkName(address) else {
-            throw .cannotListen(address: address, reason: "not of the form HOST:PORT")
+            throw .cannotListen(address: address, reason: "expected HOST:PORT")
         }
         group = MultiThreadedEventLoopGroup(numberOfThreads: 1)
         let counters = TransportCounters()

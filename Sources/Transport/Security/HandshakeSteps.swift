@@ -73,7 +73,7 @@ func freshNonce() -> [UInt8] {
 }
 
 private func misplaced(_ frame: Frame) -> HandshakeStep {
-    .refuse(Refused(reason: .badFrame, text: "\(frame.kind) in a handshake"))
+    .refuse(Refused(reason: .badFrame, text: "unexpected \(frame.kind) in handshake"))
 }
 
 extension PeerRole {
@@ -132,7 +132,7 @@ struct CallerHandshake {
         let listener = challenge.identity
         guard listener.cell == credentials.identity.cell else {
             return .refuse(
-                Refused(reason: .otherCell, text: "this is cell \(listener.cell)"))
+                Refused(reason: .otherCell, text: "the server belongs to cell \(listener.cell)"))
         }
         pass = passes.first { [hello] pass in
             challenge.proof
@@ -140,13 +140,13 @@ struct CallerHandshake {
         }
         guard let key = pass?.key else {
             return .refuse(
-                Refused(reason: .wrongKey, text: "the listener has another cell key"))
+                Refused(reason: .wrongKey, text: "the server has another cell key"))
         }
         guard expects?(listener) ?? true else {
             return .refuse(
                 Refused(
                     reason: .duplicateIdentity,
-                    text: "\(listener.role.words) \(listener.node) listens there"))
+                    text: "the address belongs to \(listener.role.words) \(listener.node)"))
         }
         proven = ProvenPeer(identity: listener, instance: 0, version: hello.version)
         let proof = key.callerProof(
@@ -206,12 +206,14 @@ struct ListenerHandshake {
         let versions = credentials.versions
         guard versions.contains(version) else {
             let (oldest, newest) = (versions.lowerBound, versions.upperBound)
-            let text = "protocol version \(version); this release speaks \(oldest) to \(newest)"
+            let text =
+                "protocol version \(version) is not supported; this release supports "
+                + "\(oldest) to \(newest)"
             return .refuse(Refused(reason: .version, text: text))
         }
         let hello = try Hello(frame)
         guard hello.identity.cell == credentials.identity.cell else {
-            let text = "this is cell \(credentials.identity.cell)"
+            let text = "the server belongs to cell \(credentials.identity.cell)"
             return .refuse(Refused(reason: .otherCell, text: text))
         }
         guard let pass = credentials.keys.pass(of: hello) else {
@@ -219,12 +221,12 @@ struct ListenerHandshake {
         }
         guard isPrivate || !pass.key.isSecure else {
             let text =
-                "this cell takes only TLS from other hosts: that needs this release, and the key "
-                + "file as the servers have it"
+                "this cell accepts only TLS from other hosts: use a release that supports "
+                + "TLS and a current copy of the key file"
             return .refuse(Refused(reason: .wrongKey, text: text))
         }
         guard hello.grant == 0 || hello.identity.role == .client else {
-            let text = "a client's key makes no \(hello.identity.role.words)"
+            let text = "a \(hello.identity.role.words) needs the cell key, not a client key"
             return .refuse(Refused(reason: .wrongKey, text: text))
         }
         caller = (hello, pass)

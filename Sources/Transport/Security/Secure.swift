@@ -146,14 +146,14 @@ extension NIOSSLError {
         if text.contains("CERTIFICATE_VERIFY_FAILED") {
             return .refused(
                 .wrongKey,
-                "the server's certificate is of another cell or key, or not valid now: compare "
-                    + "the key files, and the clocks of both hosts")
+                "the server's certificate belongs to another cell or key, or is not valid "
+                    + "now: compare the key files and the clocks of both hosts")
         }
         if text.contains("PROTOCOL_VERSION") || text.contains("UNSUPPORTED_PROTOCOL") {
-            return .refused(.version, "it does not speak TLS 1.3")
+            return .refused(.version, "the peer does not support TLS 1.3")
         }
         return text.contains("WRONG_VERSION_NUMBER") || text.contains("EOF")
-            ? .closed("it does not speak TLS: is its release an older one?")
+            ? .closed("the peer does not use TLS; it may run an older release")
             : .closed("TLS: \(text)")
     }
 }
