@@ -48,7 +48,7 @@ struct Main {
         guard let word, let command = arguments.first,
             !takingBytes.contains(where: { $0._commandName == command })
         else { return nil }
-        return "\(word): `martlet \(command)` takes only names that are UTF-8"
+        return "\(word): `martlet \(command)` accepts only UTF-8 names"
     }
 
     /// How wrong usage ends: what monitoring and fsck(8) call has codes of its own.
@@ -85,18 +85,36 @@ struct Martlet: ParsableCommand {
         commandName: "martlet",
         abstract: "A replicated distributed file system.",
         discussion: """
-            CELL is a folder made by `martlet up`, or HOST[:PORT],… with --key FILE. Both come \
-            from options or the variables MARTLET_CELL and MARTLET_KEY.
+            CELL is a directory created by `martlet up`, a name from /etc/martlet, or a list of \
+            masters, HOST[:PORT],…, with --key FILE. Select it with --cell and --key, or with the \
+            environment variables MARTLET_CELL and MARTLET_KEY.
             """,
         version: Version.text,
+        groupedSubcommands: [setup, files, monitoring, administration])
+
+    private static let setup = CommandGroup(
+        name: "Setup",
         subcommands: [
-            Up.self, Down.self, Status.self, Initialize.self, MasterCommand.self,
-            ChunkServerCommand.self, MountCommand.self, Unmount.self, Put.self, Get.self,
-            List.self, Cat.self, StatCommand.self, MakeDirectory.self, Remove.self, Move.self,
-            DiskUsage.self, DiskFree.self, RebalanceCommand.self, ScrubCommand.self,
-            MetaCommand.self, Verify.self, Fsck.self, SetCommand.self, Info.self, Explain.self,
-            Health.self, TrashCommand.self, ClientCommand.self,
-            SettingsCommand.self, MaintenanceCommand.self, EventsCommand.self, SyncCommand.self,
-            TopCommand.self, WebCommand.self, ConfigCommand.self, KeyCommand.self, JoinCommand.self,
+            Up.self, Down.self, Initialize.self, JoinCommand.self, KeyCommand.self,
+            ConfigCommand.self, MountCommand.self, Unmount.self,
+        ])
+    private static let files = CommandGroup(
+        name: "File",
+        subcommands: [
+            Put.self, Get.self, List.self, Cat.self, StatCommand.self, MakeDirectory.self,
+            Remove.self, Move.self, DiskUsage.self, DiskFree.self, SyncCommand.self,
+        ])
+    private static let monitoring = CommandGroup(
+        name: "Monitoring",
+        subcommands: [
+            Status.self, Health.self, EventsCommand.self, TopCommand.self, WebCommand.self,
+            Info.self, Explain.self, Verify.self, Fsck.self,
+        ])
+    private static let administration = CommandGroup(
+        name: "Administration",
+        subcommands: [
+            MasterCommand.self, ChunkServerCommand.self, ClientCommand.self, SettingsCommand.self,
+            MaintenanceCommand.self, RebalanceCommand.self, ScrubCommand.self, MetaCommand.self,
+            SetCommand.self, TrashCommand.self,
         ])
 }
