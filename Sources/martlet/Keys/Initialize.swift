@@ -7,15 +7,15 @@ import MartletKit
 
 struct Initialize: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "init", abstract: "Make the id and key of a cell on several hosts.",
+        commandName: "init", abstract: "Create the id and key of a multi-host cell.",
         discussion: """
-            Prints the commands that start its servers. The key file must be on every server, and \
-            secret. Between hosts the cell speaks TLS.
+            Prints the commands that start the servers. Copy the key file to every server and \
+            keep it secret. Connections between hosts use TLS.
             """)
 
-    @Option(help: "The masters' hosts: HOST[:PORT],… (1, 3, 5 or 7 of them).")
+    @Option(help: "The hosts of 1, 3, 5 or 7 masters: HOST[:PORT],…")
     var masters: String
-    @Option(help: "The key file to make.")
+    @Option(help: "The key file to create.")
     var key = "cell.key"
     @Option(help: "Number of replicas per chunk.")
     var goal = 3
@@ -32,7 +32,8 @@ struct Initialize: ParsableCommand {
         }
         guard !LocalFile.exists(key) else {
             throw MartletError(
-                .refusedAsUnsafe, "\(key) exists already: another key would lock its cell out")
+                .refusedAsUnsafe,
+                "\(key) already exists: replacing it would lock you out of its cell")
         }
         let cell = newCellID()
         try KeyFile.make(at: key, cell: cell)
@@ -48,7 +49,7 @@ struct Initialize: ParsableCommand {
             ]
             return print(JSON.object(fields).encoded(indented: true))
         }
-        print("cell \(cell), key in \(key): copy it to every host, readable by its owner only\n")
+        print("created cell \(cell). Copy \(key) to every host, readable only by its owner.\n")
         for (index, host) in hosts.enumerated() {
             print(
                 "on \(host):\n  martlet master serve --dir /var/lib/martlet/master "

@@ -22,14 +22,16 @@ extension KeyFile {
 
 struct KeyToken: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "token", abstract: "Let one new host join, which then gets the cell's key.",
+        commandName: "token",
+        abstract: "Create a single-use token with which a host gets the cell key.",
         discussion: """
             Prints the command for the new host. To keep the token out of `ps` and the shell's \
             history, save the output and use `martlet join --token-file`.
             """)
 
     @Option(
-        name: .customLong("for"), help: .init("It ends after this: 30m, 2h.", valueName: "time"))
+        name: .customLong("for"),
+        help: .init("The lifetime of the token, such as 30m or 2h.", valueName: "time"))
     var time = "1h"
     @OptionGroup var cell: CellOptions
 
@@ -52,12 +54,12 @@ struct KeyToken: ParsableCommand {
 
 struct JoinCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "join", abstract: "Make this host one of a cell: get the cell's key.",
+        commandName: "join", abstract: "Fetch the cell key with a join token.",
         discussion: """
-            `martlet key token`, on a host that has the key, prints the command. Writes \
-            FOLDER/cell.key and FOLDER/NAME.conf, so that commands and fstab know the cell as \
-            NAME, and says how to start a chunk server. A host that only mounts needs less: \
-            `martlet key new`.
+            Run `martlet key token` on a host that has the key to get this command. It writes \
+            FOLDER/cell.key and FOLDER/NAME.conf, so that commands and fstab can refer to the \
+            cell as NAME, and prints how to start a chunk server. A host that only mounts the \
+            cell should use a client key instead (`martlet key new`).
             """)
     private static let system = "/etc/martlet"
 
@@ -67,11 +69,11 @@ struct JoinCommand: ParsableCommand {
     var token: String?
     @Option(help: "A file with the token, or with the whole output of `martlet key token`.")
     var tokenFile: String?
-    @Option(help: "What the cell is called here.")
+    @Option(help: "The name of the cell on this host.")
     var name = "default"
-    @Option(help: "Where to write.")
+    @Option(help: "The directory for the key and configuration files.")
     var folder = Self.system
-    @Option(help: "Give up after so many seconds without an answer.")
+    @Option(help: "Seconds to wait for an answer.")
     var deadline: Double = Limits.commandDeadline.seconds
 
     func validate() throws {
@@ -80,7 +82,7 @@ struct JoinCommand: ParsableCommand {
             throw ValidationError("give either --token or --token-file")
         }
         guard !name.isEmpty, !name.contains("/"), !name.hasPrefix(".") else {
-            throw ValidationError("--name is a word, such as work")
+            throw ValidationError("--name must be a file name that does not start with '.'")
         }
     }
 
@@ -95,7 +97,7 @@ struct JoinCommand: ParsableCommand {
         // Before the token is used up.
         for path in [keyPath, listPath] where LocalFile.exists(path) {
             throw MartletError(
-                .refusedAsUnsafe, "\(path) exists already: --folder DIR writes elsewhere")
+                .refusedAsUnsafe, "\(path) already exists: choose another directory with --folder")
         }
         try LocalFile.makeDirectories(folder)
         guard access(folder, W_OK) == 0 else { throw MartletError(errno: errno, folder) }
@@ -108,9 +110,9 @@ struct JoinCommand: ParsableCommand {
         let peers = masters.voters.map { "\($0.id)=\($0.address.network)" }.joined(separator: ",")
         print(
             """
-            this host has the key of cell \(cell), and calls it \(name)
+            joined cell \(cell); its name on this host is \(name)
 
-            a chunk server here:
+            to start a chunk server on this host:
               martlet chunkserver serve --dir /var/lib/martlet/chunkserver --listen HOST:7421 \
             --masters \(peers) --key \(keyPath.shellQuoted)
             """)
@@ -131,7 +133,8 @@ struct JoinCommand: ParsableCommand {
     private func fetch(from target: CellTarget) throws(MartletError) -> (KeyFile, Membership) {
         let spent = MartletError(
             .denied,
-            "the token was used or revoked, or its time is over: `martlet key token` makes another")
+            "the token was used or revoked, or has expired: create a new one with `martlet "
+                + "key token`")
         let options = ClientOptions(
             label: "martlet join", deadline: Interval(nanoseconds: Int64(deadline * 1e9)))
         let fileSystem = FileSystem(target: target, options: options)
@@ -143,7 +146,9 @@ struct JoinCommand: ParsableCommand {
                 throw error == .revoked ? spent : MartletError(error, of: target)
             }
             throw MartletError(
-                .denied, "the token is not for these masters (`martlet key token` there): \(reason)"
+                .denied,
+                "these masters reject the token (create one with `martlet key token` in "
+                    + "their cell): \(reason)"
             )
         }
         let (masters, sealed): (Membership, [UInt8])

@@ -9,10 +9,11 @@ import Wire
 
 struct KeyAuthority: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "authority", abstract: "Print the certificate of the cell's authority.",
+        commandName: "authority", abstract: "Print the CA certificate of the cell.",
         discussion: """
-            For browsers, curl and Prometheus. It is valid only for the name `martlet`, the \
-            present servers, and each --name. During a key rotation two certificates are printed.
+            Browsers, curl and Prometheus use it to verify servers. It is valid only for the name \
+            `martlet`, the current servers, and each --name. During a key rotation, two \
+            certificates are printed.
             """)
     /// The command also works without a running cell, so it does not wait long for one.
     private static let timeout = Interval.seconds(5)

@@ -12,10 +12,10 @@ import Wire
 
 struct KeyCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "key", abstract: "Keys of clients, tokens for new hosts, and the cell's key.",
+        commandName: "key", abstract: "Manage client keys, join tokens and the cell key.",
         discussion: """
-            The cell's key opens everything: it is for servers and operators. A client's own key \
-            opens one directory, as masters and chunk servers see to.
+            The cell key grants full access and is meant for servers and operators. A client key \
+            grants access to one directory; masters and chunk servers enforce this.
             """,
         subcommands: [
             KeyNew.self, KeyList.self, KeyRenew.self, KeyRevoke.self, KeyToken.self, KeyRotate.self,
@@ -31,7 +31,7 @@ extension CellTarget {
 /// The seconds of `--for`.
 private func keyLifetime(_ time: String) throws(MartletError) -> UInt32 {
     let seconds = try Amounts.seconds(time, of: "--for")
-    guard seconds > 0 else { throw MartletError(.usage, "--for is a time above 0") }
+    guard seconds > 0 else { throw MartletError(.usage, "--for must be greater than 0") }
     return seconds
 }
 
@@ -70,25 +70,26 @@ extension FileSystem {
 
 struct KeyNew: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "new", abstract: "Make a key for clients.",
+        commandName: "new", abstract: "Create a client key.",
         discussion: """
-            Its file is for --key, -o key= and /etc/martlet, as that of the cell's key. Who has it \
-            sees one directory as the root, and can't reach what is outside. Root of the client's \
-            host is nobody (65534) there.
+            Use the file like the cell key: with --key, with -o key=, or in /etc/martlet. The \
+            client sees one directory as the root and cannot access anything outside it. By \
+            default, root on the client is mapped to nobody (65534).
             """)
 
-    @Argument(help: "What it is called here: letters, digits, '-', '_' and '.'.")
+    @Argument(help: "The name of the key: letters, digits, '-', '_' and '.'.")
     var name: String
-    @Option(help: "The directory that it opens.")
+    @Option(help: "The directory to which the key grants access.")
     var path = "/"
-    @Flag(help: "Nothing can be changed with it.")
+    @Flag(help: "Grant read-only access.")
     var readOnly = false
-    @Flag(help: "Root of the client's host is root of the directory, too.")
+    @Flag(help: "Do not map root on the client to nobody.")
     var noRootSquash = false
     @Option(
-        name: .customLong("for"), help: .init("It ends after this: 12h, 30d.", valueName: "time"))
+        name: .customLong("for"),
+        help: .init("The lifetime of the key, such as 12h or 30d.", valueName: "time"))
     var time: String?
-    @Option(name: .shortAndLong, help: "The file to make; NAME.key if none is said.")
+    @Option(name: .shortAndLong, help: "The key file to create (default: NAME.key).")
     var output: String?
     @OptionGroup var cell: CellOptions
 
@@ -98,11 +99,12 @@ struct KeyNew: ParsableCommand {
         }
         guard isPlain, (1...ClientKey.nameLength).contains(name.count), name.first != "." else {
             throw ValidationError(
-                "a key's name has up to \(ClientKey.nameLength) letters, digits, '-', '_' and '.'")
+                "a key name must have 1 to \(ClientKey.nameLength) letters, digits, '-', "
+                    + "'_' or '.', and must not start with '.'")
         }
         guard path.hasPrefix("/"), path.utf8.count <= ClientKey.pathLength else {
             throw ValidationError(
-                "--path begins with /, and has up to \(ClientKey.pathLength) bytes")
+                "--path must be absolute and at most \(ClientKey.pathLength) bytes long")
         }
     }
 
@@ -114,7 +116,7 @@ struct KeyNew: ParsableCommand {
             try fileSystem.resolve(path, followLast: true)
         }
         guard directory.kind == .directory else {
-            throw MartletError(.failed, "\(path): not a directory of the cell")
+            throw MartletError(.failed, "\(path): not a directory in the cell")
         }
         let key = ClientKey(
             id: .random(in: 1 ... .max), name: name, root: directory.inode, path: path,
@@ -122,7 +124,8 @@ struct KeyNew: ParsableCommand {
             until: try fileSystem.end(after: time))
         let file = output ?? "\(name).key"
         guard !LocalFile.exists(file) else {
-            throw MartletError(.refusedAsUnsafe, "\(file) exists already: -o FILE makes another")
+            throw MartletError(
+                .refusedAsUnsafe, "\(file) already exists: choose another file with -o")
         }
         try ServerCalls(target, fileSystem).requireThisRelease()
         try target.file(ofGrant: key.id).write(to: file)
@@ -132,24 +135,28 @@ struct KeyNew: ParsableCommand {
             file.withPath { _ = unlink($0) }
             throw error
         }
-        print("\(file) opens \(path.shown)\(readOnly ? ", read only" : ""): give it to the client")
+        print(
+            "\(file) grants \(readOnly ? "read-only " : "")access to \(path.shown): copy it "
+                + "to the client")
         if !readOnly, !key.rights(on: directory).contains(.write) {
             write(
-                error: "martlet: note: only root may write to \(path.shown), and the client's root "
-                    + "is nobody: chown it, or make the key with --no-root-squash")
+                error: "martlet: note: only root may write to \(path.shown), but root on the "
+                    + "client is mapped to nobody: chown the directory, or create the key "
+                    + "with --no-root-squash")
         }
         if !target.keys.current.isSecure {
             write(
-                error: "martlet: warning: this cell has no TLS, so who listens to its network can "
-                    + "do more than a key allows: `martlet key rotate`")
+                error: "martlet: warning: this cell has no TLS, so anyone with access to its "
+                    + "network can bypass a key's restrictions: enable TLS with `martlet key "
+                    + "rotate`")
         }
     }
 }
 
 struct KeyList: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "list", abstract: "List the keys of clients, and tokens that nobody used.",
-        discussion: "With a client's own key it shows that one.")
+        commandName: "list", abstract: "List client keys and unused join tokens.",
+        discussion: "With a client key, only that key is listed.")
 
     @OptionGroup var cell: CellOptions
     @Flag(help: "Print JSON.")
@@ -170,7 +177,7 @@ struct KeyList: ParsableCommand {
         print(
             rows.isEmpty
                 ? "there are no client keys or tokens"
-                : table([["NAME", "OPENS", "RIGHTS", "ROOT IS", "UNTIL"]] + rows))
+                : table([["NAME", "PATH", "ACCESS", "ROOT IS", "EXPIRES"]] + rows))
         if fileSystem.ownKey == nil, try cell.target().keys.all.count > 1 {
             write(
                 error: "martlet: note: a key rotation is in progress; "
@@ -189,7 +196,7 @@ struct KeyList: ParsableCommand {
     }
     private static func row(_ key: ClientKey, note: String = "") -> [String] {
         [
-            key.name, key.isToken ? "the cell, to one new host" : key.path.shown,
+            key.name, key.isToken ? "(join token)" : key.path.shown,
             key.isReadOnly ? "read" : "all", key.squashesRoot ? "nobody" : "root",
             key.until == .zero ? "-" : Amounts.local(key.until) + note,
         ]
@@ -198,19 +205,19 @@ struct KeyList: ParsableCommand {
 
 struct KeyRenew: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "renew", abstract: "Write a client's key file again, or extend the key.",
+        commandName: "renew", abstract: "Rewrite a client key file, or extend the key's lifetime.",
         discussion: """
             A new file is needed during a key rotation; mounts read it while they run. Existing \
             copies of the file stay valid: if one may have leaked, revoke the key.
             """)
 
-    @Argument(help: "Its name, as `martlet key list` has it.")
+    @Argument(help: "The name of the key, as shown by `martlet key list`.")
     var name: String
     @Option(
         name: .customLong("for"),
         help: .init("The key expires this long from now: 12h, 30d, or forever.", valueName: "time"))
     var time: String?
-    @Option(name: .shortAndLong, help: "The file to write; NAME.key by default.")
+    @Option(name: .shortAndLong, help: "The key file to write (default: NAME.key).")
     var output: String?
     @OptionGroup var cell: CellOptions
 
@@ -220,7 +227,8 @@ struct KeyRenew: ParsableCommand {
         defer { fileSystem.close() }
         let (key, isExpired) = try fileSystem.key(named: name)
         guard !key.isToken else {
-            throw MartletError(.notFound, "\(name) is a token: `martlet key token` makes another")
+            throw MartletError(
+                .notFound, "\(name) is a token: create a new one with `martlet key token`")
         }
         guard !isExpired || seconds != nil else {
             throw MartletError(.notFound, "\(name) has expired: add --for TIME to extend it")
@@ -230,7 +238,8 @@ struct KeyRenew: ParsableCommand {
             guard old.st_mode & S_IFMT == S_IFREG, (try? KeyFile(reading: file))?.grant == key.id
             else {
                 throw MartletError(
-                    .refusedAsUnsafe, "\(file) is not that key's file: -o FILE makes another")
+                    .refusedAsUnsafe,
+                    "\(file) does not contain this key: choose another file with -o")
             }
         }
         if let seconds {
@@ -240,19 +249,19 @@ struct KeyRenew: ParsableCommand {
             print("\(name) \(end); its existing key files stay valid")
         }
         try cell.target().file(ofGrant: key.id).write(to: file)
-        print("\(file) opens \(key.path.shown): give it to the client")
+        print("\(file) grants access to \(key.path.shown): copy it to the client")
     }
 }
 
 struct KeyRevoke: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "revoke", abstract: "End a client's key, or a token.",
+        commandName: "revoke", abstract: "Revoke a client key or a join token.",
         discussion: """
-            Who uses it is cut off at once: what was written and not synced is lost, as with \
-            `martlet client evict`.
+            Clients that use the key are disconnected immediately. Their unsynced writes are \
+            lost, as with `martlet client evict`.
             """)
 
-    @Argument(help: "Its name, as `martlet key list` has it.")
+    @Argument(help: "The name of the key, as shown by `martlet key list`.")
     var name: String
     @OptionGroup var cell: CellOptions
 
@@ -261,6 +270,6 @@ struct KeyRevoke: ParsableCommand {
         defer { fileSystem.close() }
         _ = try fileSystem.key(named: name)
         try carryOut(.revoke(name), name, fileSystem)
-        print("\(name) opens nothing any more")
+        print("revoked \(name)")
     }
 }

@@ -51,31 +51,32 @@ struct ServerCalls {
         guard !older.isEmpty else { return }
         throw MartletError(
             .refusedAsUnsafe,
-            "of an older release: \(older.joined(separator: ", ")); upgrade all servers first")
+            "these servers run an older release: \(older.joined(separator: ", ")); upgrade "
+                + "all servers first")
     }
 }
 
 struct KeyRotate: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "rotate", abstract: "Change the cell's key while everything goes on.",
+        commandName: "rotate", abstract: "Replace the cell key without downtime.",
         discussion: """
-            Adds a new key to the key file; with --finish takes the old one out. After each of the \
-            two, copy the file to every host that has it: servers and mounts read it within a \
-            second. The authority and the certificates change with the key, and a cell without TLS \
-            gets it so. Between the two, clients with keys of their own need new files: \
-            `martlet key renew`.
+            The first step adds a new key to the key file; --finish removes the old key. After \
+            each step, copy the file to every host that has it. Servers and mounts reload it \
+            within a second. Between the steps, give each client key a new file with `martlet key \
+            renew`. Rotation also replaces the CA and the certificates, and enables TLS in a cell \
+            that has none.
             """)
     /// Servers that share the file have read it within this.
     private static let patience = Interval.seconds(3)
 
-    @Flag(help: "Take the old key out, if every server has the new one.")
+    @Flag(help: "Remove the old key, provided that every server has the new one.")
     var finish = false
-    @Flag(help: "With --finish: also if servers are down, or lack the new key.")
+    @Flag(help: "With --finish: proceed even if servers are down or lack the new key.")
     var force = false
     @OptionGroup var cell: CellOptions
 
     func validate() throws {
-        if force, !finish { throw ValidationError("--force is for --finish") }
+        if force, !finish { throw ValidationError("--force requires --finish") }
     }
 
     mutating func run() throws {
@@ -85,9 +86,10 @@ struct KeyRotate: ParsableCommand {
             throw MartletError(
                 .refusedAsUnsafe,
                 finish
-                    ? "\(path) has one key only: `martlet key rotate` begins a change"
-                    : "\(path) has a new key already: when every host has that file, "
-                        + "`martlet key rotate --finish`")
+                    ? "no rotation is in progress in \(path): start one with `martlet key "
+                        + "rotate`"
+                    : "a rotation is already in progress: copy \(path) to every host, "
+                        + "then run `martlet key rotate --finish`")
         }
         let fileSystem = try cell.connect("key rotate")
         defer { fileSystem.close() }
@@ -97,8 +99,8 @@ struct KeyRotate: ParsableCommand {
             if !force { try requireKey(of: target, in: path, fileSystem) }
             let stranded = try mounts(without: keys[0], fileSystem)
             try KeyFile([keys[0]], of: target.cell).write(to: path)
-            steps.append("keep a copy of it where you keep passwords")
-            steps.append("remove the old authority from browsers and Prometheus")
+            steps.append("store a backup of the file in a safe place")
+            steps.append("remove the old CA certificate from browsers and Prometheus")
             if !stranded.isEmpty {
                 let text =
                     "martlet: warning: once the servers drop the old key, these mounts wait until "
@@ -113,7 +115,9 @@ struct KeyRotate: ParsableCommand {
             try KeyFile([.fresh()] + keys, of: target.cell).write(to: path)
             steps.append("martlet key rotate --finish")
         }
-        print("\(path) has \(finish ? "the new key only" : "a new key beside the old one"). Now:")
+        print(
+            "\(path) now has "
+                + "\(finish ? "only the new key" : "both the new and the old key"). Next:")
         for step in steps { print("  \(step)") }
     }
 

@@ -43,7 +43,8 @@ enum CellPorts {
         guard (try? there.ask(cell.cell, cell.keys)) != nil else { return }
         throw MartletError(
             .refusedAsUnsafe,
-            "\(folder.path) is a copy of a cell that runs on this machine (\(member.name) answers "
-                + "at \(member.address)): end that one first, or use it")
+            "\(folder.path) is a copy of a cell that is running on this machine "
+                + "(\(member.name) answers at \(member.address)): stop that cell first, or use it "
+                + "instead")
     }
 }

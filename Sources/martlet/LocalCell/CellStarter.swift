@@ -14,7 +14,7 @@ private struct Started {
     /// It ended, with this exit code.
     var status: Int32?
     /// What it says of its end.
-    var reason: String { "\(daemon.name) ended while it was starting:\n\(daemon.logTail())" }
+    var reason: String { "\(daemon.name) exited during startup:\n\(daemon.logTail())" }
 
     /// Looks whether it still runs.
     mutating func look() {
@@ -142,7 +142,7 @@ struct CellStarter {
                         }
                         missing = waits.joined(separator: ", ")
                     } else {
-                        missing = "the masters have not all met yet"
+                        missing = "not all masters have joined yet"
                     }
                 } catch {
                     missing = "the masters have no leader"
@@ -181,7 +181,7 @@ struct CellStarter {
         if waits.isEmpty, status.sets.waiting > 0 {
             // Those of a loaded state wait for an operator.
             let waiting = try fileSystem.map().count { !$0.isServing && $0.held == nil }
-            if waiting > 0 { waits.append("\(waiting) of \(status.sets.total) sets do not serve") }
+            if waiting > 0 { waits.append("\(waiting) of \(status.sets.total) sets are offline") }
         }
         return (waits, lost)
     }
@@ -204,7 +204,7 @@ struct CellStarter {
         }
         description.chunkServers.removeAll { $0.name == member.name }
         write(
-            error: "martlet: \(member.name) was removed from the cell: it is not started any more")
+            error: "martlet: \(member.name) was removed from the cell and is no longer started")
         return nil
     }
 
@@ -219,7 +219,7 @@ struct CellStarter {
         }
         if isLate {
             let tails = started.map { $0.daemon.logTail(3) }.joined(separator: "\n")
-            throw MartletError(.timedOut, "the cell does not serve: \(missing)\n\(tails)")
+            throw MartletError(.timedOut, "the cell did not become available: \(missing)\n\(tails)")
         }
     }
 
@@ -233,7 +233,7 @@ struct CellStarter {
             guard point.isMartlet else {
                 throw MartletError(
                     .failed,
-                    "the cell's mount runs, but not on \(mount.path): "
+                    "the cell's mount process is running, but not on \(mount.path): run "
                         + "`martlet down \(folder.path)` first")
             }
             return
@@ -276,7 +276,7 @@ struct CellStarter {
                 if isWritten { return }
             }
             try mount.check(
-                "\(point.path) can't be written: \(MartletError.text(of: errno))", until: end)
+                "cannot write to \(point.path): \(MartletError.text(of: errno))", until: end)
             usleep(100_000)
         }
     }

@@ -136,7 +136,8 @@ func spawn(_ arguments: [String], output: String, inNewSession: Bool = true) thr
         posix_spawn_file_actions_adddup2(&actions, 1, 2)
     }
     guard let process = ProcessIdentity(running: pid) else {
-        throw MartletError(.failed, "martlet \(arguments.joined(separator: " ")) ended at once")
+        throw MartletError(
+            .failed, "martlet \(arguments.joined(separator: " ")) exited immediately")
     }
     return process
 }

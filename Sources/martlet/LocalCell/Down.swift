@@ -13,13 +13,13 @@ import Mount
 
 struct Down: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "down", abstract: "End a cell on this machine; its data stays.")
+        commandName: "down", abstract: "Stop a cell on this machine and keep its data.")
 
-    @Argument(help: "The cell's folder.")
+    @Argument(help: "The directory of the cell.")
     var folder: String
-    @Flag(help: "Remove the cell with all its data.")
+    @Flag(help: "Also delete the cell and all its data.")
     var destroy = false
-    @Option(help: "Processes that have not ended after so many seconds are killed.")
+    @Option(help: "Seconds to wait before processes that are still running are killed.")
     var patience: Double = 20
 
     mutating func run() throws {
@@ -62,11 +62,13 @@ struct Down: ParsableCommand {
         let inside = MountEntry.all().filter { $0.path.hasPrefix(folder.path + "/") }
         guard inside.isEmpty else {
             throw MartletError(
-                .refusedAsUnsafe, "\(inside[0].path) is mounted inside \(folder.path): not removed")
+                .refusedAsUnsafe,
+                "cannot delete \(folder.path): \(inside[0].path) is mounted inside it")
         }
         guard Daemon.all(in: folder, prefix: "").allSatisfy({ $0.process == nil }) else {
             throw MartletError(
-                .refusedAsUnsafe, "a process of \(folder.path) still runs: not removed")
+                .refusedAsUnsafe,
+                "cannot delete \(folder.path): one of its processes is still running")
         }
         try LocalFile.removeTree(Array(folder.path.utf8))
     }

@@ -22,39 +22,39 @@ struct Up: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "up", abstract: "Start a cell on this machine.",
         discussion: """
-            The first time it makes the cell; later it starts whatever is not running, on the \
-            same data. With more --chunkservers than there are it adds some.
+            The first run creates the cell. Later runs start the processes that are not running, \
+            on the existing data. A higher --chunkservers adds chunk servers.
             """)
 
-    @Argument(help: "The cell's folder.")
+    @Argument(help: "The directory of the cell.")
     var folder: String
-    @Option(help: "Masters: 1, 3, 5 or 7 (3 by default).")
+    @Option(help: "Number of masters: 1, 3, 5 or 7 (default: 3).")
     var masters: Int?
-    @Option(help: "Chunk servers, 1 to 64 (3 by default).")
+    @Option(help: "Number of chunk servers, 1 to 64 (default: 3).")
     var chunkservers: Int?
-    @Option(help: "Disks of each chunk server, for a new cell: folders below DIR (1).")
+    @Option(help: "Disks per chunk server in a new cell; each is a directory (default: 1).")
     var disks: Int?
-    @Option(help: "Replicas per chunk in a new cell, 1 to 9 (3 by default).")
+    @Option(help: "Replicas per chunk in a new cell, 1 to 9 (default: 3).")
     var goal: Int?
-    @Option(help: "Mount the cell there.")
+    @Option(help: "Mount the cell on this directory.")
     var mount: String?
     @Option(name: .customShort("o"), help: "Mount options, as in `martlet mount`.")
     var options: [String] = []
-    @Option(help: "Size of a segment of the disks' logs, for a new cell (as fits the disk).")
+    @Option(help: "Log segment size in a new cell (default: chosen from the disk size).")
     var segmentSize: String?
-    @Option(help: "Bytes that each disk may use, for a new cell (all that is free).")
+    @Option(help: "Capacity of each disk in a new cell (default: all free space).")
     var capacity: String?
-    @Option(help: ArgumentHelp("As of `master serve`, of those it starts.", visibility: .hidden))
+    @Option(help: ArgumentHelp("Passed on to `master serve`.", visibility: .hidden))
     var repairDelay: Int64?
-    @Option(help: ArgumentHelp("As of `master serve`, of those it starts.", visibility: .hidden))
+    @Option(help: ArgumentHelp("Passed on to `master serve`.", visibility: .hidden))
     var trashHours: Int?
-    @Option(help: ArgumentHelp("As of `master serve`, of those it starts.", visibility: .hidden))
+    @Option(help: ArgumentHelp("Passed on to `master serve`.", visibility: .hidden))
     var snapshotEntries: UInt64?
-    @Flag(help: ArgumentHelp("As of `master serve`, of those it starts.", visibility: .hidden))
+    @Flag(help: ArgumentHelp("Passed on to `master serve`.", visibility: .hidden))
     var wallError = false
-    @Option(help: "Give up after so many seconds.")
+    @Option(help: "Seconds to wait for the cell to start.")
     var deadline: Double = 60
-    @Flag(help: "Print what runs as JSON.")
+    @Flag(help: "Print the description of the cell as JSON.")
     var json = false
 
     mutating func run() throws {
@@ -95,7 +95,7 @@ struct Up: ParsableCommand {
         throw MartletError(
             .partlyDone,
             lacks.joined(separator: "\n")
-                + "\nThe cell runs without that: martlet health --cell \(folder.path)")
+                + "\nThe cell is running, but degraded: martlet health --cell \(folder.path)")
     }
 
     private var masterOptions: [String] {
@@ -123,7 +123,7 @@ struct Up: ParsableCommand {
     private static func checkIsCellOrEmpty(_ folder: CellFolder) throws(MartletError) {
         guard LocalFile.exists(folder.path), !folder.isCell else { return }
         guard LocalFile.isDirectory(folder.path) else {
-            throw MartletError(.refusedAsUnsafe, "\(folder.path) is not a folder")
+            throw MartletError(.refusedAsUnsafe, "\(folder.path) is not a directory")
         }
         let names = (try? LocalFile.names(in: Array(folder.path.utf8)).get()) ?? []
         guard names.allSatisfy({ $0.text == "cell.key" }) else {
@@ -173,8 +173,8 @@ struct Sizing {
         if let goal, let chunkServers, goal > chunkServers {
             write(
                 error:
-                    "martlet: with \(chunkServers) chunk servers there are \(chunkServers) copies, "
-                    + "not \(goal): `martlet up --chunkservers \(goal)` adds some")
+                    "martlet: \(chunkServers) chunk servers can hold only \(chunkServers) "
+                    + "of \(goal) replicas: add more with `martlet up --chunkservers \(goal)`")
         }
         if let mount, LocalFile.exists(mount), !LocalFile.isDirectory(mount) {
             throw MartletError(.usage, "--mount \(mount) is not a directory")
@@ -208,14 +208,14 @@ struct Sizing {
         func same(_ given: Int?, _ has: Int, _ what: String) throws(MartletError) {
             if let given, given != has {
                 throw MartletError(
-                    .usage, "the cell has \(what) \(has), which `up` can't change to \(given)")
+                    .usage, "the cell has \(what) \(has); `up` cannot change it to \(given)")
             }
         }
         if let masters, masters != old.masters.count {
             throw MartletError(
                 .usage,
-                "the cell has \(old.masters.count) masters; martlet master add and remove change "
-                    + "that")
+                "the cell has \(old.masters.count) masters; use martlet master add or "
+                    + "remove to change the number")
         }
         if let goal, goal != old.goal {
             throw MartletError(
@@ -229,7 +229,7 @@ struct Sizing {
         var new = old
         let has = old.chunkServers.count
         if let wanted = chunkServers, wanted < has {
-            throw MartletError(.usage, "the cell has \(has) chunk servers: `up` only adds some")
+            throw MartletError(.usage, "the cell has \(has) chunk servers; `up` cannot remove any")
         }
         if let wanted = chunkServers, wanted > has {
             var ports = try FreePorts(count: (wanted - has) * old.disks)

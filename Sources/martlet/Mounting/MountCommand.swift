@@ -17,13 +17,13 @@ import Wire
 
 struct MountCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "mount", abstract: "Mount a cell, or a directory of it.")
+        commandName: "mount", abstract: "Mount a cell or one of its directories.")
     /// Distinguishes the sessions of mounts from those of commands.
     static let labelPrefix = "mount "
 
     @Argument(help: "CELL or CELL:/PATH.")
     var source: String
-    @Argument(help: "A directory. What it holds is hidden as long as the cell is mounted there.")
+    @Argument(help: "The mount point. Its contents are hidden while the cell is mounted.")
     var mountpoint: String
     @Option(
         name: .customShort("o"),
@@ -31,11 +31,11 @@ struct MountCommand: ParsableCommand {
             "Options: cache=SIZE, buffer=SIZE, key=FILE, log=FILE, deadline=TIME, bg, ro, …"
     )
     var options: [String] = []
-    @Option(help: "The key file; a folder has the cell's own.")
+    @Option(help: "The key file (default: the key in the cell's directory).")
     var key: String?
-    @Option(help: "Write the log there.")
+    @Option(help: "The log file.")
     var log: String?
-    @Option(help: "Wait so many seconds for the cell. (default: 30; with -o bg: 5)")
+    @Option(help: "Seconds to wait for the cell (default: 30; with -o bg: 5).")
     var deadline: Double?
     @Flag(name: [.customShort("f"), .long], help: "Stay in the foreground.")
     var foreground = false
@@ -87,12 +87,12 @@ struct MountCommand: ParsableCommand {
 
     private func remount(_ point: MountPoint, _ settings: MountOptions) throws(MartletError) {
         guard point.isMartlet else {
-            throw MartletError(.notFound, "\(point.path): no Martlet is mounted there")
+            throw MartletError(.notFound, "\(point.path): not a Martlet mount")
         }
         let result = point.remount(settings.words)
         if result == EBUSY {
             throw MartletError(
-                .failed, "\(point.path): files are open for writing: not made read-only")
+                .failed, "\(point.path): cannot remount read-only while files are open for writing")
         }
         guard result == 0 else { throw MartletError(errno: result, "remounting \(point.path)") }
     }
@@ -183,7 +183,7 @@ struct MountCommand: ParsableCommand {
             throw failure
         }
         guard found.kind == .directory else {
-            throw MartletError(.failed, "\(path): not a directory of the cell")
+            throw MartletError(.failed, "\(path): not a directory in the cell")
         }
         return found.inode
     }
@@ -273,7 +273,7 @@ struct MountCommand: ParsableCommand {
         let own = getenv("XDG_STATE_HOME").map { String(cString: $0) }
         let home = getenv("HOME").map { String(cString: $0) + "/.local/state" }
         guard let state = own ?? home else {
-            throw MartletError(.usage, "no HOME for the log: say `--log FILE`")
+            throw MartletError(.usage, "HOME is not set: specify the log file with --log FILE")
         }
         try LocalFile.makeDirectories("\(state)/martlet")
         return "\(state)/martlet/\(name)"
@@ -312,7 +312,7 @@ private struct SaidLater {
     /// Why it ended: the last message of the program, or else all that there is.
     var reason: String {
         let file = open(path, O_RDONLY | O_CLOEXEC)
-        guard file >= 0 else { return "its log \(path) can't be read" }
+        guard file >= 0 else { return "cannot read the mount log \(path)" }
         defer { close(file) }
         var bytes = [UInt8](repeating: 0, count: 64 << 10)
         let count = max(0, pread(file, &bytes, bytes.count, start))

@@ -36,7 +36,7 @@ struct MountOptions: Sendable {
     /// `isSloppy`: drops words that it does not know (`mount -s`).
     init(_ text: String, isSloppy: Bool = false) throws(MartletError) {
         guard let given = SystemOptions.split(text) else {
-            throw MartletError(.usage, "mount options '\(text)': a quote is not closed")
+            throw MartletError(.usage, "mount options '\(text)': unterminated quote")
         }
         for word in given {
             if try add(word) {
@@ -59,7 +59,7 @@ struct MountOptions: Sendable {
         case "deadline":
             let seconds = Double(try Amounts.seconds(value, of: "mount option deadline"))
             guard seconds > 0, seconds <= Self.longestDeadline else {
-                throw MartletError(.usage, "mount option '\(word)': not a time from 1s to 3650d")
+                throw MartletError(.usage, "mount option '\(word)': must be from 1s to 3650d")
             }
             deadline = seconds
         case "bg" where word == "bg", "fg" where word == "fg": keepsTrying = word == "bg"
@@ -81,7 +81,7 @@ struct MountOptions: Sendable {
         _ word: String, _ value: String, least: Int
     ) throws(MartletError) -> Int {
         guard let bytes = Amounts.bytes(value), bytes >= least, bytes <= 1 << 40 else {
-            throw MartletError(.usage, "mount option '\(word)': not a size of at least 1MiB")
+            throw MartletError(.usage, "mount option '\(word)': must be a size of at least 1MiB")
         }
         return bytes
     }

@@ -7,17 +7,18 @@ import Mount
 
 struct SyncCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "sync", abstract: "Wait until all that was written to a mount is durable.",
-        discussion: "sync(1) does not do that: the kernel does not pass it on to FUSE.")
+        commandName: "sync", abstract: "Wait until all writes to a mount are durable.",
+        discussion: "sync(1) has no effect on a mount, because the kernel does not pass it to FUSE."
+    )
 
-    @Argument(help: "Where a cell is mounted, or something in it.")
+    @Argument(help: "The mount point, or any path below it.")
     var path: String
 
     mutating func run() throws {
         var place = MountPoint(path)
         while !place.isMartlet {
             guard place.path != "/", let end = place.path.lastIndex(of: "/") else {
-                throw MartletError(.notFound, "\(path): no Martlet is mounted there")
+                throw MartletError(.notFound, "\(path): not a Martlet mount")
             }
             place = MountPoint(end == place.path.startIndex ? "/" : String(place.path[..<end]))
         }

@@ -9,15 +9,17 @@ import Mount
 
 struct Unmount: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "umount", abstract: "Unmount a cell.")
+        commandName: "umount", abstract: "Flush pending writes and unmount a cell.")
 
-    @Argument(help: "Where it is mounted.")
+    @Argument(help: "The mount point.")
     var mountpoint: String
-    @Flag(name: [.customShort("l"), .long], help: "Even if it is in use: gone with its last user.")
+    @Flag(
+        name: [.customShort("l"), .long],
+        help: "Detach the mount now, even if it is in use; it ends with its last user.")
     var lazy = false
-    @Flag(help: "Do not wait for the cell: what is not written yet is lost.")
+    @Flag(help: "Do not wait for the cell. Pending writes are lost.")
     var force = false
-    @Option(help: "Wait so many seconds until all that was written is in the cell.")
+    @Option(help: "Seconds to wait until pending writes are durable.")
     var deadline: Double = 60
     @Flag(help: .hidden)
     var alone = false
@@ -54,8 +56,8 @@ struct Unmount: ParsableCommand {
             }
             throw MartletError(
                 .failed,
-                "\(point.path) is in use: `fuser -vm \(point.path)` says by whom "
-                    + "(`--lazy` unmounts all the same)")
+                "\(point.path) is in use: `fuser -vm \(point.path)` lists the processes, "
+                    + "and --lazy unmounts it anyway")
         }
         guard result == 0 else { throw MartletError(errno: result, "unmounting \(point.path)") }
         guard !lazy, let process else { return }
@@ -78,8 +80,8 @@ struct Unmount: ParsableCommand {
     private static func absence(at point: MountPoint) -> String {
         let mounts = MountEntry.all().filter { $0.path == point.path }
         return mounts.contains { $0.type == "fuse.martlet" }
-            ? "\(point.path): the Martlet there lies below another mount: unmount that first"
-            : "\(point.path): no Martlet is mounted there"
+            ? "\(point.path): another mount covers the Martlet mount: unmount that one first"
+            : "\(point.path): not a Martlet mount"
     }
 
     /// Runs a subcommand in a child process and returns its exit code. No signal interrupts
@@ -115,7 +117,7 @@ struct Unmount: ParsableCommand {
         func check() throws(MartletError) {
             let now = Clock.now
             if now >= end {
-                let way = process.map { "; `kill -9 \($0.id)` gives it up" } ?? ""
+                let way = process.map { "; `kill -9 \($0.id)` discards them" } ?? ""
                 throw MartletError(
                     .timedOut,
                     "\(path): the cell does not answer. The mount keeps trying to store any "

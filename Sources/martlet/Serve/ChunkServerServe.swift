@@ -13,7 +13,7 @@ import Wire
 
 struct ChunkServerCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "chunkserver", abstract: "Chunk servers.",
+        commandName: "chunkserver", abstract: "Run, list, drain and remove chunk servers.",
         subcommands: [
             ChunkServerServe.self, ChunkServerList.self, ChunkServerDrain.self,
             ChunkServerUndrain.self, ChunkServerRemove.self, ChunkServerCanStop.self,
@@ -26,15 +26,15 @@ struct ChunkServerServe: ParsableCommand {
 
     @Option(help: "All masters: ID=HOST:PORT[@SOCKET],…")
     var masters: String
-    @Option(help: "What it calls itself in `martlet status`; its address by default.")
+    @Option(help: "The name shown in `martlet status` (default: the address).")
     var name: String?
     @Option(
         help: """
-            HOST:PORT at which masters, clients and other chunk servers reach it, where that is \
-            not --listen.
+            The HOST:PORT that is advertised to masters, clients and other chunk servers \
+            (default: --listen).
             """)
     var address: String?
-    @Option(help: "Copies go to different racks where possible.")
+    @Option(help: "The rack of this server. Replicas go to different racks where possible.")
     var rack = ""
     @Option(
         help: """
@@ -44,42 +44,42 @@ struct ChunkServerServe: ParsableCommand {
     var host: String?
     @Option(
         help: """
-            The folder of a disk, once for each; DIR/disk by default. The second one listens on \
-            the port after that of --listen, and so on.
+            The directory of a disk; repeat for each disk (default: DIR/disk). Each further disk \
+            listens on the next port after that of --listen.
             """)
     var disk: [String] = []
-    @Option(help: "Days within which everything on the disk is read and checked.")
+    @Option(help: "The scrub period: all data on a disk is verified within this many days.")
     var scrubDays = 14
-    @Option(help: "Bytes a second that such checks read, at most (K, M, G).")
+    @Option(help: "Maximum scrub throughput in bytes per second (K, M, G).")
     var scrubRate = "\(Limits.scrubRate)"
     @Option(
         help: """
-            Memory that the index of each disk may take, at least 1M (K, M, G); a disk whose index \
-            takes more counts as full.
+            Memory limit for the index of each disk, at least 1M (K, M, G). A disk counts as full \
+            when its index reaches the limit.
             """)
     var indexMemory = "\(Limits.indexMemory >> 30)G"
     @OptionGroup var server: ServeOptions
 
     func validate() throws {
         if let host, !(1...59).contains(host.utf8.count) || host.shown != host {
-            throw ValidationError("--host is a name of 1 to 59 printable characters")
+            throw ValidationError("--host must have 1 to 59 printable characters")
         }
         // Reports allow 300 bytes, and the number of a disk is appended to the name.
         guard (name ?? "").utf8.count <= 296, rack.utf8.count <= 300 else {
-            throw ValidationError("--name can have 296 bytes and --rack 300; choose a shorter one")
+            throw ValidationError("--name is limited to 296 bytes and --rack to 300")
         }
         guard (1...365).contains(scrubDays) else {
-            throw ValidationError("--scrub-days is a number of days, 1 to 365")
+            throw ValidationError("--scrub-days must be from 1 to 365")
         }
         guard let rate = Amounts.bytes(scrubRate), rate > 0 else {
-            throw ValidationError("--scrub-rate is a number with K, M or G, not '\(scrubRate)'")
+            throw ValidationError("--scrub-rate must be a size such as 50M, not '\(scrubRate)'")
         }
         guard let memory = Amounts.bytes(indexMemory), memory >= 1 << 20 else {
             throw ValidationError(
-                "--index-memory is a number with M or G, at least 1M, not '\(indexMemory)'")
+                "--index-memory must be a size of at least 1M, not '\(indexMemory)'")
         }
         guard disk.count <= ServerID.disks, Set(disk).count == disk.count else {
-            throw ValidationError("--disk names at most \(ServerID.disks) folders, each once")
+            throw ValidationError("--disk accepts at most \(ServerID.disks) distinct directories")
         }
     }
 
@@ -108,7 +108,7 @@ struct ChunkServerServe: ParsableCommand {
         for (position, disk) in disks.enumerated() {
             guard !absent.contains(disk.path) else {
                 // As one that failed: the others go on.
-                logger.critical("\(disk.path) is empty and left alone: is its disk mounted?")
+                logger.critical("\(disk.path) is empty and was skipped: is its disk mounted?")
                 continue
             }
             let identity = PeerIdentity(cell: cell, role: .chunkServer, node: disk.id.rawValue)

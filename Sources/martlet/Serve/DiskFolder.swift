@@ -20,7 +20,7 @@ enum DiskFolder {
         guard superblock.cell != cell else { return }
         throw MartletError(
             .refusedAsUnsafe,
-            "\(path) is a disk of another cell, \(superblock.cell): nothing was changed there")
+            "\(path) is a disk of another cell, \(superblock.cell), and was not modified")
     }
 
     /// Refuses the disk of anybody else.
@@ -32,8 +32,8 @@ enum DiskFolder {
         guard superblock.owner != owner else { return }
         throw MartletError(
             .refusedAsUnsafe,
-            "\(path) is the disk of \(words(superblock.owner)), not of \(words(owner)): nothing "
-                + "was changed there. Give the folder or the --id it came with")
+            "\(path) is the disk of \(words(superblock.owner)), not of \(words(owner)), and "
+                + "was not modified. Check --dir and --id")
     }
 
     static func words(_ owner: DiskOwner) -> String {

@@ -12,7 +12,7 @@ import Wire
 
 struct MasterCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "master", abstract: "Masters.",
+        commandName: "master", abstract: "Run, list, add and remove masters.",
         subcommands: [
             MasterServe.self, MasterList.self, MasterAdd.self, MasterRemove.self,
             MasterReplace.self, MasterTransfer.self,
@@ -23,26 +23,26 @@ struct MasterServe: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "serve", abstract: "Run a master in the foreground.")
 
-    @Option(help: "Its number, 1 to 65535, unique in the cell.")
+    @Option(help: "The id of this master, 1 to 65535, unique in the cell.")
     var id: UInt16
-    @Option(help: "All masters, this one too: ID=HOST:PORT[@SOCKET],…")
+    @Option(help: "All masters, including this one: ID=HOST:PORT[@SOCKET],…")
     var peers: String
     @Flag(help: "Join an existing cell. Run `martlet master add` afterwards.")
     var join = false
     @Option(help: "Replicas per chunk in a new cell (default: 3). See `martlet settings goal`.")
     var goal: Int?
-    @Option(help: "Owner of the root directory of a new cell: USER:GROUP, as numbers.")
+    @Option(help: "Owner of the root directory of a new cell, as numeric UID:GID.")
     var owner = "0:0"
     @Option(help: "Hours that a new cell keeps stray replicas after a failure (default: 24).")
     var trashHours: Int?
     @Option(
-        help: ArgumentHelp("Seconds without a member before it is replaced.", visibility: .hidden))
+        help: ArgumentHelp("Seconds before a lost replica is replaced.", visibility: .hidden))
     var repairDelay: Int64?
-    @Option(help: ArgumentHelp("Entries of the log between snapshots.", visibility: .hidden))
+    @Option(help: ArgumentHelp("Log entries between checkpoints.", visibility: .hidden))
     var snapshotEntries = Limits.snapshotEntries
     @Flag(
         help: ArgumentHelp(
-            "DIR/wall-error has seconds by which its wall clock is wrong.", visibility: .hidden))
+            "Offset the wall clock by the seconds in DIR/wall-error.", visibility: .hidden))
     var wallError = false
     @OptionGroup var server: ServeOptions
 
@@ -51,19 +51,19 @@ struct MasterServe: ParsableCommand {
             throw ValidationError("--goal must be from 1 to \(Limits.members)")
         }
         if let trashHours, !(0...Int(CellPolicy.maximumTrashHours)).contains(trashHours) {
-            throw ValidationError("--trash-hours is a number of hours, 0 to 8760")
+            throw ValidationError("--trash-hours must be from 0 to 8760")
         }
         if let repairDelay, !(0...86_400).contains(repairDelay) {
-            throw ValidationError("--repair-delay is a number of seconds, 0 to 86400")
+            throw ValidationError("--repair-delay must be from 0 to 86400 seconds")
         }
-        if snapshotEntries == 0 { throw ValidationError("--snapshot-entries is at least 1") }
+        if snapshotEntries == 0 { throw ValidationError("--snapshot-entries must be at least 1") }
     }
 
     mutating func run() throws {
         let masters = try masterAddresses(peers)
         let id = MasterID(rawValue: self.id)
         guard join || masters.contains(where: { $0.id == id }) else {
-            throw MartletError(.usage, "--peers does not name master \(id) itself")
+            throw MartletError(.usage, "--peers must include this master (id \(id))")
         }
         let own = masters.first { $0.id == id }?.address.network
         try server.checkReachable(by: masters, advertised: own, isMaster: true)
@@ -122,8 +122,8 @@ struct MasterServe: ParsableCommand {
         guard let own, port(own) != port(server.listen) else { return }
         logger.warning(
             """
-            --peers sends the other masters to \(own), and this one listens on \(server.listen): \
-            they find it only if that port is forwarded
+            --peers lists this master at \(own), but it listens on \(server.listen): other \
+            masters can reach it only if that port is forwarded
             """)
     }
 

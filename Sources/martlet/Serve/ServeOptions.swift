@@ -13,28 +13,25 @@ import Wire
 
 /// The options of both servers.
 struct ServeOptions: ParsableArguments {
-    @Option(help: "The folder for its data.")
+    @Option(help: "The data directory.")
     var dir: String
     @Option(help: "HOST:PORT to listen on.")
     var listen: String
     @Option(help: "A Unix socket to listen on, for peers on the same host.")
     var socket: String?
-    @Option(help: "The cell's key file, made by `martlet init`. Also from MARTLET_KEY.")
+    @Option(help: "The cell key file, created by `martlet init` (default: $MARTLET_KEY).")
     var key: String?
-    @Option(help: "Size of a segment of the disk's log, where the disk is new (as fits the disk).")
+    @Option(help: "Log segment size of a new disk (default: chosen from the disk size).")
     var segmentSize: String?
-    @Option(help: "Bytes that may be used there, on each disk; all that is free by default.")
+    @Option(help: "Capacity of each disk (default: all free space).")
     var capacity: String?
     @Option(
-        help: """
-            Write the log there; to standard error by default. SIGHUP and SIGUSR1 open the file \
-            again.
-            """)
+        help: "The log file (default: standard error). SIGHUP and SIGUSR1 reopen it.")
     var log: String?
     @Flag(
         help: """
-            End where the folder is missing or empty, as the mount point of a disk is that was not \
-            mounted; without it a new server starts there.
+            Fail if the directory is missing or empty, for example because its disk is not \
+            mounted. Without this flag, a new server is initialized there.
             """)
     var mustExist = false
 
@@ -104,14 +101,15 @@ struct ServeOptions: ParsableArguments {
     func prepare(mark: String) throws(MartletError) -> (keys: KeyRing, cell: CellID) {
         guard let path = CellOptions.keyPath(key) else {
             throw MartletError(
-                .usage, "which cell? Give --key FILE, or set MARTLET_KEY (`martlet init` makes one)"
+                .usage,
+                "no cell key: use --key FILE or set MARTLET_KEY (`martlet init` creates one)"
             )
         }
         if mustExist, !LocalFile.exists("\(dir)/\(mark)") {
             throw MartletError(
                 .notFound,
-                "\(dir) holds no server (there is no \(mark)): is its disk mounted? Without "
-                    + "--must-exist a new one starts there")
+                "\(dir) contains no server data (\(mark) is missing): is its disk mounted? "
+                    + "Omit --must-exist to initialize a new server")
         }
         var signals = awaitedSignals()
         pthread_sigmask(SIG_BLOCK, &signals, nil)
@@ -120,11 +118,11 @@ struct ServeOptions: ParsableArguments {
         startLogging(to: log)
         let file = try KeyFile(reading: path)
         guard let cell = file.cell else {
-            throw MartletError(.denied, "\(path) names no cell id after the key")
+            throw MartletError(.denied, "\(path) has no cell id after the key")
         }
         guard file.grant == nil else {
             throw MartletError(
-                .denied, "\(path) is a client's key, and servers need that of the cell")
+                .denied, "\(path) is a client key; servers need the cell key")
         }
         let keys = KeyRing(file.keys)
         KeyFile.follow(path, keys, of: cell, isServer: true)
@@ -167,9 +165,9 @@ func waitForEndingSignal(_ logger: Logger) {
         guard sigwait(&signals, &number) == 0 else { continue }
         guard number == SIGUSR1 || number == SIGHUP && !isOnTerminal else { break }
         reopenLog()
-        logger.info("the log was opened again", metadata: ["signal": "\(number)"])
+        logger.info("reopened the log", metadata: ["signal": "\(number)"])
     }
-    logger.info("ending", metadata: ["signal": "\(number)"])
+    logger.info("shutting down", metadata: ["signal": "\(number)"])
 }
 
 /// How a server ends that must not be started again with its disk, by whatever watches over it.
@@ -203,7 +201,7 @@ func masterAddresses(_ text: String) throws(MartletError) -> [MasterMember] {
                     machine: places.count > 1 ? machine : "")))
     }
     guard !addresses.isEmpty, Set(addresses.map(\.id)).count == addresses.count else {
-        throw MartletError(.usage, "'\(text)' names no masters, or one of them twice")
+        throw MartletError(.usage, "'\(text)' must list at least one master, and each id only once")
     }
     return addresses.sorted { $0.id < $1.id }
 }

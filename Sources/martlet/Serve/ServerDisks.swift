@@ -33,7 +33,7 @@ enum ServerDisks {
         guard LocalFile.exists(path) else { return nil }
         guard let line = try TextFile(reading: path).lines.first,
             let value = UInt64(line.content, radix: 16)
-        else { throw MartletError(.failed, "\(path) is damaged: it holds no number") }
+        else { throw MartletError(.failed, "\(path) is damaged: it does not contain a server id") }
         return ServerID(rawValue: value)
     }
     /// A random one, which is kept in the folder before anybody hears of it (S8).
@@ -55,8 +55,8 @@ enum ServerDisks {
             guard let other = known[..<index].firstIndex(of: number) else { continue }
             throw MartletError(
                 .refusedAsUnsafe,
-                "\(paths[other]) and \(paths[index]) say that they are the same disk: one is a "
-                    + "copy of the other. Give only the one that was used last")
+                "\(paths[other]) and \(paths[index]) are copies of the same disk: specify "
+                    + "only the one that was used last")
         }
         var free = (0..<ServerID.disks).filter { !known.contains($0) }
         return zip(paths, known).map { path, known in
@@ -78,10 +78,10 @@ enum ServerDisks {
         else {
             throw MartletError(
                 .refusedAsUnsafe,
-                "\(path) is disk \(superblock.disk) of \(DiskFolder.words(superblock.owner)), not "
-                    + "of this chunk server (\(server)): nothing was changed there. Start it with "
-                    + "the --dir it came with, or give an empty folder; copies move by "
-                    + "chunkserver drain")
+                "\(path) is disk \(superblock.disk) of "
+                    + "\(DiskFolder.words(superblock.owner)), not of this chunk server "
+                    + "(\(server)), and was not modified. Start it with its original --dir, or "
+                    + "use an empty directory. To move replicas, use martlet chunkserver drain")
         }
         return number
     }
@@ -145,7 +145,7 @@ final class DiskLoops: Sendable {
             return (server, states.count == count && states.allSatisfy(\.isFailed))
         }
         if isLast {
-            logger.critical("no disk is left: ending")
+            logger.critical("all disks have failed: exiting")
             _exit(isRemoved ? staysDown : ExitStatus.failed.rawValue)
         }
         if let server { ThreadGroup(count: 1) { server.stop() }.detach() }
