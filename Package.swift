@@ -21,6 +21,7 @@ let nio: [Target.Dependency] = [
     .product(name: "NIOHTTP1", package: "swift-nio"),
     .product(name: "NIOSSL", package: "swift-nio-ssl"),
 ]
+let deque: Target.Dependency = .product(name: "DequeModule", package: "swift-collections")
 let log: Target.Dependency = .product(name: "Logging", package: "swift-log")
 let arguments: Target.Dependency = .product(
     name: "ArgumentParser", package: "swift-argument-parser")
@@ -56,9 +57,10 @@ let package = Package(
     products: [.executable(name: "martlet", targets: ["martlet"])],
     dependencies: [
         // Warnings are errors here, so a deprecation in a later minor release would stop the build.
-        // Sources/Transport/SharedBytes.swift uses what only this minor release is known to have.
+        // SharedBytes.swift in Transport uses what only this minor release is known to have.
         .package(url: "https://github.com/apple/swift-nio", .upToNextMinor(from: "2.101.0")),
         .package(url: "https://github.com/apple/swift-nio-ssl", .upToNextMinor(from: "2.37.0")),
+        .package(url: "https://github.com/apple/swift-collections", .upToNextMinor(from: "1.6.0")),
         .package(url: "https://github.com/apple/swift-log", .upToNextMinor(from: "1.16.0")),
         .package(
             url: "https://github.com/apple/swift-argument-parser", .upToNextMinor(from: "1.8.0")),
@@ -72,7 +74,7 @@ let package = Package(
         module("Consensus", "Base"),
         module("Namespace", "Base"),
         module("Placement", "Base"),
-        module("Replication", "Base"),
+        module("Replication", "Base", deque),
         module("Blocks", "Base", "CLZ4"),
         module("Store", "Base", "Blocks"),
         module("Caching", "Base", "Namespace"),
@@ -90,7 +92,7 @@ let package = Package(
             "Transport", "Node", log),
         module(
             "ChunkServer", "Base", "Replication", "Store", "Storage", "Wire", "Transport", "Node",
-            log),
+            deque, log),
         module("Client", "Base", "Namespace", "Caching", "Blocks", "Wire", "Transport", log),
         module("Mount", "Base", "Wire", "Transport", "Client", "CFuse", log),
         module("MartletKit", "Base", "Wire", "Transport", "Client", log),

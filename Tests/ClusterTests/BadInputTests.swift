@@ -35,7 +35,7 @@ import Testing
                 (["put", cell.path, "/x"], 1, "-r"),
                 (["mount", cell.path, cell.folder + "/none"], 8, "none"),
                 (["mount", cell.path, cell.folder, "-o", "cach=1MiB"], 2, "Did you mean 'cache'?"),
-                (["umount", cell.folder], 8, "no Martlet"),
+                (["umount", cell.folder], 8, "not a Martlet mount"),
                 (["rm", "-r", "/file/"], 1, "Not a directory"),
                 (["mv", "/file/", "/other"], 1, "Not a directory"),
                 (["cat", "/file/"], 1, "Not a directory"),

@@ -64,7 +64,7 @@ import Testing
         let copy = cell.folder + "/copy"
         try run(["cp", "-a", cell.path, copy])
         let start = try cell.attempt(["up", copy])
-        #expect(start.status == 9 && start.errors.contains("is a copy of a cell that runs"))
+        #expect(start.status == 9 && start.errors.contains("is a copy of a cell that is"))
         try run([Cell.program, "down", copy, "--destroy"])
         #expect(try cell.attempt(["status"]).status == 0)
     }

@@ -36,13 +36,13 @@ import Testing
                 rename(log, log + ".old")
                 running.signal(number)
                 try eventually("signal \(number) makes a new log") {
-                    readText(log).contains("opened again")
+                    readText(log).contains("reopened the log")
                 }
             }
             for number in [SIGPIPE, SIGUSR2] { running.signal(number) }
             running.signal(SIGTERM)
             #expect(try running.wait(limit: 20).status == 0)
-            #expect(readText(log).contains("ending"))
+            #expect(readText(log).contains("shutting down"))
         }
     }
 

@@ -114,7 +114,7 @@ import Testing
             let nobody = try cell.attempt(["client", "evict", "999999"])
             #expect(nobody.status == 9 && nobody.errors.contains("there is no client 999999"))
             let elsewhere = try cell.attempt(["sync", cell.folder])
-            #expect(elsewhere.status == 8 && elsewhere.errors.contains("no Martlet is mounted"))
+            #expect(elsewhere.status == 8 && elsewhere.errors.contains("not a Martlet mount"))
         }
     }
 }

@@ -117,12 +117,12 @@ extension Cell {
             #expect(
                 try cell.martlet("key", "list", "--json").output.contains("\"read_only\": true"))
             let new = ["-o", cell.folder + "/new"]
-            try cell.expect(9, "has that name", ["key", "new", "team"] + new)
+            try cell.expect(9, "name already exists", ["key", "new", "team"] + new)
             try cell.expect(8, "No such file", ["key", "new", "x", "--path", "/none"] + new)
             try cell.expect(2, "letters", ["key", "new", "../x"] + new)
             try cell.expect(2, "a time is", ["key", "new", "x", "--for", "soon"] + new)
             #expect(access(new[1], F_OK) != 0)
-            try cell.expect(9, "not that key's", ["key", "renew", "team", "-o", reader[1]])
+            try cell.expect(9, "not contain this key", ["key", "renew", "team", "-o", reader[1]])
             try cell.expect(8, "key list", ["key", "revoke", "none"])
             try writeFile(new[1], Array(readBytes(team[1]).dropLast(20)))
             try cell.expect(7, "a part of", ["ls", "/", "--key", new[1]])
@@ -147,19 +147,19 @@ extension Cell {
     private func tokens(_ cell: Cell) throws {
         let (first, second) = (["--folder", cell.folder + "/1"], ["--folder", cell.folder + "/2"])
         let (join, brief) = (try token(cell), try token(cell, for: "1s"))
-        try cell.expect(9, "exists already", join + ["--folder", cell.path])
+        try cell.expect(9, "already exists", join + ["--folder", cell.path])
         var wrong = join
         wrong[3] = String(join[3].dropLast(9))
         try cell.expect(2, "the token is incomplete", wrong + first)
         wrong[3] = String(repeating: "0", count: 64) + join[3].dropFirst(64)
-        try cell.expect(7, "not for these masters", wrong + first)
+        try cell.expect(7, "reject the token", wrong + first)
         try cell.expect(0, "", join + first)
         #expect(readText(first[1] + "/cell.key") == readText(cell.path + "/cell.key"))
         try cell.expect(7, "was used", join + second)
         try eventually("no token is left") {
             try !cell.martlet("key", "list").output.contains("token")
         }
-        try cell.expect(7, "its time is over", brief + second)
+        try cell.expect(7, "has expired", brief + second)
         #expect(names(in: second[1]).isEmpty)
         #expect(try cell.martlet("events").output.contains("a host joined"))
     }
@@ -193,11 +193,11 @@ extension Cell {
                 writing: cell.mount, reading: reading, pause: 20_000, isStorm: false)
             let master = network.address("master-1") + ":7420"
             let status = ["status", "--cell", master, "--key", old]
-            try cell.expect(9, "one key only", ["key", "rotate", "--finish"])
+            try cell.expect(9, "no rotation", ["key", "rotate", "--finish"])
             for _ in 1...2 {
                 try run(["cp", cell.path + "/cell.key", old])
                 try cell.martlet("key", "rotate")
-                try cell.expect(9, "a new key already", ["key", "rotate"])
+                try cell.expect(9, "already in progress", ["key", "rotate"])
                 try cell.martlet("key", "renew", "guest", "-o", key)
                 try cell.expect(0, "", status)
                 try cell.martlet("key", "rotate", "--finish")

@@ -80,7 +80,7 @@ import Testing
             try refused(["replace", "9"], 8, "there is no master 9")
             try refused(["transfer", "9"], 8, "there is no master 9")
             let leader = String(try cell.leader().suffix(1))
-            try refused(["transfer", leader], 9, "leads already")
+            try refused(["transfer", leader], 9, "already the leader")
             try refused(["add", "4=127.0.0.1:1"], 6, "can't be added")
             try refused(["add", "nonsense"], 2, "ID=HOST:PORT")
 

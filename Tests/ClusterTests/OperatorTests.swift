@@ -42,7 +42,7 @@ import Testing
             // Its copies may be needed: it is neither removed nor said to be removable.
             #expect(!text.output.contains("chunkserver remove"))
             let removal = try cell.attempt(["chunkserver", "remove", "chunkserver-2"])
-            #expect(removal.status == 9 && removal.errors.contains("lacks copies"))
+            #expect(removal.status == 9 && removal.errors.contains("under-replicated"))
 
             let subject = try #require(outcome.output.firstRange(of: "\"set "))
             let set = String(

@@ -98,11 +98,11 @@ import Testing
             try refused("chunkserver", "remove", "chunkserver-2", because: "copy")
             // Sets lack its copies, and may need what the drained one had of them.
             try cell.kill("chunkserver-2")
-            try refused("chunkserver", "remove", "chunkserver-2", because: "lacks copies")
+            try refused("chunkserver", "remove", "chunkserver-2", because: "under-replicated")
             // Unless all that it had has moved already: then it may go.
             let early = try cell.attempt(["chunkserver", "remove", "chunkserver-1"])
             let isGone = early.status == 0
-            #expect(isGone || early.status == 9 && early.errors.contains("lacks copies"))
+            #expect(isGone || early.status == 9 && early.errors.contains("under-replicated"))
             try cell.up()
             try eventually("what is drained can go") {
                 try isGone || cell.attempt(["chunkserver", "remove", "chunkserver-1"]).status == 0

@@ -236,7 +236,7 @@ import Testing
                         health.contains("/file, \(Limits.block) bytes from \($0) ")
                     }
             }
-            #expect(readText("\(cell.path)/chunkserver-1/log").contains("the only copy"))
+            #expect(readText("\(cell.path)/chunkserver-1/log").contains("the only replica"))
             #expect(try cell.attempt(["verify", "/"]).status == 4)
             // It was the cable: the bits are right again.
             try cell.tellDisk(of: "chunkserver-1", "rot 0 0")

@@ -113,7 +113,7 @@ enum Repository {
         let call = /\b(module|program|tests|library)\(([^()]*)\)/
         let known = [
             "log": "Logging", "nio[0]": "NIOCore", "nio[1]": "NIOPosix",
-            "arguments": "ArgumentParser",
+            "arguments": "ArgumentParser", "deque": "DequeModule",
         ]
         return body.matches(of: call).map { match in
             var path: String?
