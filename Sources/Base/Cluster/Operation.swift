@@ -1,0 +1,442 @@
+// What an operator asks of a cell, or its leader by itself: servers that are to be emptied or
+// leave, and plans of moves.
+// The masters' log holds these as they are here.
+
+/// A change of the cell itself.
+package enum Operation: Hashable, Sendable {
+    /// Every copy on the server moves elsewhere, and nothing new comes; or that is taken back.
+    case drain(ServerID, isDraining: Bool)
+    /// The server is forgotten and may not come back under its identity. Refused while a set
+    /// has a member there.
+    case removeServer(ServerID)
+    /// Carries out a plan. Refused if any of its sets has changed since (stale).
+    case startRebalance(Rebalance)
+    /// Pauses, resumes or cancels the plan of this id.
+    case setRebalance(id: UInt64, RebalanceState)
+    /// The scrub of a server's disks, or of all (C18): pauses, or goes on where it paused, or
+    /// begins anew where it did not.
+    case scrub(ServerID?, isPaused: Bool)
+    /// The sets of a state that was loaded from a dump go on where their disks are. Not before
+    /// every known disk has reported, unless the operator says that what is missing is lost.
+    case adopt(withoutMissing: Bool)
+    /// The disk is forgotten: its server has another one in its place. Refused while a set has a
+    /// member there. If it comes back it is a new one.
+    case removeDisk(DiskID)
+    /// What is damaged on all of these members of the set is lost, and so is what only others
+    /// have: they leave it, and the set goes on under the primary (decision 0020). A single one may
+    /// be a former member. Refused if the set is not in this epoch any more.
+    case acceptLoss(SetID, Epoch, members: [DiskID], primary: DiskID)
+    /// All of these in their order, or none where one is refused. `isForced`: what the leader
+    /// refuses for caution's sake is done all the same.
+    case together([Operation], isForced: Bool)
+    /// Copies that sets have left are emptied now, not after their time in the trash (C14).
+    case emptyTrash
+    /// Whether clients may change by themselves what nobody else uses (K1), or every change is on
+    /// disk before it is answered.
+    case useJournals(Bool)
+    /// The client's session is over now: what it has is free as soon as it can't write any more.
+    case evict(SessionID)
+    /// What is said is set from now on.
+    case configure(CellSettings)
+    /// The server may be away for so long: nothing is copied because of it, and nothing new goes
+    /// there. 0: not any more.
+    case rest(ServerID, seconds: UInt32)
+    /// The code of `martlet health` counts for nothing for so long; 0: it counts again.
+    case mute(String, seconds: UInt32)
+    /// Clients get a key of their own, or a host may join.
+    case allow(ClientKey)
+    /// The key of this name opens nothing any more, and the sessions with it are over.
+    case revoke(String)
+    /// Sets the number of replicas per chunk, for existing data too.
+    case setGoal(UInt8)
+    case setTrashHours(UInt32)
+    /// The master may be down for so long without a health warning; 0 ends the maintenance.
+    case maintainMaster(MasterID, seconds: UInt32)
+    /// Makes a live or expired client key valid for so long from now; 0 removes its expiry.
+    case renewKey(String, seconds: UInt32)
+
+    package func encode(into writer: inout ByteWriter) {
+        switch self {
+        case .drain(let server, let isDraining):
+            writer.write(1 as UInt8)
+            writer.write(server)
+            writer.write(isDraining)
+        case .removeServer(let server):
+            writer.write(2 as UInt8)
+            writer.write(server)
+        case .startRebalance(let rebalance):
+            writer.write(3 as UInt8)
+            rebalance.encode(into: &writer)
+        case .setRebalance(let id, let state):
+            writer.write(4 as UInt8)
+            writer.write(id)
+            writer.write(state.rawValue)
+        case .scrub(let server, let isPaused):
+            writer.write(5 as UInt8)
+            writer.writeOptional(server) { $0.write($1) }
+            writer.write(isPaused)
+        case .adopt(let withoutMissing):
+            writer.write(6 as UInt8)
+            writer.write(withoutMissing)
+        case .removeDisk(let disk):
+            writer.write(7 as UInt8)
+            writer.write(disk)
+        case .acceptLoss(let set, let epoch, let members, let primary):
+            writer.write(8 as UInt8)
+            writer.write(set)
+            writer.write(epoch)
+            writer.writeList(members) { $0.write($1) }
+            writer.write(primary)
+        case .together(let operations, let isForced):
+            writer.write(9 as UInt8)
+            writer.writeList(operations) { $1.encode(into: &$0) }
+            writer.write(isForced)
+        case .emptyTrash: writer.write(10 as UInt8)
+        case .useJournals(let isOn):
+            writer.write(11 as UInt8)
+            writer.write(isOn)
+        case .evict(let session):
+            writer.write(12 as UInt8)
+            writer.write(session)
+        case .configure, .rest, .mute, .allow, .revoke, .setGoal, .setTrashHours, .maintainMaster,
+            .renewKey:
+            encodeSetting(into: &writer)
+        }
+    }
+    private func encodeSetting(into writer: inout ByteWriter) {
+        switch self {
+        case .configure(let settings):
+            writer.write(13 as UInt8)
+            settings.encode(into: &writer)
+        case .rest(let server, let seconds):
+            writer.write(14 as UInt8)
+            writer.write(server)
+            writer.write(seconds)
+        case .mute(let code, let seconds):
+            writer.write(15 as UInt8)
+            writer.write(code)
+            writer.write(seconds)
+        case .allow(let key):
+            writer.write(16 as UInt8)
+            key.encode(into: &writer)
+        case .revoke(let name):
+            writer.write(17 as UInt8)
+            writer.write(name)
+        case .setGoal(let goal):
+            writer.write(18 as UInt8)
+            writer.write(goal)
+        case .setTrashHours(let hours):
+            writer.write(19 as UInt8)
+            writer.write(hours)
+        case .maintainMaster(let master, let seconds):
+            writer.write(20 as UInt8)
+            writer.write(master)
+            writer.write(seconds)
+        case .renewKey(let name, let seconds):
+            writer.write(21 as UInt8)
+            writer.write(name)
+            writer.write(seconds)
+        default: preconditionFailure("not a setting")
+        }
+    }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        try self.init(from: &reader, isPart: false)
+    }
+    /// `isPart`: of several that are done together; one level bounds the depth of what is read.
+    private init(from reader: inout ByteReader, isPart: Bool) throws(DecodeError) {
+        let tag = try reader.read(UInt8.self)
+        switch tag {
+        case 1: self = .drain(try reader.read(), isDraining: try reader.readBool())
+        case 2: self = .removeServer(try reader.read())
+        case 3: self = .startRebalance(try Rebalance(from: &reader))
+        case 4: self = .setRebalance(id: try reader.read(), try RebalanceState(from: &reader))
+        case 5:
+            self = .scrub(
+                try reader.readOptional { (reader) throws(DecodeError) in try reader.read() },
+                isPaused: try reader.readBool())
+        case 6: self = .adopt(withoutMissing: try reader.readBool())
+        case 7: self = .removeDisk(try reader.read())
+        case 8:
+            self = .acceptLoss(
+                try reader.read(), try reader.read(),
+                members: try reader.readList(bound: Limits.members) {
+                    (reader) throws(DecodeError) in try reader.read(DiskID.self)
+                },
+                primary: try reader.read())
+        case 9 where !isPart:
+            self = .together(
+                try reader.readList(bound: 4_096) { (reader) throws(DecodeError) in
+                    try Operation(from: &reader, isPart: true)
+                }, isForced: try reader.readBool())
+        case 10: self = .emptyTrash
+        case 11: self = .useJournals(try reader.readBool())
+        case 12: self = .evict(try reader.read())
+        case 13: self = .configure(try CellSettings(from: &reader))
+        case 14: self = .rest(try reader.read(), seconds: try reader.read())
+        case 15:
+            self = .mute(
+                try reader.readString(bound: Mute.codeLength), seconds: try reader.read())
+        case 16: self = .allow(try ClientKey(from: &reader))
+        case 17: self = .revoke(try reader.readString(bound: ClientKey.nameLength))
+        case 18: self = .setGoal(try reader.read())
+        case 19: self = .setTrashHours(try reader.read())
+        case 20: self = .maintainMaster(try reader.read(), seconds: try reader.read())
+        case 21:
+            self = .renewKey(
+                try reader.readString(bound: ClientKey.nameLength), seconds: try reader.read())
+        default: throw .invalid(field: "operation", value: UInt64(tag))
+        }
+    }
+}
+
+extension Operation {
+    /// The format of the log that it came with.
+    package var format: UInt16 {
+        switch self {
+        case .configure, .rest, .mute: 1
+        case .allow, .revoke: 2
+        case .setGoal, .setTrashHours, .maintainMaster, .renewKey: CellFacts.policyFormat
+        case .together(let operations, _): operations.map(\.format).max() ?? 0
+        default: 0
+        }
+    }
+}
+
+/// What becomes of a plan of moves.
+package enum RebalanceState: UInt8, Hashable, Sendable {
+    case running = 1
+    case paused = 2
+    case cancelled = 3
+    /// Every move is done or was skipped.
+    case finished = 4
+
+    /// Its moves are carried out, or will be.
+    package var isOpen: Bool { self == .running || self == .paused }
+
+    init(from reader: inout ByteReader) throws(DecodeError) {
+        let value = try reader.read(UInt8.self)
+        guard let state = RebalanceState(rawValue: value) else {
+            throw .invalid(field: "state of a plan", value: UInt64(value))
+        }
+        self = state
+    }
+}
+
+/// One copy of a set goes from one disk to another.
+package struct ReplicaMove: Hashable, Sendable {
+    /// How it stands.
+    package enum State: UInt8, Hashable, Sendable {
+        case waiting = 1
+        case done = 2
+        /// The set has no copy on `from` any more, or `to` is gone: nothing to do.
+        case skipped = 3
+    }
+    package var set: SetID
+    /// The set's epoch that the plan rests on.
+    package var epoch: Epoch
+    package var from: DiskID
+    package var to: DiskID
+    /// Stored bytes, when it was planned.
+    package var bytes: UInt64
+    package var state: State
+
+    /// All fields at once.
+    package init(
+        set: SetID, epoch: Epoch, from: DiskID, to: DiskID, bytes: UInt64,
+        state: State = .waiting
+    ) {
+        self.set = set
+        self.epoch = epoch
+        self.from = from
+        self.to = to
+        self.bytes = bytes
+        self.state = state
+    }
+    fileprivate func encode(into writer: inout ByteWriter) {
+        writer.write(set)
+        writer.write(epoch)
+        writer.write(from)
+        writer.write(to)
+        writer.write(bytes)
+        writer.write(state.rawValue)
+    }
+    fileprivate init(from reader: inout ByteReader) throws(DecodeError) {
+        set = try reader.read()
+        epoch = try reader.read()
+        from = try reader.read()
+        to = try reader.read()
+        bytes = try reader.read()
+        let value = try reader.read(UInt8.self)
+        guard let state = State(rawValue: value) else {
+            throw .invalid(field: "state of a move", value: UInt64(value))
+        }
+        self.state = state
+    }
+}
+
+/// A plan that is carried out, with how far it is.
+package struct Rebalance: Hashable, Coded {
+    /// The plan's name: any number but 0.
+    package var id: UInt64
+    /// Of all moves together; 0: no limit but those of repairs.
+    package var bytesPerSecond: UInt64
+    package var state: RebalanceState
+    /// 1 to `Limits.rebalanceMoves`, each set once, in their order.
+    package var moves: [ReplicaMove]
+
+    /// All fields at once.
+    package init(
+        id: UInt64, bytesPerSecond: UInt64, state: RebalanceState = .running, moves: [ReplicaMove]
+    ) {
+        self.id = id
+        self.bytesPerSecond = bytesPerSecond
+        self.state = state
+        self.moves = moves
+    }
+    package func encode(into writer: inout ByteWriter) {
+        writer.write(id)
+        writer.write(bytesPerSecond)
+        writer.write(state.rawValue)
+        writer.writeList(moves) { $1.encode(into: &$0) }
+    }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        id = try reader.read()
+        bytesPerSecond = try reader.read()
+        state = try RebalanceState(from: &reader)
+        moves = try reader.readList(bound: Limits.rebalanceMoves) {
+            (reader) throws(DecodeError) in try ReplicaMove(from: &reader)
+        }
+    }
+}
+
+/// Why an operation was refused; nothing changed.
+package struct Refusal: Error, Hashable, Sendable, CustomStringConvertible {
+    /// What is wrong; `subject` is the thing it is about.
+    package enum Cause: UInt8, Hashable, Sendable {
+        case unknownServer = 1
+        /// The subject is how many disks the sets there need elsewhere.
+        case tooFewDisks = 2
+        /// The subject is a set.
+        case holdsCopy = 3
+        /// The subject is a set that changed since the plan was made.
+        case stale = 4
+        /// The subject is the plan that is open.
+        case openPlan = 5
+        case unknownPlan = 6
+        /// The subject is the set of a move that makes no sense.
+        case badMove = 7
+        case emptyPlan = 8
+        /// The subject is a master that joins.
+        case changeOpen = 9
+        /// The subject is the highest id that a master ever had.
+        case usedMaster = 10
+        case unknownMaster = 11
+        /// The subject is the master that has the address.
+        case usedAddress = 12
+        /// The subject is how many masters there may be.
+        case tooManyMasters = 13
+        /// The subject is how many voters there must be.
+        case tooFewMasters = 14
+        /// The subject is a master that is down or too far behind.
+        case masterBehind = 15
+        /// The subject is how many masters are up and in step.
+        case noMajority = 16
+        /// The subject leads already.
+        case leadsAlready = 17
+        case nothingToAdopt = 18
+        /// The subject is a set that the masters do not know.
+        case unknownSet = 19
+        /// The subject is a set that has another epoch by now.
+        case changedSet = 20
+        /// The subject is a set that lacks copies, and the server may have one.
+        case mayBeNeeded = 21
+        case unknownClient = 22
+        /// The subject is a master that does not understand it, as far as is known.
+        case olderMaster = 23
+        case badSetting = 24
+        case usedName = 25
+        case unknownKey = 26
+        case tooManyKeys = 27
+    }
+    package var cause: Cause
+    package var subject: UInt64
+
+    /// Both fields at once.
+    package init(_ cause: Cause, _ subject: UInt64) {
+        self.cause = cause
+        self.subject = subject
+    }
+    /// What is wrong and what helps, for an operator.
+    package var description: String {
+        switch cause {
+        case .unknownServer: "there is no chunk server \(subject)"
+        case .tooFewDisks:
+            "too few disks would remain for \(subject) replicas: add a chunk server first"
+        case .holdsCopy:
+            "the server holds a replica of set \(subject): drain it first (martlet "
+                + "chunkserver drain)"
+        case .stale:
+            "set \(subject) has changed since the plan was made: create a new plan (martlet "
+                + "rebalance plan)"
+        case .openPlan:
+            "plan \(subject) is still open: wait for it (martlet rebalance status) or cancel it"
+        case .unknownPlan: "there is no open plan \(subject)"
+        case .badMove: "the move of set \(subject) has an invalid source or target disk"
+        case .emptyPlan: "the plan has no moves"
+        case .unknownSet: "there is no set \(subject)"
+        case .changedSet:
+            "set \(subject) has changed in the meantime: check it again (martlet fsck)"
+        case .mayBeNeeded:
+            "set \(subject) is under-replicated and may need the replica on this server: "
+                + "wait until martlet health reports no such sets, or add --force if the disk is "
+                + "permanently lost"
+        case .unknownClient: "there is no client \(subject) (martlet client list)"
+        case .olderMaster:
+            "master \(subject) runs an older release, or has not reported since its "
+                + "upgrade: upgrade and start all masters first"
+        case .badSetting: "the value is not valid for this setting"
+        case .usedName: "a key with this name already exists (martlet key list)"
+        case .tooManyKeys:
+            "the cell has reached its limit of \(subject) keys: revoke some (martlet key list)"
+        case .unknownKey: "no such key (martlet key list)"
+        case .nothingToAdopt: "all replica sets are already online: there is nothing to adopt"
+        default: aboutMasters
+        }
+    }
+    private var aboutMasters: String {
+        switch cause {
+        case .changeOpen where subject == 0:
+            "another membership change is in progress: try again later"
+        case .changeOpen:
+            "master \(subject) is still joining: wait until it is a voter, or remove it "
+                + "(martlet master remove \(subject))"
+        case .usedMaster:
+            "master ids cannot be reused: choose an id above \(subject)"
+        case .unknownMaster: "there is no master \(subject) (martlet master list)"
+        case .usedAddress: "master \(subject) already uses this address"
+        case .tooManyMasters: "a cell has at most \(subject) masters"
+        case .tooFewMasters:
+            "fewer than \(subject) masters would remain: add a master first, or replace this one"
+        case .masterBehind:
+            "master \(subject) is down, is not a voter, or lags too far behind: wait, or "
+                + "choose another master"
+        case .noMajority:
+            "only \(subject) of the remaining masters are up to date, which is no majority: "
+                + "start the others first"
+        case .leadsAlready: "master \(subject) is already the leader"
+        default: preconditionFailure("described elsewhere")
+        }
+    }
+    package func encode(into writer: inout ByteWriter) {
+        writer.write(cause.rawValue)
+        writer.write(subject)
+    }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        let value = try reader.read(UInt8.self)
+        guard let cause = Cause(rawValue: value) else {
+            throw .invalid(field: "refusal", value: UInt64(value))
+        }
+        self.cause = cause
+        subject = try reader.read()
+    }
+}

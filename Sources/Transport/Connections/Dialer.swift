@@ -1,0 +1,139 @@
+// Connections to peers: by Unix socket on the same machine, else, or where that leads to
+// nobody or somebody else, by TCP.
+
+package import Base
+package import NIOCore
+import NIOPosix
+package import Wire
+
+/// Opens connections under one identity. Safe from any thread.
+package final class Dialer: Sendable {
+    /// Who dials.
+    package let credentials: Credentials
+    /// What happened to its connections.
+    package let counters: TransportCounters
+    /// The loop of the connections that `connect` makes.
+    package let eventLoop: any EventLoop
+    private let ownGroup: MultiThreadedEventLoopGroup?
+    private let secure: SecureSide
+    private let resolver: HostResolver
+
+    /// A dialer with an event loop, and a thread for it, of its own; end it with `shutDown`.
+    package convenience init(identity: PeerIdentity, keys: KeyRing) {
+        self.init(credentials: Credentials(identity: identity, keys: keys))
+    }
+    /// A dialer with an event loop, and a thread for it, of its own; end it with `shutDown`.
+    package convenience init(credentials: Credentials, resolver: HostResolver = .system) {
+        let group = MultiThreadedEventLoopGroup(numberOfThreads: 1)
+        self.init(
+            credentials: credentials, on: group.next(), counters: TransportCounters(),
+            ownGroup: group, resolver: resolver)
+    }
+    /// A dialer on somebody's event loop.
+    package convenience init(
+        credentials: Credentials, on eventLoop: any EventLoop, counters: TransportCounters
+    ) {
+        self.init(credentials: credentials, on: eventLoop, counters: counters, ownGroup: nil)
+    }
+    private init(
+        credentials: Credentials, on eventLoop: any EventLoop, counters: TransportCounters,
+        ownGroup: MultiThreadedEventLoopGroup?, resolver: HostResolver = .system
+    ) {
+        self.resolver = resolver
+        self.credentials = credentials
+        self.eventLoop = eventLoop
+        self.counters = counters
+        self.ownGroup = ownGroup
+        secure = SecureSide(calling: credentials.keys)
+    }
+    /// Ends the dialer's own thread and every connection on it. Blocks; not for event loops.
+    package func shutDown() {
+        // Fails only when it is called twice.
+        try? ownGroup?.syncShutdownGracefully()
+    }
+
+    /// Starts a connection on this dialer's loop, on which it must be called. The owner hears
+    /// `linkOpened` or `linkClosed`. `expects` judges who answers, beyond the cell.
+    package func dial(
+        _ way: Way, owner: any LinkOwner,
+        expects: (@Sendable (PeerIdentity) -> Bool)? = nil
+    ) -> Link {
+        eventLoop.preconditionInEventLoop()
+        let address = way.address
+        let isSecure = credentials.keys.current.isSecure && address.isElsewhere
+        let link = Link.calling(
+            CallerHandshake(credentials, version: way.version, expects: expects),
+            isSecure: isSecure, name: address.display, owner: owner, counters: counters,
+            on: eventLoop)
+        let addHandlers: @Sendable (any Channel) throws -> Void = { [secure] channel in
+            let handlers = channel.pipeline.syncOperations
+            if isSecure { try handlers.addHandler(secure.handler()) }
+            try handlers.addHandler(link)
+        }
+        // The owner must not hear of a failure before it has the link.
+        let fail: @Sendable (any Error) -> Void = { error in
+            link.eventLoop.execute { link.failed(.init(connecting: link.name, error)) }
+        }
+        if let socket = address.usableSocket {
+            ClientBootstrap(group: eventLoop)
+                .connectTimeout(.nanoseconds(Limits.connectTimeout.nanoseconds))
+                .channelInitializer { channel in
+                    channel.eventLoop.makeCompletedFuture { try addHandlers(channel) }
+                }
+                .connect(unixDomainSocketPath: socket).whenFailure(fail)
+        } else if let name = NetworkName(address.network) {
+            ConnectionRace(to: name, for: link, resolver: resolver, addHandlers: addHandlers)
+                .start()
+        } else {
+            fail(BadAddress())
+        }
+        return link
+    }
+
+    /// Connects and waits for it. The lookup, the connection and the handshake each have a timeout.
+    /// Not for event loops. Errors: unreachable, silent, refused, cancelled.
+    package func connect(
+        to address: PeerAddress, expects: (@Sendable (PeerIdentity) -> Bool)? = nil,
+        isCancelled: () -> Bool = { false }
+    ) throws(TransportError) -> PeerConnection {
+        let waiter = Waiter<Result<PeerConnection, TransportError>>()
+        connect(to: address, expects: expects) { waiter.add($0) }
+        // This limit applies only if the event loop has stopped.
+        let isName = NetworkName(address.network)?.isLiteral == false
+        let limit = Limits.connectTimeout * 3 + (isName ? HostResolver.timeout : .zero)
+        let deadline = Waiter<Never>.deadline(in: limit)
+        do throws(TransportError) {
+            return try waiter.next(deadline: deadline, isCancelled: isCancelled).get()
+        } catch {
+            waiter.abandon { late in if case .success(let connection) = late { connection.close() }
+            }
+            throw error == .timedOut
+                ? .silent(address: address.display, time: limit) : error
+        }
+    }
+    /// Connects, by the first way that leads there, and tells the result on the event loop.
+    package func connect(
+        to address: PeerAddress, expects: (@Sendable (PeerIdentity) -> Bool)? = nil,
+        result: @escaping @Sendable (Result<PeerConnection, TransportError>) -> Void
+    ) {
+        connect(by: Way(to: address), to: address, expects: expects, result: result)
+    }
+    private func connect(
+        by way: Way, to address: PeerAddress, expects: (@Sendable (PeerIdentity) -> Bool)?,
+        result: @escaping @Sendable (Result<PeerConnection, TransportError>) -> Void
+    ) {
+        let connection = PeerConnection(on: eventLoop) { outcome in
+            guard case .failure(let error) = outcome,
+                let next = way.next(after: error, to: address)
+            else { return result(outcome) }
+            self.connect(by: next, to: address, expects: expects, result: result)
+        }
+        eventLoop.execute {
+            connection.attach(self.dial(way, owner: connection, expects: expects))
+        }
+    }
+}
+
+private struct BadAddress: Error, CustomStringConvertible {
+    var description: String { "the address must have the form HOST:PORT" }
+}

@@ -1,0 +1,238 @@
+// The two sides of the handshake as values; Wire/Handshake.swift has the messages.
+//
+//  side      state       input       next        output
+//  caller    hello sent  challenge   proof sent  proof
+//            proof sent  welcome     done
+//  listener  waiting     hello       challenged  challenge
+//            challenged  proof       done        welcome
+//  either    any         refused     failed
+//            any         other       failed      refused {badFrame}
+//
+// Invariants:
+//  1. A side is done only when the other has proved that it has the cell's key, or a client that it
+//     has one of its own.
+//  2. The caller proves nothing to a listener that has not.
+
+import Base
+package import Wire
+
+/// Who a connection's peer proved to be.
+package struct ProvenPeer: Hashable, Sendable {
+    package var identity: PeerIdentity
+    /// Random for each start of its process; 0 for a listener, which does not say it.
+    package var instance: UInt64
+    /// Of the protocol, as both speak it.
+    package var version: UInt16
+    /// The number of a client's own key; 0: it has the cell's.
+    package var grant: UInt64 = 0
+    /// The IP address of a caller, or "unix"; empty for a listener.
+    package var host = ""
+}
+
+/// Who this process is: what it says in handshakes and how it proves it.
+package struct Credentials: Sendable {
+    package let identity: PeerIdentity
+    /// Random for each start of a process.
+    package let instance: UInt64
+    package let keys: KeyRing
+    /// Versions of the protocol in which it answers.
+    package let versions: ClosedRange<UInt16>
+
+    /// The instance of this run of this process.
+    package static let processInstance = UInt64.random(in: 1...UInt64.max)
+
+    /// Credentials of this process, unless `instance` says otherwise.
+    package init(
+        identity: PeerIdentity, keys: KeyRing, instance: UInt64 = Credentials.processInstance,
+        versions: ClosedRange<UInt16> = Hello.versions
+    ) {
+        self.versions = versions
+        self.identity = identity
+        self.keys = keys
+        self.instance = instance
+    }
+}
+
+/// What a side does after a frame.
+enum HandshakeStep: Hashable {
+    case send(Frame)
+    /// Send this, if anything; then the connection is open.
+    case done(Frame?, ProvenPeer)
+    /// Tell the peer, then close.
+    case refuse(Refused)
+    /// The peer refused.
+    case refused(Refused)
+}
+
+/// 32 bytes that were never used before.
+func freshNonce() -> [UInt8] {
+    var random = SystemRandomNumberGenerator()
+    var writer = ByteWriter(capacity: 32)
+    for _ in 0..<4 { writer.write(random.next() as UInt64) }
+    return writer.bytes
+}
+
+private func misplaced(_ frame: Frame) -> HandshakeStep {
+    .refuse(Refused(reason: .badFrame, text: "unexpected \(frame.kind) in handshake"))
+}
+
+extension PeerRole {
+    /// For people.
+    package var words: String {
+        switch self {
+        case .client: "client"
+        case .master: "master"
+        case .chunkServer: "chunk server"
+        }
+    }
+}
+
+/// The side that dialed.
+struct CallerHandshake {
+    private let credentials: Credentials
+    private let passes: [KeyRing.Pass]
+    /// The one that the listener chose, once it did.
+    private(set) var pass: KeyRing.Pass?
+    private let hello: Hello
+    private let expects: (@Sendable (PeerIdentity) -> Bool)?
+    private var proven: ProvenPeer?
+
+    /// `expects` judges who answers, beyond the cell.
+    init(
+        _ credentials: Credentials, version: UInt16 = Hello.versions.upperBound,
+        expects: (@Sendable (PeerIdentity) -> Bool)?, nonce: [UInt8] = freshNonce()
+    ) {
+        self.credentials = credentials
+        self.expects = expects
+        passes = credentials.keys.passes(in: version)
+        hello = Hello(
+            identity: credentials.identity, instance: credentials.instance, nonce: nonce,
+            version: version, keys: passes.map(\.key))
+    }
+
+    /// The first frame of the connection.
+    var opening: Frame { hello.frame() }
+
+    mutating func receive(_ frame: Frame) throws(DecodeError) -> HandshakeStep {
+        switch frame.kind {
+        case .refused:
+            return .refused(try Refused(frame))
+        case .challenge where proven == nil:
+            return answer(try Challenge(frame))
+        case .welcome:
+            _ = try Welcome(frame)
+            guard let proven else { return misplaced(frame) }
+            return .done(nil, proven)
+        default:
+            return misplaced(frame)
+        }
+    }
+
+    private mutating func answer(_ challenge: Challenge) -> HandshakeStep {
+        let listener = challenge.identity
+        guard listener.cell == credentials.identity.cell else {
+            return .refuse(
+                Refused(reason: .otherCell, text: "the server belongs to cell \(listener.cell)"))
+        }
+        pass = passes.first { [hello] pass in
+            challenge.proof
+                == pass.key.listenerProof(hello: hello, listener: listener, nonce: challenge.nonce)
+        }
+        guard let key = pass?.key else {
+            return .refuse(
+                Refused(reason: .wrongKey, text: "the server has another cell key"))
+        }
+        guard expects?(listener) ?? true else {
+            return .refuse(
+                Refused(
+                    reason: .duplicateIdentity,
+                    text: "the address belongs to \(listener.role.words) \(listener.node)"))
+        }
+        proven = ProvenPeer(identity: listener, instance: 0, version: hello.version)
+        let proof = key.callerProof(
+            hello: hello, listener: listener, nonce: challenge.nonce)
+        return .send(Proof(proof: proof).frame())
+    }
+}
+
+/// The side that was dialed.
+struct ListenerHandshake {
+    private let credentials: Credentials
+    /// Nobody between the hosts hears it.
+    private let isPrivate: Bool
+    private let host: String
+    private let nonce: [UInt8]
+    private var caller: (hello: Hello, pass: KeyRing.Pass)?
+    /// How the caller came in, once he did.
+    var pass: KeyRing.Pass? { caller?.pass }
+
+    init(_ credentials: Credentials, host: String, isPrivate: Bool, nonce: [UInt8] = freshNonce()) {
+        self.host = host
+        self.credentials = credentials
+        self.isPrivate = isPrivate
+        self.nonce = nonce
+    }
+
+    /// `admit` may refuse a peer that proved who it is.
+    mutating func receive(
+        _ frame: Frame, admit: (ProvenPeer) -> Refused?
+    ) throws(DecodeError) -> HandshakeStep {
+        switch frame.kind {
+        case .refused:
+            return .refused(try Refused(frame))
+        case .hello where caller == nil:
+            return try challenge(frame)
+        case .proof:
+            guard let (hello, pass) = caller else { return misplaced(frame) }
+            let expected = pass.key.callerProof(
+                hello: hello, listener: credentials.identity, nonce: nonce)
+            guard try Proof(frame).proof == expected else {
+                return .refuse(Refused(reason: .wrongKey, text: "the caller has another cell key"))
+            }
+            let peer = ProvenPeer(
+                identity: hello.identity, instance: hello.instance, version: hello.version,
+                grant: hello.grant, host: host)
+            if let refusal = admit(peer) { return .refuse(refusal) }
+            return .done(Welcome().frame(), peer)
+        default:
+            return misplaced(frame)
+        }
+    }
+
+    private mutating func challenge(_ frame: Frame) throws(DecodeError) -> HandshakeStep {
+        // The version comes first and is judged first: the rest may have another form.
+        var reader = ByteReader(frame.head)
+        let version = try reader.read(UInt16.self)
+        let versions = credentials.versions
+        guard versions.contains(version) else {
+            let (oldest, newest) = (versions.lowerBound, versions.upperBound)
+            let text =
+                "protocol version \(version) is not supported; this release supports "
+                + "\(oldest) to \(newest)"
+            return .refuse(Refused(reason: .version, text: text))
+        }
+        let hello = try Hello(frame)
+        guard hello.identity.cell == credentials.identity.cell else {
+            let text = "the server belongs to cell \(credentials.identity.cell)"
+            return .refuse(Refused(reason: .otherCell, text: text))
+        }
+        guard let pass = credentials.keys.pass(of: hello) else {
+            return .refuse(Refused(reason: .wrongKey, text: "the caller has another cell key"))
+        }
+        guard isPrivate || !pass.key.isSecure else {
+            let text =
+                "this cell accepts only TLS from other hosts: use a release that supports "
+                + "TLS and a current copy of the key file"
+            return .refuse(Refused(reason: .wrongKey, text: text))
+        }
+        guard hello.grant == 0 || hello.identity.role == .client else {
+            let text = "a \(hello.identity.role.words) needs the cell key, not a client key"
+            return .refuse(Refused(reason: .wrongKey, text: text))
+        }
+        caller = (hello, pass)
+        let proof = pass.key.listenerProof(
+            hello: hello, listener: credentials.identity, nonce: nonce)
+        let answer = Challenge(identity: credentials.identity, nonce: nonce, proof: proof)
+        return .send(answer.frame())
+    }
+}

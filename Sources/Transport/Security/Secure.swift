@@ -1,0 +1,159 @@
+// TLS 1.3 between hosts. A server shows a certificate of the cell's authority; a caller then proves
+// by the handshake within (HandshakeSteps.swift) which key it has, so it needs no certificate.
+//
+//   connection                                   without TLS
+//   by a Unix socket, or from this machine       taken
+//   from another host, the key asks for TLS      refused, with the reason
+//   from another host, it does not               taken: the cell was made without
+//
+// Invariants:
+//  1. Certificates are made anew each day and when the keys change, and last a month.
+//  2. Beside `martlet`, a certificate has only the host name that the caller asked for, or else IP
+//     addresses. Name constraints reject a certificate for any one name that they do not permit.
+
+import NIOCore
+import NIOSSL
+import Synchronization
+import Wire
+
+/// One side of TLS.
+final class SecureSide: Sendable {
+    private struct Made: Sendable {
+        var keys: [CellKey]
+        /// Of the wall clock, in seconds.
+        var time: Int
+        var context: NIOSSLContext
+    }
+    private static let renewal = 86_400
+    private static let contextLimit = 64
+
+    private let keys: KeyRing
+    /// What callers may call this server; nil: it is the side that calls.
+    private let names: [String]?
+    /// By the IP addresses in the certificate.
+    private let made = Mutex<[[String]: Made]>([:])
+
+    init(calling keys: KeyRing) { (self.keys, names) = (keys, nil) }
+    init(listening keys: KeyRing, names: [String]) { (self.keys, self.names) = (keys, names) }
+
+    /// What encrypts, before all else on its connection. `local` is the address that was dialed.
+    func handler(at local: SocketAddress? = nil) throws -> any ChannelHandler {
+        let configured = (names ?? []).compactMap { try? SocketAddress(ipAddress: $0, port: 0) }
+            .filter { !$0.isWildcard }.compactMap(\.hostAddress)
+        let dialed = local?.hostAddress.map { [$0] } ?? []
+        let context = try context(for: configured.isEmpty ? dialed : Set(configured).sorted())
+        return names == nil
+            ? try NIOSSLClientHandler(context: context, serverHostname: nil)
+            : NIOSSLServerHandler(context: context)
+    }
+    private func context(for addresses: [String]) throws -> NIOSSLContext {
+        let (keys, now) = (keys.all, keys.wall())
+        return try made.withLock { made in
+            if let made = made[addresses], made.keys == keys, abs(now - made.time) < Self.renewal {
+                return made.context
+            }
+            var configuration =
+                if let names {
+                    try Self.listener(keys.map { KeyPair.authority(of: $0) }, names, addresses, now)
+                } else {
+                    try Self.caller(keys.map(\.authorityPoint), now)
+                }
+            // A silent peer would keep a closed connection for the default of five seconds.
+            configuration.shutdownTimeout = .milliseconds(250)
+            let context = try NIOSSLContext(configuration: configuration)
+            if made.count >= Self.contextLimit { made = [:] }
+            made[addresses] = Made(keys: keys, time: now, context: context)
+            return context
+        }
+    }
+
+    private static func listener(
+        _ authorities: [KeyPair], _ names: [String], _ addresses: [String], _ now: Int
+    ) throws -> TLSConfiguration {
+        let pair = KeyPair.fresh()
+        let authority = authorities[0]
+        // A caller without the new key knows only the authority of the old one.
+        let bridges = authorities.dropFirst().map { other in
+            Certificate.ofAuthority(authority, signedBy: other, by: other, now: now)
+        }
+        func chain(names: [String] = [], addresses: [String] = []) throws
+            -> [NIOSSLCertificateSource]
+        {
+            let leaf = Certificate.ofServer(
+                pair, names: names, addresses: addresses, authority: authority, now: now)
+            return try ([leaf] + bridges).map {
+                .certificate(try NIOSSLCertificate(bytes: $0, format: .der))
+            }
+        }
+        var chains = [Certificate.commonHostName: try chain()]
+        for name in names.compactMap(Certificate.hostName) where chains[name] == nil {
+            chains[name] = try chain(names: [name])
+        }
+        var configuration = TLSConfiguration.makeServerConfiguration(
+            certificateChain: try chain(addresses: addresses),
+            privateKey: .privateKey(try NIOSSLPrivateKey(bytes: pair.secret, format: .der)))
+        configuration.sslContextCallback = { [chains] hello, promise in
+            var choice = NIOSSLContextConfigurationOverride.noChanges
+            choice.certificateChain = hello.serverHostname.flatMap { chains[$0.lowercased()] }
+            promise.succeed(choice)
+        }
+        // Callers show no certificate, so the system's authorities need not be loaded.
+        configuration.trustRoots = .certificates([])
+        configuration.minimumTLSVersion = .tlsv13
+        return configuration
+    }
+    /// Trusts these authorities, and nobody else.
+    private static func caller(_ authorities: [[UInt8]], _ now: Int) throws -> TLSConfiguration {
+        let signer = KeyPair.fresh()
+        let roots = try authorities.compactMap { KeyPair(point: $0) }.map { authority in
+            try NIOSSLCertificate(
+                bytes: Certificate.ofAuthority(authority, signedBy: signer, now: now), format: .der)
+        }
+        var configuration = TLSConfiguration.makeClientConfiguration()
+        configuration.minimumTLSVersion = .tlsv13
+        configuration.trustRoots = .certificates(roots)
+        // Who answers is known by the handshake within, wherever it is.
+        configuration.certificateVerification = .noHostnameVerification
+        return configuration
+    }
+}
+
+/// Handshakes of TLS that have begun and not ended, by host. Each costs the event loop a signature,
+/// so a host that leaves many open gets no more.
+final class Greetings: Sendable {
+    /// Two for each disk that a server can have.
+    private static let most = 128
+    private let open = Mutex<[String: Int]>([:])
+
+    /// False: it has too many.
+    func begin(_ host: String) -> Bool {
+        open.withLock { open in
+            guard open[host, default: 0] < Self.most else { return false }
+            open[host, default: 0] += 1
+            return true
+        }
+    }
+    func end(_ host: String) {
+        open.withLock { open in open[host] = open[host].flatMap { $0 > 1 ? $0 - 1 : nil } }
+    }
+}
+
+extension NIOSSLError {
+    /// Why a connection ended. What trying again would not mend is a refusal.
+    var failure: TransportError {
+        guard case .handshakeFailed(let reason) = self else { return .closed("TLS: \(self)") }
+        let text = "\(reason)"
+        if text.contains("CERTIFICATE_VERIFY_FAILED") {
+            return .refused(
+                .wrongKey,
+                "the server's certificate belongs to another cell or key, or is not valid "
+                    + "now: compare the key files and the clocks of both hosts")
+        }
+        if text.contains("PROTOCOL_VERSION") || text.contains("UNSUPPORTED_PROTOCOL") {
+            return .refused(.version, "the peer does not support TLS 1.3")
+        }
+        return text.contains("WRONG_VERSION_NUMBER") || text.contains("EOF")
+            ? .closed("the peer does not use TLS; it may run an older release")
+            : .closed("TLS: \(text)")
+    }
+}
