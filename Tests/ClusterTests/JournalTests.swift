@@ -43,7 +43,9 @@ import Testing
             let second = cell.folder + "/second"
             try cell.mount(second)
             let writer = try Running(["python3", "-c", Self.writer, cell.mount])
-            usleep(3_000_000)
+            try eventually("the writer is past its second sync", limit: 120) {
+                access(cell.mount + "/w/600", F_OK) == 0
+            }
             let clients = try cell.martlet("client", "list").output.split(separator: "\n")
             try cell.kill("mount")
             let written = try writer.wait()
