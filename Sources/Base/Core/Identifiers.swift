@@ -14,6 +14,13 @@ extension Identifier {
     @inlinable package static func < (left: Self, right: Self) -> Bool {
         left.rawValue < right.rawValue
     }
+    /// Replaces SipHash in `Dictionary` and `Set`, which took 4 % of a mount's CPU time. The
+    /// table's random seed still keeps collisions unpredictable.
+    @inlinable package func _rawHashValue(seed: Int) -> Int {
+        let key = UInt64(truncatingIfNeeded: rawValue) ^ UInt64(truncatingIfNeeded: seed)
+        let (high, low) = key.multipliedFullWidth(by: 0x9E37_79B9_7F4A_7C15)
+        return Int(truncatingIfNeeded: high ^ low)
+    }
     /// The integer in decimal.
     package var description: String { String(rawValue) }
 }
