@@ -2,10 +2,9 @@
 
 import ArgumentParser
 import Base
-import Client
-import Glibc
 import MartletAdmin
 import MartletKit
+import Wire
 
 struct EventsCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -22,98 +21,7 @@ struct EventsCommand: ParsableCommand {
     var json = false
 
     mutating func run() throws {
-        let seconds = try since.map { (text) throws(MartletError) in
-            try Amounts.seconds(text, of: "--since")
-        }
-        let fileSystem = try cell.connect("events")
-        defer { fileSystem.close() }
-        let now = try CellPicture.facts(of: fileSystem, isNeeded: true).time
-        let first = seconds.map {
-            Timestamp(nanoseconds: now.nanoseconds - Int64($0) * 1_000_000_000)
-        }
-        let events = try attempt("events") { () throws(FileError) in try fileSystem.events() }
-            .filter { $0.time >= first ?? .zero }
-        guard !json else {
-            let list = JSON.array(events.map(\.json))
-            return print(
-                JSON.object([("schema", .integer(1)), ("events", list)]).encoded(indented: true))
-        }
-        guard !events.isEmpty else { return print("nothing happened") }
-        print(events.map { "\(Amounts.local($0.time))  \($0.text)" }.joined(separator: "\n"))
-    }
-}
-
-extension CellEvent {
-    /// The event as one line of text.
-    var text: String {
-        let sets = count == 1 ? "1 set" : "\(count) sets"
-        return switch kind {
-        case .copiesLeft: "\(sets) went on without \(name): it was down, or too slow"
-        case .copiesMade: "\(sets) got a copy on \(name)"
-        case .replicasRemoved: "\(sets) dropped a surplus replica on \(name)"
-        default: sentence + (count == 1 ? "" : " (\(count) times)")
-        }
-    }
-    private var sentence: String {
-        let duration = Amounts.duration(subject)
-        return switch kind {
-        case .leader: "master \(subject) leads"
-        case .masterDown: "master \(subject) at \(name) is down"
-        case .masterUp: "master \(subject) at \(name) is back"
-        case .noQuorum: "no quorum from \(outageStart) to \(Amounts.local(time)) (\(duration))"
-        case .quorumRestored:
-            "no quorum from \(outageStart) (last log entry) or later to \(Amounts.local(time))"
-        case .clockJump:
-            "the clock of \(name) is \(duration) ahead; expiry times were postponed by as much"
-        case .newServer: "\(name) is new"
-        case .serverStarted: "\(name) started"
-        case .copyAbandoned: "a copy to \(name) made no progress and was abandoned"
-        case .clientLost:
-            "the session of client \(subject) (\(name.shown)) was ended by the masters"
-        case .clientEvicted: "client \(subject) was evicted"
-        case .drained: "\(name) is drained"
-        case .undrained: "the drain of \(name) was cancelled"
-        case .removed: "\(name) was removed"
-        case .diskForgotten: "disk \(subject) of \(name) was forgotten"
-        case .resting: "\(name) is in maintenance"
-        case .restEnded: "the maintenance of \(name) is over"
-        case .masterMaintenance: "master \(subject) is in maintenance"
-        case .masterMaintenanceEnded: "the maintenance of master \(subject) is over"
-        case .planStarted: "plan \(subject) of moves began"
-        case .planFinished: "plan \(subject) is done"
-        case .planPaused: "plan \(subject) was paused"
-        case .planResumed: "plan \(subject) was resumed"
-        case .planCancelled: "plan \(subject) was cancelled"
-        case .lossAccepted: "an operator accepted the data loss in set \(subject)"
-        case .muted: "health code \(name) was muted for \(duration)"
-        case .unmuted: "health code \(name) was unmuted"
-        case .setting where name == "balance":
-            subject == 0 ? "balance was turned off" : "balance was set to \(subject) %"
-        case .setting where name == "repair-delay": "repair-delay was set to \(duration)"
-        case .setting: "\(name) was set to \(subject)"
-        case .trashEmptied: "the trash was emptied"
-        case .format: "all masters understand format \(subject) of the log"
-        case .adoption: "martlet meta adopt was run to bring the restored sets online"
-        case .keyMade: "key \(name) was made"
-        case .keyRenewed:
-            "key \(name) was renewed " + (subject == 0 ? "without expiry" : "for \(duration)")
-        case .keyExpired: "key \(name) expired"
-        case .keyRevoked: "key \(name) was revoked or expired, which ended its sessions"
-        case .joined: "a host joined by \(name)"
-        case .joinedFrom: "\(name.prefix { $0 != " " }) was used from\(name.drop { $0 != " " })"
-        case .rotationStarted: "key rotation started: servers accept the old and the new cell key"
-        case .rotationFinished: "key rotation finished: every running server accepts one cell key"
-        case .copiesLeft, .copiesMade, .replicasRemoved: preconditionFailure("counts sets")
-        }
-    }
-    private var outageStart: String {
-        Amounts.local(time + .seconds(-Int64(UInt32(clamping: subject))))
-    }
-    var json: JSON {
-        .object([
-            ("number", .unsigned(number)), ("time", .string(Amounts.time(time))),
-            ("kind", .string("\(kind)")), ("subject", .string("\(subject)")),
-            ("name", .string(name)), ("count", .unsigned(UInt64(count))), ("text", .string(text)),
-        ])
+        let seconds = try since.map { try Amounts.seconds($0, of: "--since") }
+        try cell.show("events", asJSON: json) { try EventReport($0, seconds: seconds) }
     }
 }

@@ -2,7 +2,6 @@
 
 import ArgumentParser
 import Base
-import Client
 import MartletAdmin
 import MartletKit
 import Wire
@@ -37,26 +36,13 @@ struct MaintenanceStart: ParsableCommand {
         guard seconds > 0, seconds <= CellSettings.longestDelay else {
             throw MartletError(.usage, "--for is a time of up to a week, not '\(time)'")
         }
-        let fileSystem = try cell.connect("maintenance start")
-        defer { fileSystem.close() }
-        var away: [ServerStatus] = []
-        let (picture, problems) = try CellPicture.stopping(fileSystem) {
-            (picture) throws(MartletError) in
-            let wanted = try MaintenanceTargets(servers, in: picture).servers
-            // Servers that are already in maintenance may be down at the same time.
-            away = picture.servers.filter { wanted.contains($0) || picture.rest(of: $0) != nil }
-            return away
-        }
-        var targets = try MaintenanceTargets(servers, in: picture)
-        let problem =
-            problems.first.map { picture.text($0, problems.count, away) }
-            ?? targets.quorumProblem(in: picture)
-        if let problem, !force { throw MartletError(.refusedAsUnsafe, problem) }
-        targets.restrict(toFormat: picture.facts.format)
-        try carryOut(targets.operation(seconds: seconds), targets.names, fileSystem)
+        let admin = try cell.admin("maintenance start")
+        defer { admin.close() }
+        let (names, isSafe) = try Maintenance.start(
+            servers, seconds: seconds, isForced: force, admin)
         print(
-            "\(targets.names): in maintenance for \(Amounts.duration(UInt64(seconds))); "
-                + (problem == nil
+            "\(names): in maintenance for \(Amounts.duration(UInt64(seconds))); "
+                + (isSafe
                     ? "reads and writes go on during the downtime" : "reads or writes may wait"))
     }
 }
@@ -70,16 +56,10 @@ struct MaintenanceEnd: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let fileSystem = try cell.connect("maintenance end")
-        defer { fileSystem.close() }
-        let picture = try CellPicture(fileSystem)
-        var targets =
-            servers.isEmpty
-            ? MaintenanceTargets(current: picture) : try MaintenanceTargets(servers, in: picture)
-        guard !targets.isEmpty else { return print("no chunk server is in maintenance") }
-        targets.restrict(toFormat: picture.facts.format)
-        try carryOut(targets.operation(seconds: 0), targets.names, fileSystem)
-        print("\(targets.names): no maintenance")
+        let admin = try cell.admin("maintenance end")
+        defer { admin.close() }
+        let names = try Maintenance.end(servers, admin)
+        print(names.map { "\($0): no maintenance" } ?? "no chunk server is in maintenance")
     }
 }
 
@@ -92,78 +72,6 @@ struct MaintenanceStatus: ParsableCommand {
     var json = false
 
     mutating func run() throws {
-        let fileSystem = try cell.connect("maintenance status")
-        defer { fileSystem.close() }
-        let picture = try CellPicture(fileSystem)
-        let (servers, masters) = (picture.serverMaintenance, picture.masterMaintenance)
-        guard !json else {
-            return print(
-                JSON.object([
-                    ("schema", .integer(1)), ("maintenance", .array(servers.map(\.json))),
-                    ("masters", .array(masters.map(\.json))),
-                ]).encoded(indented: true))
-        }
-        let rows = (servers + masters).map {
-            [$0.shownName, $0.isUp ? "up" : "down", Amounts.duration($0.secondsLeft)]
-        }
-        guard !rows.isEmpty else { return print("no chunk server is in maintenance") }
-        print(table([["SERVER", "STATE", "LEFT"]] + rows))
-    }
-}
-
-/// A chunk server or master in maintenance.
-private struct MaintenanceRow {
-    var id: String
-    var name: String
-    /// Includes the id if the name is ambiguous.
-    var shownName: String
-    var isUp: Bool
-    var secondsLeft: UInt64
-
-    var json: JSON {
-        .object([
-            ("id", .string(id)), ("name", .string(name)), ("up", .bool(isUp)),
-            ("seconds_left", .unsigned(secondsLeft)),
-        ])
-    }
-}
-
-extension CellPicture {
-    /// The seconds left of a server's maintenance; nil if it is not in maintenance.
-    func rest(of server: ServerStatus) -> UInt64? {
-        secondsLeft(facts.resting.first { $0.server == server.id }?.until)
-    }
-    func rest(of master: MasterStatus) -> UInt64? {
-        secondsLeft(diagnostics.policy.maintenance.first { $0.master == master.id }?.until)
-    }
-    private func secondsLeft(_ end: Timestamp?) -> UInt64? {
-        guard let end, end > facts.time else { return nil }
-        return UInt64((end - facts.time).wholeSeconds)
-    }
-
-    fileprivate var serverMaintenance: [MaintenanceRow] {
-        servers.compactMap { server in
-            rest(of: server).map {
-                MaintenanceRow(
-                    id: "\(server.id)", name: server.name, shownName: name(of: server),
-                    isUp: server.isUp, secondsLeft: $0)
-            }
-        }
-    }
-    fileprivate var masterMaintenance: [MaintenanceRow] {
-        status.masters.compactMap { master in
-            rest(of: master).map {
-                MaintenanceRow(
-                    id: "\(master.id)", name: master.name, shownName: master.name,
-                    isUp: master.isUp, secondsLeft: $0)
-            }
-        }
-    }
-    /// The line of `status` and `health` that lists everything in maintenance.
-    var restingServers: String? {
-        let names = (serverMaintenance + masterMaintenance).map {
-            "\($0.shownName) for \(Amounts.duration($0.secondsLeft)) more"
-        }
-        return names.isEmpty ? nil : "maintenance   " + names.joined(separator: ", ")
+        try cell.show("maintenance status", asJSON: json) { MaintenanceReport(try $0.picture()) }
     }
 }

@@ -3,13 +3,15 @@
 
 import Base
 import Client
-import Glibc
+import MartletAdmin
 import MartletKit
 import Node
+import Transport
 import Wire
 
 struct MasterChange {
-    private let fileSystem: FileSystem
+    let masters: MasterMembership
+    private let admin: Admin
     private let target: CellTarget
     private let folder: CellFolder?
     private let what: String
@@ -19,45 +21,21 @@ struct MasterChange {
         target = try options.target()
         folder = try options.folder()
         try folder?.lock()
-        fileSystem = try CellOptions.connect(
-            to: target, ClientOptions(label: "martlet \(what)", deadline: options.interval))
+        let client = ClientOptions(label: "martlet \(what)", deadline: options.interval)
+        admin = Admin(try CellOptions.connect(to: target, client), of: target)
         self.what = what
         deadline = Clock.now + options.interval
+        masters = MasterMembership(admin, what, until: deadline)
     }
-    func end() { fileSystem.close() }
+    func end() { admin.close() }
 
-    // MARK: What is
-
-    private func status() throws(MartletError) -> CellStatus {
-        try attempt(what) { () throws(FileError) in try fileSystem.status() }
-    }
-    private func master(_ id: MasterID) throws(MartletError) -> MasterStatus? {
-        try status().masters.first { $0.id == id }
-    }
-    /// Fails where there is no such master.
-    func check(_ id: MasterID) throws(MartletError) {
-        guard try master(id) != nil else {
-            throw MartletError(
-                .notFound, "\(what): \(Refusal(.unknownMaster, UInt64(id.rawValue)))")
-        }
-    }
     /// Whether cell.json names a master that the cell does not know any more.
     func isLeftOver(_ id: MasterID) -> Bool {
         guard let masters = try? folder?.description().masters,
             masters.contains(where: { $0.id == Int(id.rawValue) }),
-            let status = try? fileSystem.status()
+            let status = try? admin.status()
         else { return false }
         return !status.masters.contains { $0.id == id }
-    }
-
-    // MARK: Orders
-
-    private func order(_ order: MasterOrder) throws(MartletError) -> Refusal? {
-        try attempt(what) { () throws(FileError) in try fileSystem.order(order) }
-    }
-    private func fail(_ refusal: Refusal) -> MartletError {
-        MartletError(
-            refusal.cause == .unknownMaster ? .notFound : .refusedAsUnsafe, "\(what): \(refusal)")
     }
 
     /// Adds a master and waits for its vote, unless it is not to.
@@ -76,94 +54,20 @@ struct MasterChange {
             guard let newcomer = wanted ?? starter?.target, let id = newcomer.id else {
                 throw MartletError(.usage, "name a new master: ID=HOST:PORT")
             }
-            if starter == nil { try checkNew(newcomer, id) }
-            if let refusal = try order(.add(id, newcomer.address, replacing: old)),
-                // An order whose answer got lost was sent twice.
-                try master(id)?.address.network != newcomer.address.network
-            {
-                throw fail(refusal)
-            }
+            if starter == nil { try masters.checkNew(newcomer, id) }
+            try masters.add(id, at: newcomer.address, replacing: old)
             try starter?.keep()
-            // The order was taken, and its entry is chosen a little later.
-            while try master(id) == nil { try pause("master \(id) does not join") }
-            if !wait.detach { try waitForVote(of: id, wait) }
+            try masters.awaitMembership(of: id)
+            guard !wait.detach else { return id }
+            try Waiting.until(wait, what, shownBy: "martlet master list") {
+                () throws(MartletError) in
+                try masters.progress(of: id)
+            }
             return id
         } catch {
             starter?.undo()
             throw error
         }
-    }
-
-    /// A new master must be up, have the key, and be empty.
-    private func checkNew(_ target: MasterTarget, _ id: MasterID) throws(MartletError) {
-        let view: MastersView
-        do throws(ClientError) {
-            view = try target.ask(self.target.cell, self.target.keys)
-        } catch {
-            let failure = MartletError(error)
-            throw MartletError(
-                failure.status,
-                "master \(id) at \(target.address.network) can't be added: \(failure.message)")
-        }
-        let known = try status().masters
-        guard !known.contains(where: { $0.id == id }) else {
-            throw MartletError(
-                .refusedAsUnsafe, "\(what): master \(id) is there already (martlet master list)")
-        }
-        guard view.membership.number == 0, view.end == .none else {
-            throw MartletError(
-                .refusedAsUnsafe,
-                "\(what): master \(id) at \(target.address.network) is not new: start it with "
-                    + "--join on an empty folder")
-        }
-    }
-
-    private func waitForVote(of id: MasterID, _ wait: WaitOptions) throws(MartletError) {
-        try Waiting.until(wait, what, shownBy: "martlet master list") {
-            () throws(MartletError) in
-            let status = try status()
-            guard let master = status.masters.first(where: { $0.id == id }) else {
-                throw MartletError(.failed, "\(what): master \(id) was removed meanwhile")
-            }
-            let lag = master.lag(behind: status.chosen)
-            return Waiting.Step(
-                done: master.isVoter ? 1 : 0, mark: lag / Limits.learnerLag, total: 1,
-                unit: "masters",
-                blocker: master.isVoter
-                    ? nil
-                    : master.isUp
-                        ? "master \(id), which lacks \(lag) slots"
-                        : "master \(id), which is not heard")
-        }
-    }
-
-    /// Removes a master and waits until it has no vote.
-    func remove(_ id: MasterID) throws(MartletError) {
-        try check(id)
-        // An order whose answer got lost was sent twice: then it is gone already.
-        if let refusal = try order(.remove(id)), refusal.cause != .unknownMaster {
-            throw fail(refusal)
-        }
-        while try master(id) != nil { try pause("master \(id) is still there") }
-    }
-
-    /// Lets another lead; who does.
-    func transfer(_ id: MasterID?) throws(MartletError) -> MasterID {
-        let before = try status().masters.first(where: \.isLeader)?.id
-        if let id { try check(id) }
-        if let refusal = try order(.transfer(id)) { throw fail(refusal) }
-        while true {
-            let now = try status().masters.first(where: \.isLeader)?.id
-            if let now, id.map({ $0 == now }) ?? (now != before) { return now }
-            try pause("the leadership did not move")
-        }
-    }
-
-    private func pause(_ missing: String) throws(MartletError) {
-        guard Clock.now < deadline else {
-            throw MartletError(.timedOut, "\(what): \(missing)")
-        }
-        usleep(50_000)
     }
 
     // MARK: A cell on this machine
@@ -200,7 +104,7 @@ struct MasterChange {
             1
             + max(
                 description.masters.map(\.id).max() ?? 0,
-                Int(try status().masters.map(\.id.rawValue).max() ?? 0))
+                Int(try masters.status().masters.map(\.id.rawValue).max() ?? 0))
         // The folder of one that was removed is not used again, nor its id.
         while LocalFile.exists(folder.folder(of: "master-\(id)")) { id += 1 }
         let member = Member(
@@ -211,7 +115,7 @@ struct MasterChange {
         while true {
             if (try? started.target.ask(target.cell, target.keys)) != nil { return started }
             do throws(MartletError) {
-                try pause("\(member.name) does not answer")
+                try masters.pause("\(member.name) does not answer")
             } catch {
                 starter.undo()
                 throw error

@@ -5,35 +5,9 @@
 
 import ArgumentParser
 import Base
-import Client
 import MartletAdmin
 import MartletKit
 import Wire
-
-extension MasterStatus {
-    /// In one word.
-    var state: String {
-        if isLeader { return "leader" }
-        if !isUp { return "down" }
-        if hasRot { return "damaged" }
-        if isStranger { return "other disk" }
-        return isVoter ? "up" : "joins"
-    }
-    /// Slots that it lacks.
-    func lag(behind chosen: Slot) -> UInt64 {
-        chosen > self.chosen ? chosen.rawValue - self.chosen.rawValue : 0
-    }
-    func fields(chosen: Slot) -> [(String, JSON)] {
-        [
-            ("id", .unsigned(UInt64(id.rawValue))), ("address", .string(address.network)),
-            ("state", .string(state)), ("leader", .bool(isLeader)), ("voter", .bool(isVoter)),
-            ("up", .bool(isUp)), ("rot", .bool(hasRot)), ("other_disk", .bool(isStranger)),
-            ("durable", .unsigned(durable.rawValue)), ("applied", .unsigned(self.chosen.rawValue)),
-            ("lag", .unsigned(lag(behind: chosen))), ("snapshot", .unsigned(snapshot.rawValue)),
-            ("first_kept", .unsigned(firstKept.rawValue)),
-        ]
-    }
-}
 
 struct MasterList: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -44,48 +18,9 @@ struct MasterList: ParsableCommand {
     var json = false
 
     mutating func run() throws {
-        let fileSystem = try cell.connect("master list")
-        defer { fileSystem.close() }
-        let status = try attempt("master list") { () throws(FileError) in
-            try fileSystem.status()
-        }
-        print(json ? Self.json(status).encoded(indented: true) : Self.text(status))
+        try cell.show("master list", asJSON: json) { MasterReport(try $0.status("master list")) }
     }
 
-    private static func ballot(_ status: CellStatus, _ leader: MasterStatus?) -> String {
-        "\(status.configuration).\(status.round).\(leader.map { "\($0.id)" } ?? "-")"
-    }
-    private static func text(_ status: CellStatus) -> String {
-        var rows = [
-            ["MASTER", "ADDRESS", "STATE", "VOTE", "DURABLE", "APPLIED", "LAG", "SNAPSHOT"]
-        ]
-        for master in status.masters {
-            rows.append([
-                "\(master.id)", master.address.network, master.state,
-                master.isVoter && !master.isStranger ? "yes" : "no", "\(master.durable)",
-                "\(master.chosen)", "\(master.lag(behind: status.chosen))",
-                "\(master.snapshot)",
-            ])
-        }
-        let ballot = ballot(status, status.masters.first(where: \.isLeader))
-        return """
-            configuration \(status.configuration), ballot \(ballot), chosen \(status.chosen), \
-            applied \(status.applied)
-
-            \(table(rows))
-            """
-    }
-    private static func json(_ status: CellStatus) -> JSON {
-        let leader = status.masters.first(where: \.isLeader)
-        return .object([
-            ("schema", .integer(1)), ("configuration", .unsigned(UInt64(status.configuration))),
-            ("leader", leader.map { .unsigned(UInt64($0.id.rawValue)) } ?? .null),
-            ("ballot", .string(ballot(status, leader))),
-            ("chosen", .unsigned(status.chosen.rawValue)),
-            ("applied", .unsigned(status.applied.rawValue)),
-            ("masters", .array(status.masters.map { .object($0.fields(chosen: status.chosen)) })),
-        ])
-    }
 }
 
 /// Where a new master runs; the same words for `add` and `replace`.
@@ -135,7 +70,7 @@ struct MasterReplace: ParsableCommand {
         let change = try MasterChange(cell, "master replace")
         defer { change.end() }
         let gone = MasterID(rawValue: old)
-        try change.check(gone)
+        try change.masters.check(gone)
         let id = try change.add(new, replacing: gone, wait)
         guard !wait.detach else {
             return print("master \(id) takes its place: martlet master list shows how far")
@@ -158,7 +93,7 @@ struct MasterRemove: ParsableCommand {
         let change = try MasterChange(cell, "master remove")
         defer { change.end() }
         let gone = MasterID(rawValue: id)
-        if !change.isLeftOver(gone) { try change.remove(gone) }
+        if !change.isLeftOver(gone) { try change.masters.remove(gone) }
         try change.forget(gone)
         print("master \(gone) is removed")
     }
@@ -175,6 +110,7 @@ struct MasterTransfer: ParsableCommand {
     mutating func run() throws {
         let change = try MasterChange(cell, "master transfer")
         defer { change.end() }
-        print("master \(try change.transfer(id.map { MasterID(rawValue: $0) })) leads")
+        let leader = try change.masters.transfer(id.map { MasterID(rawValue: $0) })
+        print("master \(leader) leads")
     }
 }

@@ -2,10 +2,12 @@
 
 import ArgumentParser
 import Base
-import Client
+import Glibc
 import MartletAdmin
 import MartletKit
 import Wire
+
+extension SettingName: ExpressibleByArgument {}
 
 struct SettingsCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -23,15 +25,8 @@ struct SettingsCommand: ParsableCommand {
             more in how full they are.
             """)
 
-    enum Name: String, CaseIterable, ExpressibleByArgument {
-        case journal
-        case repairDelay = "repair-delay"
-        case balance
-        case goal
-        case trashHours = "trash-hours"
-    }
     @Argument(help: "goal, trash-hours, journal, repair-delay or balance.")
-    var name: Name?
+    var name: SettingName?
     @Argument(help: "The new value.")
     var value: String?
     @Flag(help: "Lower the goal without asking.")
@@ -42,98 +37,49 @@ struct SettingsCommand: ParsableCommand {
     var json = false
 
     mutating func run() throws {
-        let change = try name.flatMap { (name) throws(MartletError) in
-            try value.map { (value) throws(MartletError) in try Self.operation(name, value) }
-        }
-        let fileSystem = try cell.connect("settings")
-        defer { fileSystem.close() }
+        let change = try value.flatMap { try name?.operation($0) }
+        let admin = try cell.admin("settings")
+        defer { admin.close() }
         if case .setGoal(let goal) = change {
-            let change = GoalChange(goal: goal, fileSystem: fileSystem)
-            if !yes { try change.confirm() }
-            try carryOut(.setGoal(goal), "goal", fileSystem)
+            if !yes, let warning = try GoalChange.warning(for: goal, admin) { try confirm(warning) }
+            try admin.perform(.setGoal(goal), "goal")
             // `martlet up` passes the folder's goal to the masters that it starts.
             if let folder = try cell.folder() {
                 var description = try folder.description()
                 description.goal = Int(goal)
                 try folder.write(description)
             }
-            try change.awaitCompletion(wait)
+            try follow(goal, admin)
         } else if let change, let name {
-            try carryOut(change, name.rawValue, fileSystem)
+            try admin.perform(change, name.rawValue)
         }
-        show(try CellPicture(fileSystem))
+        print(SettingsReport(try admin.picture(), only: name), asJSON: json)
     }
 
-    private func show(_ picture: CellPicture) {
-        let (settings, goal) = (picture.facts.settings, picture.status.goal)
-        // A leader of an older release does not report its policy.
-        let policy = picture.diagnostics.policy.isSeeded ? picture.diagnostics.policy : nil
-        let delay = UInt64(
-            settings.repairDelay ?? (policy?.initialRepairDelay ?? Limits.repairDelay).wholeSeconds)
-        let trashHours = policy.map { UInt64($0.trashTime.wholeSeconds / 3_600) }
-        let balance = settings.balance ?? Limits.balancePercent
-        let pending = picture.sets.count { $0.configuration.members.count != Int(goal) }
-        guard !json else {
-            return print(
-                JSON.object([
-                    ("schema", .integer(1)), ("journal", .bool(picture.operations.usesJournals)),
-                    ("repair_delay", .unsigned(delay)), ("balance", .unsigned(UInt64(balance))),
-                    ("goal", .unsigned(UInt64(goal))),
-                    ("sets_not_at_goal", .unsigned(UInt64(pending))),
-                    ("trash_hours", trashHours.map(JSON.unsigned) ?? .null),
-                ]).encoded(indented: true))
+    private func confirm(_ warning: String) throws(MartletError) {
+        guard isatty(0) == 1 else {
+            throw MartletError(
+                .refusedAsUnsafe, "\(warning). Nothing was changed; add --yes to confirm")
         }
-        let progress = " (\(picture.sets.count - pending) of \(picture.sets.count) sets are at it)"
-        let values: [(Name, String)] = [
-            (.journal, picture.operations.usesJournals ? "on" : "off"),
-            (.repairDelay, Amounts.duration(delay)),
-            (.balance, balance == 0 ? "off" : "\(balance) %"),
-            (.goal, "\(goal)" + (pending > 0 && name == nil ? progress : "")),
-            (.trashHours, trashHours?.description ?? "unknown"),
-        ]
-        if let name {
-            print(values.first { $0.0 == name }?.1 ?? "")
-        } else {
-            print(table(values.map { [$0.0.rawValue, $0.1] }))
+        write(error: "martlet: \(warning). Continue? [y/N]")
+        guard ["y", "yes"].contains(readLine()?.lowercased() ?? "") else {
+            throw MartletError(.refusedAsUnsafe, "nothing was changed")
         }
     }
 
-    private static func operation(
-        _ name: Name, _ value: String
-    ) throws(MartletError) -> Operation {
-        switch name {
-        case .goal:
-            guard let goal = UInt8(value), (1...Limits.members).contains(Int(goal)) else {
-                throw MartletError(
-                    .usage, "goal must be from 1 to \(Limits.members), not '\(value)'")
-            }
-            return .setGoal(goal)
-        case .trashHours:
-            let most = CellPolicy.maximumTrashHours
-            guard let hours = UInt32(value), hours <= most else {
-                throw MartletError(
-                    .usage, "trash-hours must be from 0 to \(most), not '\(value)'")
-            }
-            return .setTrashHours(hours)
-        case .journal:
-            guard ["on", "off"].contains(value) else {
-                throw MartletError(.usage, "journal is on or off, not '\(value)'")
-            }
-            return .useJournals(value == "on")
-        case .repairDelay:
-            let seconds = try Amounts.seconds(value, of: "repair-delay")
-            guard seconds <= CellSettings.longestDelay else {
-                throw MartletError(.usage, "repair-delay is a week at the most, not '\(value)'")
-            }
-            return .configure(CellSettings(repairDelay: seconds))
-        case .balance:
-            let digits = value.last == "%" ? String(value.dropLast()) : value
-            let percent = ["off": 0, "on": Limits.balancePercent][value] ?? UInt8(digits)
-            guard let percent, percent <= 100 else {
-                throw MartletError(
-                    .usage, "balance is off, on, or a number of percent, not '\(value)'")
-            }
-            return .configure(CellSettings(balance: percent))
+    private func follow(_ goal: UInt8, _ admin: Admin) throws(MartletError) {
+        let change = try GoalChange(following: goal, admin)
+        guard !wait.detach else { return }
+        var printed: String?
+        try Waiting.until(wait, "settings goal", shownBy: "martlet settings") {
+            () throws(MartletError) in
+            let step = try change.progress()
+            // A terminal gets a progress bar instead.
+            let line = "martlet: goal \(goal): \(step.done) of \(step.total) sets done"
+            if isatty(2) == 0, line != printed { write(error: line) }
+            printed = line
+            return step
         }
     }
+
 }

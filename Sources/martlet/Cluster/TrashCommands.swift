@@ -2,10 +2,8 @@
 // their space back now (C14).
 
 import ArgumentParser
-import Base
-import Client
+import MartletAdmin
 import MartletKit
-import Wire
 
 struct TrashCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -27,31 +25,13 @@ struct TrashEmpty: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let fileSystem = try cell.connect("trash empty")
-        defer { fileSystem.close() }
-        let total = Self.copies(try CellPicture(fileSystem)).count
-        try carryOut(.emptyTrash, "trash empty", fileSystem)
+        let admin = try cell.admin("trash empty")
+        defer { admin.close() }
+        let cleanup = try StrayCleanup(starting: admin)
         let command = "martlet chunkserver list"
         guard !wait.detach else { return print("ordered: \(command) shows what is left") }
-        try Waiting.until(wait, "trash empty", shownBy: command) { () throws(MartletError) in
-            let left = Self.copies(try CellPicture(fileSystem))
-            return Waiting.Step(
-                done: total - min(total, left.count), mark: left.reduce(0) { $0 + $1.stored },
-                total: total, unit: "copies",
-                blocker: left.isEmpty
-                    ? nil : "their sets to have all copies, up and sound: martlet health",
-                left: nil)
-        }
-        print("emptied: \(total) former copies")
+        try Waiting.until(wait, "trash empty", shownBy: command, cleanup.progress)
+        print("emptied: \(cleanup.total) former copies")
     }
 
-    /// Former copies with content on servers that are up; others are emptied when they come back.
-    private static func copies(_ picture: CellPicture) -> [CopyStatus] {
-        picture.sets.flatMap { set in
-            set.copies.filter { copy in
-                !set.configuration.members.contains(copy.disk) && copy.disk != set.task?.to
-                    && copy.stored > 0 && picture.server(of: copy.disk)?.isUp == true
-            }
-        }
-    }
 }

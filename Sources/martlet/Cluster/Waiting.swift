@@ -5,6 +5,7 @@
 import ArgumentParser
 import Base
 import Glibc
+import MartletAdmin
 import MartletKit
 
 /// The options of every command that waits.
@@ -22,36 +23,15 @@ struct WaitOptions: ParsableArguments {
 }
 
 enum Waiting {
-    /// How far it is.
-    struct Step {
-        var done: Int
-        /// Changes while something moves, before the next one is done.
-        var mark: UInt64
-        var total: Int
-        var unit: String
-        /// Why nothing moves, if it does not.
-        var blocker: String?
-        /// About how many seconds are left; nil: nobody knows.
-        var left: Int?
-        var isDone: Bool { done >= total }
-        var text: String {
-            "\(done) of \(total) \(unit)" + (blocker.map { "; waits for \($0)" } ?? "")
-        }
-    }
-
-    /// About how long copying so many bytes takes.
-    static func left(bytes: UInt64, _ rate: UInt64) -> Int? {
-        rate == 0 ? nil : Int(bytes / rate)
-    }
 
     /// Asks about once a second until it is done, fails, or nothing moves for too long. `what` is
     /// under way then, and `command` shows how far.
     static func until(
         _ options: WaitOptions, _ what: String, shownBy command: String,
-        _ step: () throws(MartletError) -> Step
+        _ step: () throws(MartletError) -> TaskProgress
     ) throws(MartletError) {
         let isTerminal = isatty(2) == 1
-        var last: Step?
+        var last: TaskProgress?
         var moved = Clock.now
         while true {
             let now = try step()
@@ -72,7 +52,7 @@ enum Waiting {
         }
     }
 
-    private static func draw(_ step: Step) {
+    private static func draw(_ step: TaskProgress) {
         let width = 30
         let filled = step.total == 0 ? width : step.done * width / step.total
         let bar =

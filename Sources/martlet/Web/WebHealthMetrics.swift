@@ -1,13 +1,12 @@
-// The `martlet_health` metric of a master: the cached result of `martlet health`.
+// The `martlet_health` metric of a master: the cached result of a health check.
 //
 // Invariants:
-//  1. The command runs only while somebody scrapes, one at a time, and at most every five seconds.
+//  1. The check runs only when a scrape needs it, one at a time, and at most every five seconds.
 //  2. A scrape waits at most half a second for it, and otherwise gets the previous result.
 
 import Base
 import Glibc
 import MartletKit
-import Placement
 import Synchronization
 import Transport
 import Wire
@@ -31,8 +30,8 @@ final class WebHealthMetrics: Sendable {
     private let refreshes = JobQueue<Void>()
     private let scrapes = JobQueue<Scrape>()
 
-    /// `health` returns the output of the command. The threads last as long as the process.
-    init(health: @escaping @Sendable () -> [UInt8]) {
+    /// `health` runs the check, and may block. The threads last as long as the process.
+    init(health: @escaping @Sendable () -> [Measure]) {
         ThreadGroup(count: 1) { [self] in
             while refreshes.take() != nil { refresh(health) }
         }.detach()
@@ -65,9 +64,9 @@ final class WebHealthMetrics: Sendable {
         WebReply(body: state.withLock { Clock.now < $0.expires + Self.staleLimit ? $0.text : [] })
     }
 
-    private func refresh(_ health: () -> [UInt8]) {
+    private func refresh(_ health: () -> [Measure]) {
         let start = Clock.now
-        let text = Measures(Self.metrics(String(decoding: health(), as: UTF8.self))).text
+        let text = Measures(health()).text
         // The check takes longer in a large cell, so it runs less often there.
         let pause = Interval(nanoseconds: (Clock.now - start).nanoseconds * 20)
         state.withLock { state in
@@ -77,16 +76,4 @@ final class WebHealthMetrics: Sendable {
         }
     }
 
-    /// Reads the text form: the JSON lists every affected set and has no bound.
-    private static func metrics(_ output: String) -> [Measure] {
-        let lines = output.split(separator: "\n")
-        let summary = lines.first?.split { " :,".contains($0) } ?? []
-        let isKnown = summary.first == "MARTLET" && !summary.contains("UNKNOWN")
-        let codes = isKnown ? HealthFinding.Code.allCases.map(\.rawValue) : []
-        return codes.map { code in
-            let isCritical = lines.contains { $0.hasPrefix("CRITICAL \(code):") }
-            let value: UInt64 = summary.contains(code[...]) ? (isCritical ? 2 : 1) : 0
-            return Measure(.health, value, MeasureLabel("code", code))
-        } + [Measure(.health, isKnown ? 0 : 1, MeasureLabel("code", "UNKNOWN"))]
-    }
 }

@@ -2,7 +2,7 @@
 
 import Base
 import Client
-import MartletKit
+package import MartletKit
 import Wire
 
 /// What all servers said at a moment.
@@ -14,10 +14,10 @@ struct TopLook {
     /// Of each master, then of each chunk server; nil: it does not answer.
     let measures: [[Measure]?]
 
-    init(_ fileSystem: FileSystem, _ reader: MeasureReader) throws(MartletError) {
-        status = try attempt("top") { () throws(FileError) in try fileSystem.status() }
-        operations = try attempt("top") { () throws(FileError) in try fileSystem.operations() }
-        clients = try attempt("top") { () throws(FileError) in try fileSystem.clients() }
+    init(_ admin: Admin, _ reader: MeasureReader) throws(MartletError) {
+        status = try admin.status("top")
+        operations = try admin.operations("top")
+        clients = try admin.clients("top")
         let servers =
             status.masters.map { (address: $0.address, isUp: $0.isUp) }
             + status.servers.map { (address: $0.address, isUp: $0.isUp) }
@@ -25,6 +25,7 @@ struct TopLook {
             server.isUp ? reader.read(server.address) : nil
         }
     }
+
 }
 
 extension Distribution {
@@ -35,7 +36,7 @@ extension Distribution {
 }
 
 /// What was done between two looks, in a second.
-struct TopSample {
+package struct TopSample: JSONConvertible {
     struct Row {
         var name: String
         var state = ""
@@ -136,49 +137,56 @@ struct TopSample {
         }
     }
 
-    var json: JSON {
-        func number(_ value: Double?) -> JSON {
-            value.map { .double(($0 * 100).rounded() / 100) } ?? .null
+    package var json: JSON {
+        func number(_ value: Double?) -> Double? { value.map { ($0 * 100).rounded() / 100 } }
+        func list(_ rows: [Row], _ fields: (Row) -> JSON) -> [JSON] {
+            rows.sorted { $0.name < $1.name }.map { row in
+                JSON(["name": row.name, "requests_per_second": number(row.requests)]) + fields(row)
+            }
         }
-        func list(_ rows: [Row], _ fields: (Row) -> [(String, JSON)]) -> JSON {
-            .array(
-                rows.sorted { $0.name < $1.name }.map { row in
-                    .object(
-                        [
-                            ("name", .string(row.name)),
-                            ("requests_per_second", number(row.requests)),
-                        ]
-                            + fields(row))
-                })
+        let servers = list(servers) { row in
+            JSON([
+                "state": row.state, "used_percent": row.usedPercent,
+                "received_per_second": number(row.received), "sent_per_second": number(row.sent),
+                "p99_ms": number(row.times.latency()), "sync_p99_ms": number(row.syncs.latency()),
+                "cpu_percent": number(row.processTime),
+            ])
         }
-        return .object([
-            ("schema", .integer(1)),
-            (
-                "servers",
-                list(servers) { row in
-                    [
-                        ("state", .string(row.state)),
-                        ("used_percent", row.usedPercent.map { .integer(Int64($0)) } ?? .null),
-                        ("received_per_second", number(row.received)),
-                        ("sent_per_second", number(row.sent)),
-                        ("p99_ms", number(row.times.latency())),
-                        ("sync_p99_ms", number(row.syncs.latency())),
-                        ("cpu_percent", number(row.processTime)),
-                    ]
-                }
-            ),
-            (
-                "operations",
-                list(requests) { row in
-                    [
-                        ("p50_ms", number(row.times.latency(50))),
-                        ("p99_ms", number(row.times.latency())),
-                    ]
-                }
-            ),
-            ("clients", list(clients) { [("bytes_per_second", number($0.received))] }),
-            ("repair_bytes", .unsigned(look.operations.repairBytes)),
-            ("copied_per_second", .unsigned(look.operations.copyRate)),
+        let operations = list(requests) { row in
+            JSON(["p50_ms": number(row.times.latency(50)), "p99_ms": number(row.times.latency())])
+        }
+        return JSON([
+            "schema": 1, "servers": servers, "operations": operations,
+            "clients": list(clients) { JSON(["bytes_per_second": number($0.received)]) },
+            "repair_bytes": look.operations.repairBytes,
+            "copied_per_second": look.operations.copyRate,
         ])
+    }
+}
+
+/// Samples the load of a cell. Each sample covers the time since the previous one.
+package final class TopSampler {
+    private let admin: Admin
+    private let reader: MeasureReader
+    private var last: TopLook
+
+    package init(_ admin: Admin) throws(MartletError) {
+        let reader = MeasureReader(of: admin.target)
+        do throws(MartletError) {
+            last = try TopLook(admin, reader)
+        } catch {
+            reader.close()
+            throw error
+        }
+        self.admin = admin
+        self.reader = reader
+    }
+
+    package func close() { reader.close() }
+
+    package func next() throws(MartletError) -> TopSample {
+        let now = try TopLook(admin, reader)
+        defer { last = now }
+        return TopSample(from: last, to: now)
     }
 }

@@ -2,8 +2,10 @@
 // of them answers, and of each what only it can say.
 
 import Base
-import Client
-import MartletKit
+package import Client
+package import MartletKit
+import Placement
+import Transport
 import Wire
 
 /// What every master of a cell says, whether it leads or not.
@@ -96,7 +98,7 @@ struct MasterAnswers {
 
 extension MartletError {
     /// No connection to a cell; where nobody leads it, with a line for each master.
-    init(_ error: ClientError, of target: CellTarget) {
+    package init(_ error: ClientError, of target: CellTarget) {
         self.init(error)
         guard status == .unreachable else { return }
         let masters = MasterAnswers(target)

@@ -2,7 +2,7 @@
 // `health`, `fsck`, `rebalance` and all commands that wait.
 
 import Base
-import MartletKit
+import Client
 import Placement
 import Wire
 

@@ -1,13 +1,12 @@
 // What commands for operators look at: servers, sets with their copies, and what is under way.
 
-import Base
-import Client
-import MartletKit
+package import Base
+package import MartletKit
 import Placement
-import Wire
+package import Wire
 
 /// A cell at a moment, as the leader told it.
-struct CellPicture {
+package struct CellPicture {
     let status: CellStatus
     /// Ascending.
     let sets: [SetStatus]
@@ -22,7 +21,7 @@ struct CellPicture {
     /// Stored bytes of copies that are no members, and not being made.
     private let strays: [ServerID: UInt64]
 
-    init(
+    package init(
         status: CellStatus, sets: [SetStatus], operations: CellOperations, facts: CellFacts,
         diagnostics: CellDiagnostics
     ) {
@@ -52,29 +51,7 @@ struct CellPicture {
         self.strays = strays
     }
 
-    init(_ fileSystem: FileSystem) throws(MartletError) {
-        self.init(
-            status: try attempt("status") { () throws(FileError) in try fileSystem.status() },
-            sets: try attempt("map") { () throws(FileError) in try fileSystem.map() },
-            operations: try attempt("operations") { () throws(FileError) in
-                try fileSystem.operations()
-            }, facts: try Self.facts(of: fileSystem), diagnostics: try fileSystem.diagnostics())
-    }
-
-    /// Masters of an older release have none; `isNeeded`: then that is an error.
-    static func facts(
-        of fileSystem: FileSystem, isNeeded: Bool = false
-    ) throws(MartletError) -> CellFacts {
-        do throws(FileError) {
-            return try fileSystem.facts()
-        } catch {
-            guard error == .notSupported else { throw MartletError(file: error, "facts") }
-            guard isNeeded else { return CellFacts() }
-            throw MartletError.olderMasters
-        }
-    }
-
-    var servers: [ServerStatus] { Self.sorted(status.servers) }
+    package var servers: [ServerStatus] { Self.sorted(status.servers) }
 
     var repair: RepairDiagnostics { diagnostics.repair }
 
@@ -91,7 +68,7 @@ struct CellPicture {
 
     /// The servers that these names and ids mean, each once: NAME is all disks of a server, NAME/2
     /// one of them.
-    func servers(named texts: [String]) throws(MartletError) -> [ServerStatus] {
+    package func servers(named texts: [String]) throws(MartletError) -> [ServerStatus] {
         var found: [ServerStatus] = []
         for text in texts {
             for server in try servers(named: text) where !found.contains(server) {
@@ -190,34 +167,16 @@ struct CellPicture {
         view.rest(facts.resting.map(\.server), goal: Int(status.goal))
         return view
     }
-}
 
-extension FileSystem {
-    /// Nil if the leader is of an older release.
-    func reply(to query: CellQuery) throws(MartletError) -> CellReply? {
-        do throws(FileError) {
-            return try self.query(query)
-        } catch {
-            guard error == .notSupported else { throw MartletError(file: error, "diagnostics") }
-            return nil
-        }
+    /// The seconds left of a server's maintenance; nil if it is not in maintenance.
+    func rest(of server: ServerStatus) -> UInt64? {
+        secondsLeft(facts.resting.first { $0.server == server.id }?.until)
     }
-
-    func diagnostics() throws(MartletError) -> CellDiagnostics {
-        guard case .diagnostics(let diagnostics) = try reply(to: .diagnostics) else {
-            return CellDiagnostics()
-        }
-        return diagnostics
+    func rest(of master: MasterStatus) -> UInt64? {
+        secondsLeft(diagnostics.policy.maintenance.first { $0.master == master.id }?.until)
     }
-
-    /// Every client's key, address and faults; empty if the leader is of an older release.
-    func clientDetails() throws(MartletError) -> [ClientDetail] {
-        var all: [ClientDetail] = []
-        while case .clients(let page) = try reply(to: .clients(after: all.last?.session ?? .none)),
-            !page.isEmpty
-        {
-            all += page
-        }
-        return all
+    private func secondsLeft(_ end: Timestamp?) -> UInt64? {
+        guard let end, end > facts.time else { return nil }
+        return UInt64((end - facts.time).wholeSeconds)
     }
 }

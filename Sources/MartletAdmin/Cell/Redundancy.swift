@@ -2,7 +2,6 @@
 // that are to be copied, at the rate at which the leader sees copies grow.
 
 import Base
-import MartletAdmin
 import MartletKit
 import Wire
 
@@ -46,11 +45,11 @@ struct Redundancy {
     }
 
     var json: JSON {
-        .object([
-            ("sets_lacking", .unsigned(lacking)), ("bytes_to_copy", .unsigned(bytes)),
-            ("bytes_per_second", .unsigned(rate)),
-            ("seconds_waiting", .integer(Int64(wait))),
-            ("seconds", seconds.map { .integer(Int64($0)) } ?? .null),
+        JSON([
+            "sets_lacking": lacking, "bytes_to_copy": bytes,
+            "bytes_per_second": rate,
+            "seconds_waiting": wait,
+            "seconds": seconds,
         ])
     }
 }

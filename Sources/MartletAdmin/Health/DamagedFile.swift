@@ -29,17 +29,17 @@ struct DamagedFile {
         return "\(file), \(Limits.block) bytes from \(place.offset)"
     }
     var json: JSON {
-        .object([
-            ("id", .string("\(place.chunk.inode)/\(place.offset)")),
-            ("path", path.map { .string($0) } ?? .null), ("offset", .unsigned(place.offset)),
-            ("length", .integer(Int64(Limits.block))), ("chunkserver", .string(server)),
-            ("set", set.map { .unsigned($0.rawValue) } ?? .null), ("lost", .bool(isLost)),
+        JSON([
+            "id": "\(place.chunk.inode)/\(place.offset)",
+            "path": path, "offset": place.offset,
+            "length": Limits.block, "chunkserver": server,
+            "set": set.map { $0.rawValue }, "lost": isLost,
         ])
     }
 
     /// What servers say is damaged now. What other copies repair is so for a moment only.
     static func all(
-        _ picture: CellPicture, _ fileSystem: FileSystem, withPaths: Bool = true
+        _ picture: CellPicture, _ admin: Admin, withPaths: Bool = true
     ) throws(MartletError) -> [DamagedFile] {
         var found: [DamagedFile] = []
         for server in picture.servers {
@@ -47,7 +47,7 @@ struct DamagedFile {
                 for place in disk.scrub.places {
                     let damage = DamagedFile(
                         place: place, disk: disk.disk, server: picture.name(of: server))
-                    if let judged = try damage.judged(picture, fileSystem) { found.append(judged) }
+                    if let judged = try damage.judged(picture, admin) { found.append(judged) }
                 }
             }
         }
@@ -57,9 +57,9 @@ struct DamagedFile {
         var directories: [(InodeID, String)] = [(.root, "/")]
         var count = 0
         while !wanted.isEmpty, count < names, let (next, prefix) = directories.popLast() {
-            try attempt(prefix) { () throws(FileError) in
+            try admin.request(prefix) { () throws(FileError) in
                 do throws(FileError) {
-                    try fileSystem.forEachEntry(of: next) { entry in
+                    try admin.fileSystem.forEachEntry(of: next, admin.cancellation) { entry in
                         count += 1
                         guard let attributes = entry.attributes else { return }
                         let path = prefix + entry.name.name
@@ -83,12 +83,13 @@ struct DamagedFile {
     /// With its set, and whether another copy has the block; nil: the file is gone, and its
     /// damage goes with it.
     private func judged(
-        _ picture: CellPicture, _ fileSystem: FileSystem
+        _ picture: CellPicture, _ admin: Admin
     ) throws(MartletError) -> DamagedFile? {
         let end = (UInt64(place.chunk.index) + 1) * UInt64(Limits.chunk)
-        let chunks = try attempt("health") { () throws(FileError) -> [LayoutChunk]? in
+        let chunks = try admin.request("health") { () throws(FileError) -> [LayoutChunk]? in
             do throws(FileError) {
-                return try fileSystem.places(of: place.chunk.inode, size: end)
+                return try admin.fileSystem.places(
+                    of: place.chunk.inode, size: end, admin.cancellation)
             } catch {
                 if error == .notFound || error == .stale { return nil }
                 throw error

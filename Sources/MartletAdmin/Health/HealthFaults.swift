@@ -1,7 +1,7 @@
 // The text of the health findings that are based on `CellDiagnostics`.
 
 import Base
-import MartletAdmin
+import Client
 import Placement
 import Wire
 
@@ -146,10 +146,4 @@ extension ClientDetail {
 private func printable(_ text: String) -> String {
     text.unicodeScalars.contains { $0.properties.generalCategory == .control }
         ? text.shellQuoted : text
-}
-
-/// The first items of a list, and the number of the others.
-func abridged(_ items: [String], to limit: Int = 4, separator: String = ", ") -> String {
-    items.prefix(limit).joined(separator: separator)
-        + (items.count > limit ? " and \(items.count - limit) more" : "")
 }

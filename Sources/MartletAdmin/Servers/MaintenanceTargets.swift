@@ -43,7 +43,7 @@ struct MaintenanceTargets {
     /// During a rolling upgrade, the log can record the maintenance of a host's chunk servers only.
     mutating func restrict(toFormat format: UInt16) {
         guard format < CellFacts.policyFormat, !servers.isEmpty, !masters.isEmpty else { return }
-        write(error: "martlet: maintenance covers masters only after all masters are upgraded")
+        Warnings.report("maintenance covers masters only after all masters are upgraded")
         masters = []
     }
 

@@ -7,21 +7,24 @@
 //   digest HEX
 
 import Base
-import MartletKit
+package import MartletKit
+import Placement
 import Wire
 
 /// A plan as it is kept in a file.
-struct PlanFile {
+package struct PlanFile {
     struct Entry {
         var move: ReplicaMove
         /// Unevenness of the cell after the move, in percent.
         var score: Double
         var reason: String
     }
-    var cell: CellID
-    var scoreBefore: Double
-    var scoreAfter: Double
-    var entries: [Entry]
+    let cell: CellID
+    let scoreBefore: Double
+    let scoreAfter: Double
+    let entries: [Entry]
+
+    package var isEmpty: Bool { entries.isEmpty }
 
     init(cell: CellID, scoreBefore: Double, entries: [Entry]) {
         self.cell = cell
@@ -45,7 +48,7 @@ struct PlanFile {
     }
 
     /// The whole file.
-    var text: String {
+    package var text: String {
         let lines = lines
         return (lines + [Self.lastLine(of: lines)]).joined(separator: "\n") + "\n"
     }
@@ -61,7 +64,7 @@ struct PlanFile {
     private static let kind = "plan (martlet rebalance plan -o FILE makes one)"
 
     /// Refuses to replace what is there, as `meta dump` does, unless it is an older plan.
-    static func checkReplaceable(_ path: String, isForced: Bool) throws(MartletError) {
+    package static func checkReplaceable(_ path: String, isForced: Bool) throws(MartletError) {
         guard !isForced, LocalFile.exists(path) else { return }
         let first = try? TextFile(reading: path, bound: bound).lines.first?.content
         guard first != head else { return }
@@ -71,7 +74,7 @@ struct PlanFile {
     }
 
     /// Reads a file that `plan -o` wrote; anything else is refused.
-    init(reading path: String) throws(MartletError) {
+    package init(reading path: String) throws(MartletError) {
         let all = try TextFile(reading: path, bound: Self.bound, as: Self.kind).lines
         var lines = all.map(\.content)
         // The reason for a move may name a server with a `#`; the digest decides.
@@ -119,5 +122,79 @@ struct PlanFile {
             from: DiskID(rawValue: numbers[2]), to: DiskID(rawValue: numbers[3]),
             bytes: numbers[4])
         return Entry(move: move, score: score, reason: String(words[7]))
+    }
+}
+
+extension PlanFile: JSONConvertible {
+    /// The difference in usage, in percent, that a plan tolerates by default.
+    package static let usualThreshold = 5.0
+
+    /// Plans the moves that even out the disks.
+    package static func make(
+        _ picture: CellPicture, threshold: Double = usualThreshold, maxBytes: UInt64 = .max
+    ) -> PlanFile {
+        var planner = RebalancePlanner(
+            view: picture.view, sets: picture.movableSets, threshold: Int(threshold * 10_000),
+            maxBytes: maxBytes)
+        let before = Self.percent(planner.scoreBefore)
+        let entries = planner.run().map { planned in
+            let (from, to) = (planned.move.from, planned.move.to)
+            let full = [planned.fromUsed, planned.toUsed].map {
+                Amounts.decimal(Self.percent($0), places: 1)
+            }
+            return PlanFile.Entry(
+                move: planned.move, score: Self.percent(planned.score),
+                reason: "\(picture.name(of: from)) is \(full[0]) % full, "
+                    + "\(picture.name(of: to)) \(full[1]) %")
+        }
+        return PlanFile(cell: picture.status.cell, scoreBefore: before, entries: entries)
+    }
+    private static func percent(_ millionths: Int) -> Double { Double(millionths) / 10_000 }
+
+    /// For people.
+    package func table(_ picture: CellPicture?) -> String {
+        guard !entries.isEmpty else {
+            return "nothing to move: unevenness \(Amounts.decimal(scoreBefore, places: 2)) %"
+        }
+        var rows = [["SET", "FROM", "TO", "BYTES", "SCORE", "REASON"]]
+        for entry in entries {
+            let move = entry.move
+            rows.append([
+                "\(move.set)", picture?.name(of: move.from) ?? "\(move.from)",
+                picture?.name(of: move.to) ?? "\(move.to)", Amounts.human(move.bytes),
+                Amounts.decimal(entry.score, places: 2), entry.reason,
+            ])
+        }
+        let bytes = entries.reduce(0) { $0 + $1.move.bytes }
+        let seconds = bytes / Self.assumedRate
+        return MartletAdmin.table(rows) + """
+
+
+            \(entries.count) moves, \(Amounts.human(bytes)); unevenness \
+            \(Amounts.decimal(scoreBefore, places: 2)) % before, \
+            \(Amounts.decimal(scoreAfter, places: 2)) % after; about \(seconds) s at \
+            \(Amounts.human(Self.assumedRate))/s
+            Unevenness is the standard deviation of disk usage; SCORE is its value after each move.
+            """
+    }
+    /// What the time in a plan is reckoned with.
+    private static var assumedRate: UInt64 { 64 << 20 }
+
+    /// For programs.
+    package var json: JSON {
+        let moves = entries.map { entry in
+            JSON([
+                "set": entry.move.set.rawValue,
+                "epoch": entry.move.epoch.rawValue,
+                "from": "\(entry.move.from)", "to": "\(entry.move.to)",
+                "bytes": entry.move.bytes, "score": entry.score,
+                "reason": entry.reason,
+            ])
+        }
+        return JSON([
+            "schema": 1, "cell": "\(cell)", "plan": "\(id)",
+            "score_before": scoreBefore, "score_after": scoreAfter,
+            "moves": moves,
+        ])
     }
 }

@@ -1,8 +1,6 @@
 // What `martlet health` finds, in words: the cause, and the command to run next.
 
 import Base
-import MartletAdmin
-import MartletKit
 import Placement
 import Wire
 

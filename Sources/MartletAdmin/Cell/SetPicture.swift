@@ -2,8 +2,8 @@
 // What `info` and `explain` show.
 
 import Base
+import Client
 import MartletKit
-import Placement
 import Wire
 
 extension CellPicture {
@@ -113,42 +113,42 @@ extension CellPicture {
     }
 
     /// A set with its members, for programs.
-    func json(_ set: SetStatus) -> [(String, JSON)] {
+    func json(_ set: SetStatus) -> JSON {
         let members = ordered(set).map { disk in
             let server = server(of: disk)
             let copy = set.copies.first { $0.disk == disk }
             let state = state(of: disk, in: set)
-            return JSON.object([
-                ("id", .string("\(disk)")), ("chunkserver", .string(name(of: disk))),
-                ("address", .string(server?.address.network ?? "")),
-                ("host", .string(server?.address.machine ?? "")),
-                ("rack", .string(server?.rack ?? "")),
-                ("primary", .bool(disk == set.configuration.primary)),
-                ("up", .bool(server?.isUp ?? false)), ("current", .bool(state == .current)),
-                ("state", .string(state.text)),
-                ("epoch", copy.map { .unsigned($0.epoch.rawValue) } ?? .null),
-                ("record", copy.map { .unsigned($0.prepared.rawValue) } ?? .null),
-                ("stored", copy.map { .unsigned($0.stored) } ?? .null),
+            return JSON([
+                "id": "\(disk)", "chunkserver": name(of: disk),
+                "address": server?.address.network ?? "",
+                "host": server?.address.machine ?? "",
+                "rack": server?.rack ?? "",
+                "primary": disk == set.configuration.primary,
+                "up": server?.isUp ?? false, "current": state == .current,
+                "state": state.text,
+                "epoch": copy.map { $0.epoch.rawValue },
+                "record": copy.map { $0.prepared.rawValue },
+                "stored": copy.map { $0.stored },
             ])
         }
-        return [
-            ("id", .unsigned(set.id.rawValue)),
-            ("epoch", .unsigned(set.configuration.epoch.rawValue)),
-            ("goal", .integer(Int64(status.goal))), ("serving", .bool(set.isServing)),
-            ("state", .string(service(of: set))), ("full", .bool(set.isFull)),
-            ("chunks", .unsigned(UInt64(set.chunks))), ("stored", .unsigned(set.stored)),
-            ("members", .array(members)), ("task", taskJSON(set)),
-        ]
+        return JSON([
+            "id": set.id.rawValue,
+            "epoch": set.configuration.epoch.rawValue,
+            "goal": status.goal, "serving": set.isServing,
+            "state": service(of: set), "full": set.isFull,
+            "chunks": set.chunks, "stored": set.stored,
+            "members": members, "task": taskJSON(set),
+        ])
     }
     private func taskJSON(_ set: SetStatus) -> JSON {
         guard let task = set.task else { return .null }
-        return .object([
-            ("kind", .string("\(task.kind)")),
-            ("from", task.from.map { .string(name(of: $0)) } ?? .null),
-            ("to", task.to.map { .string(name(of: $0)) } ?? .null),
-            ("percent", .integer(Int64(task.percent))),
-            ("waits_for", task.waits.map { .string(text($0)) } ?? .null),
-            ("seconds", seconds(of: set).map { .integer(Int64($0)) } ?? .null),
+        return JSON([
+            "kind": "\(task.kind)",
+            "from": task.from.map { name(of: $0) },
+            "to": task.to.map { name(of: $0) },
+            "percent": task.percent,
+            "waits_for": task.waits.map { text($0) },
+            "seconds": seconds(of: set),
         ])
     }
 }

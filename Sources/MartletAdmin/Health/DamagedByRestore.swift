@@ -1,12 +1,11 @@
 // The files that lost data in a metadata restore, as the leader's audit found them.
 
 import Base
-import Client
 import Glibc
 import MartletKit
-import Wire
+package import Wire
 
-struct DamagedByRestore {
+package struct DamagedByRestore {
     /// Files that certainly lost data; the first ones, unless all were requested.
     private(set) var lost: [RestoreLoss] = []
     /// Files whose holes may once have held data.
@@ -17,37 +16,42 @@ struct DamagedByRestore {
     private(set) var unchecked: UInt64 = 0
 
     /// Gives an unfinished audit two seconds, which suffice in a small cell with a new leader.
-    init(_ fileSystem: FileSystem, all: Bool = false) throws(MartletError) {
-        var page = try Self.page(after: 0, fileSystem)
+    init(_ admin: Admin, all: Bool = false) throws(MartletError) {
+        var page = try Self.page(after: 0, admin)
         let end = Clock.now + .seconds(2)
         while page.unchecked > 0, Clock.now < end {
             usleep(100_000)
-            page = try Self.page(after: 0, fileSystem)
+            page = try Self.page(after: 0, admin)
         }
         while true {
             unchecked = max(unchecked, page.unchecked)
             lost += page.files.filter(\.isCertain)
             suspect += page.files.filter { !$0.isCertain }
             guard let next = page.next, all || lost.isEmpty && page.lost > 0 else { break }
-            page = try Self.page(after: next, fileSystem)
+            page = try Self.page(after: next, admin)
         }
         count = page.next == nil ? lost.count : Int(clamping: page.lost)
     }
 
-    private static func page(
-        after cursor: UInt64, _ fileSystem: FileSystem
-    ) throws(MartletError) -> RestoreLosses {
-        do throws(FileError) {
-            let reply = try fileSystem.query(.restoreLosses(after: cursor))
-            guard case .restoreLosses(let page) = reply else { throw .io }
-            return page
-        } catch {
-            // Leaders of older releases do not audit.
-            if error == .notSupported { return RestoreLosses() }
-            throw MartletError(file: error, "restore audit")
+    /// A complete audit with these results.
+    package init(files: [RestoreLoss] = []) {
+        lost = files.filter(\.isCertain)
+        suspect = files.filter { !$0.isCertain }
+        count = lost.count
+    }
+
+    private static func page(after cursor: UInt64, _ admin: Admin) throws(MartletError)
+        -> RestoreLosses
+    {
+        switch try admin.reply(to: .restoreLosses(after: cursor), "restore audit") {
+        case .restoreLosses(let page)?: return page
+        // Leaders of older releases do not audit.
+        case nil: return RestoreLosses()
+        default: throw MartletError(file: .io, "restore audit")
         }
     }
 
+    var isClean: Bool { count == 0 && unchecked == 0 }
     var cause: String {
         let names = lost.prefix(20).map(\.name.printable)
         return "\(count) \(count == 1 ? "file" : "files") of the restored dump lost data: "
@@ -58,7 +62,6 @@ struct DamagedByRestore {
         "martlet fsck lists the files; remove them, or replace them from a backup "
             + "(martlet put --force)"
     }
-    var json: [JSON] { lost.map(\.json) }
 
     var progress: String? {
         unchecked == 0 ? nil : "restore audit: up to \(unchecked) files are not checked yet"
@@ -79,11 +82,11 @@ extension RestoreLoss {
     }
     /// Has the fields of `DamagedFile.json`.
     var json: JSON {
-        .object([
-            ("id", .string("\(inode)/\(offset)")),
-            ("path", path.isEmpty ? .null : .string(path.name)), ("offset", .unsigned(offset)),
-            ("length", .integer(Int64(length))), ("chunkserver", .string("")),
-            ("set", .unsigned(set.rawValue)), ("lost", .bool(isCertain)),
+        JSON([
+            "id": "\(inode)/\(offset)",
+            "path": path.isEmpty ? nil : path.name, "offset": offset,
+            "length": length, "chunkserver": "",
+            "set": set.rawValue, "lost": isCertain,
         ])
     }
 }

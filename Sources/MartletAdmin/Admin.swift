@@ -1,0 +1,153 @@
+// An operator's connection to a cell: the queries and operations that all reports build on.
+//
+// Invariants:
+//  1. Nothing in this module prints or ends the process: masters call it for their web API.
+//  2. Every call blocks, so it must not run on an event loop.
+
+package import Base
+package import Client
+package import MartletKit
+package import Wire
+
+package struct Admin: Sendable {
+    package let fileSystem: FileSystem
+    let target: CellTarget
+    /// Interrupts queries that are waiting at `end`.
+    let cancellation: Cancellation?
+    private let end: Instant?
+
+    /// Takes over a connected client. After `end`, queries fail with `interrupted`.
+    package init(_ fileSystem: FileSystem, of target: CellTarget, until end: Instant? = nil) {
+        self.fileSystem = fileSystem
+        self.target = target
+        self.end = end
+        cancellation = end.map { end in Cancellation { Clock.now >= end } }
+    }
+
+    /// Connects with a new client, which is closed again if that fails.
+    package init(
+        connectingTo target: CellTarget, _ options: ClientOptions, until end: Instant? = nil
+    ) throws(MartletError) {
+        self.init(FileSystem(target: target, options: options), of: target, until: end)
+        do throws(ClientError) {
+            try fileSystem.connect()
+        } catch {
+            close()
+            throw MartletError(error, of: target)
+        }
+    }
+
+    package func close() { fileSystem.close() }
+
+    // MARK: Queries
+
+    /// Runs `body` unless the time is up. Errors name `what`.
+    func request<Value>(
+        _ what: String, _ body: () throws(FileError) -> Value
+    ) throws(MartletError) -> Value {
+        if let end, Clock.now >= end { throw MartletError(file: .interrupted, what) }
+        return try attempt(what, body)
+    }
+
+    /// Returns nil if the leader runs an older release that does not support the request.
+    private func ifSupported<Value>(
+        _ what: String, _ body: () throws(FileError) -> Value
+    ) throws(MartletError) -> Value? {
+        try request(what) { () throws(FileError) -> Value? in
+            do throws(FileError) {
+                return try body()
+            } catch {
+                guard error == .notSupported else { throw error }
+                return nil
+            }
+        }
+    }
+
+    package func status(_ what: String = "status") throws(MartletError) -> CellStatus {
+        try request(what) { () throws(FileError) in try fileSystem.status(cancellation) }
+    }
+
+    func operations(_ what: String = "operations") throws(MartletError) -> CellOperations {
+        try request(what) { () throws(FileError) in try fileSystem.operations(cancellation) }
+    }
+
+    func clients(_ what: String) throws(MartletError) -> [ClientView] {
+        try request(what) { () throws(FileError) in try fileSystem.clients() }
+    }
+
+    /// Nil if the leader runs an older release.
+    func facts() throws(MartletError) -> CellFacts? {
+        try ifSupported("facts") { () throws(FileError) in try fileSystem.facts(cancellation) }
+    }
+
+    /// Nil if the leader runs an older release.
+    func reply(
+        to query: CellQuery, _ what: String = "diagnostics"
+    ) throws(MartletError) -> CellReply? {
+        try ifSupported(what) { () throws(FileError) in try fileSystem.query(query, cancellation) }
+    }
+
+    package func picture() throws(MartletError) -> CellPicture {
+        CellPicture(
+            status: try status(),
+            sets: try request("map") { () throws(FileError) in try fileSystem.map(cancellation) },
+            operations: try operations(), facts: try facts() ?? CellFacts(),
+            diagnostics: try diagnostics())
+    }
+
+    private func diagnostics() throws(MartletError) -> CellDiagnostics {
+        guard case .diagnostics(let diagnostics) = try reply(to: .diagnostics) else {
+            return CellDiagnostics()
+        }
+        return diagnostics
+    }
+
+    // MARK: Operations
+
+    /// Performs an operation. A refusal is an error that gives the reason.
+    package func perform(_ operation: Operation, _ what: String) throws(MartletError) {
+        try carryOut(operation, what, fileSystem)
+    }
+
+    /// Performs an operation on all of the servers, or on none.
+    package func perform(
+        on servers: [ServerStatus], isForced: Bool = false, _ operation: (ServerID) -> Operation
+    ) throws(MartletError) {
+        try perform(
+            .together(servers.map { operation($0.id) }, isForced: isForced), servers.names)
+    }
+}
+
+extension [ServerStatus] {
+    package var names: String { map(\.name).joined(separator: ", ") }
+}
+
+/// Carries an operation out; a refusal ends the command and says why.
+package func carryOut(
+    _ operation: Operation, _ what: String, _ fileSystem: FileSystem
+) throws(MartletError) {
+    let refusal: Refusal?
+    do throws(FileError) {
+        refusal = try fileSystem.operate(operation)
+    } catch {
+        throw error == .notSupported ? .olderMasters : MartletError(file: error, what)
+    }
+    if let refusal { throw MartletError(.refusedAsUnsafe, "\(what): \(refusal)") }
+}
+
+extension FileSystem {
+    /// Every client's key, address and faults; empty if the leader runs an older release.
+    package func clientDetails() throws(MartletError) -> [ClientDetail] {
+        var all: [ClientDetail] = []
+        do throws(FileError) {
+            while case .clients(let page) = try query(.clients(after: all.last?.session ?? .none)),
+                !page.isEmpty
+            {
+                all += page
+            }
+        } catch {
+            guard error == .notSupported else { throw MartletError(file: error, "diagnostics") }
+        }
+        return all
+    }
+}

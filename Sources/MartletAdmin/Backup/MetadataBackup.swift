@@ -1,0 +1,177 @@
+// Writes the masters' state to a dump file, and checks such files (docs/decisions/0014).
+//
+// Invariant: a dump file appears complete or not at all, and replaces a file only on request.
+
+package import Base
+import Client
+import Glibc
+package import MartletKit
+import Master
+import Node
+import Wire
+
+package struct MetadataBackup {
+    private let output: DumpOutput
+
+    /// Creates the temporary file, so that an unusable path fails before any connection is made.
+    package init(to path: String, replacing: Bool) throws(MartletError) {
+        output = try DumpOutput(path, replacing: replacing)
+    }
+
+    /// Returns the log slot that the dump contains.
+    package func write(_ admin: Admin) throws(MartletError) -> Slot {
+        // Two later snapshots may replace the one that is being read.
+        for _ in 0..<4 {
+            var mark: SnapshotMark?
+            do throws(FileError) {
+                let newest = try admin.fileSystem.snapshot()
+                if try Self.copy(newest, of: admin, to: output) { mark = newest }
+            } catch {
+                guard error == .stale else { throw MartletError(file: error, "meta dump") }
+            }
+            guard let mark else { continue }
+            try output.finish()
+            return mark.slot
+        }
+        throw MartletError(
+            .failed,
+            "the masters let each snapshot go before it was read: nothing was written; "
+                + "try again when there is less to do")
+    }
+
+    /// False if what came is not what it should be.
+    private static func copy(
+        _ mark: SnapshotMark, of admin: Admin, to output: DumpOutput
+    ) throws(FileError) -> Bool {
+        let bytes = try admin.fileSystem.part(.plan, of: mark)
+        guard ShortHash(of: bytes) == mark.root,
+            let plan = try? SnapshotPlan(decoding: bytes[...])
+        else { return false }
+        output.begin()
+        let header = DumpHeader(cell: admin.target.cell, plan: plan, written: NodeTime.current.wall)
+        output.write(header.bytes + bytes)
+        for (number, block) in plan.blocks.enumerated() {
+            let bytes = try admin.fileSystem.part(SnapshotPart(rawValue: UInt32(number)), of: mark)
+            guard ShortHash(of: bytes) == block.hash else { return false }
+            output.write(bytes)
+        }
+        return true
+    }
+}
+
+/// The contents of a dump file that passed every check.
+package struct DumpReport: PlainReport {
+    private let file: String
+    private let dump: MetadataDump
+
+    package init(file: String) throws(MartletError) {
+        self.file = file
+        dump = try MetadataDump(file: file)
+    }
+
+    private var time: String { Amounts.time(dump.time) }
+
+    package var text: String {
+        """
+        \(file) is whole
+        cell         \(dump.header.cell)
+        slot         \(dump.header.mark.slot), at \(time)
+        root         \(dump.header.mark.root)
+        files        \(dump.files), with \(Amounts.human(dump.bytes))
+        directories  \(dump.directories)
+        sets         \(dump.sets)
+        """
+    }
+
+    package var json: JSON {
+        JSON([
+            "schema": 1, "cell": "\(dump.header.cell)",
+            "slot": dump.header.mark.slot.rawValue,
+            "root": "\(dump.header.mark.root)", "time": time,
+            "written": Amounts.time(dump.header.written),
+            "files": dump.files, "directories": dump.directories,
+            "bytes": dump.bytes, "sets": dump.sets,
+            "masters": dump.masterIDs.map { $0.rawValue },
+        ])
+    }
+}
+
+/// A file that appears when it is whole.
+private final class DumpOutput {
+    private let path: String
+    private let temporary: String
+    private let isReplacing: Bool
+    private let file: Int32
+    /// The first error.
+    private var code: Int32 = 0
+
+    init(_ path: String, replacing: Bool) throws(MartletError) {
+        guard replacing || !LocalFile.exists(path) else {
+            throw MartletError(
+                .refusedAsUnsafe, "\(path) exists already: take another name, or give --force")
+        }
+        if let mode = LocalFile.status(path)?.st_mode, mode & S_IFMT != S_IFREG {
+            throw MartletError(
+                .refusedAsUnsafe, "\(path) is no regular file, and a dump takes the place of one")
+        }
+        // A symbolic link stays one.
+        let path = LocalFile.absolute(path)
+        self.path = path
+        isReplacing = replacing
+        temporary = "\(path).\(getpid()).new"
+        file = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
+        guard file >= 0 else { throw MartletError(errno: errno, temporary) }
+    }
+    deinit {
+        close(file)
+        unlink(temporary)
+    }
+
+    /// From the start, whatever there is.
+    func begin() {
+        if ftruncate(file, 0) != 0 || lseek(file, 0, SEEK_SET) != 0 { note(errno) }
+    }
+    func write(_ bytes: [UInt8]) {
+        var rest = bytes[...]
+        while !rest.isEmpty, code == 0 {
+            let count = rest.withUnsafeBytes { Glibc.write(file, $0.baseAddress, $0.count) }
+            if count < 0 { note(errno) } else { rest = rest.dropFirst(count) }
+        }
+    }
+    func finish() throws(MartletError) {
+        if fsync(file) != 0 { note(errno) }
+        guard code == 0 else { throw MartletError(errno: code, temporary) }
+        // A link fails where the file came up meanwhile.
+        let isThere =
+            isReplacing ? rename(temporary, path) == 0 : link(temporary, path) == 0
+        guard isThere else { throw MartletError(errno: errno, path) }
+        LocalFile.syncDirectory(LocalFile.absolute(path).directoryPart)
+    }
+    private func note(_ error: Int32) { if code == 0 { code = error } }
+}
+
+extension MetadataDump {
+    /// Reads and checks a whole file.
+    init(file path: String) throws(MartletError) {
+        let file = open(path, O_RDONLY | O_CLOEXEC)
+        guard file >= 0 else { throw MartletError(errno: errno, path) }
+        defer { close(file) }
+        do throws(DumpFault) {
+            try self.init { (count) throws(DumpFault) in
+                var bytes = [UInt8](repeating: 0, count: count)
+                var filled = 0
+                while filled < count {
+                    let read = bytes.withUnsafeMutableBytes {
+                        Glibc.read(file, $0.baseAddress! + filled, count - filled)
+                    }
+                    guard read >= 0 else { throw .unreadable(MartletError.text(of: errno)) }
+                    if read == 0 { break }
+                    filled += read
+                }
+                return Array(bytes[..<filled])
+            }
+        } catch {
+            throw MartletError(.refusedAsUnsafe, "\(path): \(error); nothing was changed")
+        }
+    }
+}

@@ -1,0 +1,140 @@
+// Creates the folders of new masters from a dump, and brings their replica sets online
+// (docs/decisions/0014).
+//
+// Invariant: nothing changes before the whole dump has been checked, or while a master exists or
+// answers.
+
+package import Base
+package import Client
+import Glibc
+import Logging
+package import MartletKit
+import Master
+package import Node
+import Wire
+
+package struct MetadataRestore {
+    /// A master folder to create.
+    package struct Place {
+        package let id: MasterID
+        let folder: String
+        var disk: String { folder + "/disk" }
+        var temporary: String { folder + "/disk.loading" }
+
+        package init(id: MasterID, folder: String) {
+            self.id = id
+            self.folder = folder
+        }
+    }
+
+    private let file: String
+    private var dump: MetadataDump
+
+    package var slot: Slot { dump.header.mark.slot }
+
+    /// Reads and checks a dump.
+    package init(file: String) throws(MartletError) {
+        self.file = file
+        dump = try MetadataDump(file: file)
+    }
+
+    /// Creates `places`. `masters` lists all masters of the restored cell.
+    package mutating func load(
+        _ places: [Place], masters: [MasterAddress], _ target: CellTarget, segmentSize size: Int?
+    ) throws(MartletError) {
+        guard target.cell == dump.header.cell else {
+            throw MartletError(
+                .refusedAsUnsafe,
+                "\(file) is of cell \(dump.header.cell), not of \(target.cell): "
+                    + "nothing was changed")
+        }
+        for place in places where LocalFile.exists(place.disk) {
+            throw MartletError(
+                .refusedAsUnsafe,
+                "\(place.disk) holds a master already: nothing was changed; "
+                    + "move it away if it is lost, or take another folder")
+        }
+        try Self.checkNobodyAnswers(target)
+        do throws(DumpFault) { try dump.startOver() } catch {
+            throw MartletError(.refusedAsUnsafe, "\(file): \(error); nothing was changed")
+        }
+        do throws(MartletError) {
+            for place in places { try Self.make(place, dump, masters, size) }
+        } catch {
+            for place in places { try? Self.clear(place) }
+            throw error
+        }
+        for place in places {
+            // Where a service keeps it, it is the service's, whoever made it.
+            try LocalFile.giveToOwner(ofFolderAbove: place.folder)
+            guard rename(place.temporary, place.disk) == 0 else {
+                throw MartletError(errno: errno, place.disk)
+            }
+            LocalFile.syncDirectory(place.folder)
+        }
+    }
+
+    /// A cell has one set of masters.
+    private static func checkNobodyAnswers(_ target: CellTarget) throws(MartletError) {
+        let options = ClientOptions(label: "martlet meta load", deadline: .seconds(2))
+        do throws(MartletError) {
+            try Admin(connectingTo: target, options).close()
+        } catch {
+            if error.status == .unreachable { return }
+            throw error
+        }
+        throw MartletError(
+            .refusedAsUnsafe,
+            "a master of the cell answers: nothing was changed; there must be "
+                + "none but those that are made from one dump")
+    }
+
+    private static func make(
+        _ place: Place, _ dump: MetadataDump, _ masters: [MasterAddress], _ size: Int?
+    ) throws(MartletError) {
+        try LocalFile.makeDirectories(place.folder)
+        try clear(place)
+        var random = SystemRandomNumberGenerator()
+        do throws(NodeError) {
+            try MasterFolder.make(
+                at: place.temporary, dump, id: place.id, masters: masters,
+                disk: DiskID(rawValue: random.next()), segmentSize: size,
+                logger: Logger(label: "meta-load"))
+        } catch {
+            throw MartletError(.failed, "\(place.temporary): \(error)")
+        }
+    }
+    /// Takes away what a load that did not end has left.
+    private static func clear(_ place: Place) throws(MartletError) {
+        guard LocalFile.exists(place.temporary) else { return }
+        try LocalFile.removeTree(Array(place.temporary.utf8))
+    }
+
+    /// Brings the restored sets online, and waits for them. Returns the result as text.
+    package static func adopt(withoutMissing: Bool, within limit: Interval, _ admin: Admin)
+        throws(MartletError) -> String
+    {
+        let refusal = try attempt("meta adopt") { () throws(FileError) in
+            try admin.fileSystem.operate(.adopt(withoutMissing: withoutMissing))
+        }
+        if let refusal, refusal.cause == .nothingToAdopt { return "\(refusal)" }
+        if let refusal { throw MartletError(.refusedAsUnsafe, "meta adopt: \(refusal)") }
+        let end = Clock.now + limit
+        while true {
+            let picture = try admin.picture()
+            let held = picture.sets.filter { $0.held != nil }
+            guard let first = held.first, let reason = first.held else {
+                return "\(picture.sets.count) replica sets were adopted\n"
+                    + "next: martlet fsck lists the files whose data was deleted after the dump"
+            }
+            guard Clock.now < end else {
+                throw MartletError(
+                    .partlyDone,
+                    "\(held.count) of \(picture.sets.count) sets wait; set "
+                        + "\(first.id): \(picture.text(reason)). They go on by themselves "
+                        + "when it is there; if it is lost: martlet meta adopt --without-missing")
+            }
+            usleep(200_000)
+        }
+    }
+}

@@ -1,0 +1,223 @@
+// The health of a cell: findings with stable codes, their causes, and what to do next.
+
+import Base
+import Client
+package import MartletKit
+import Placement
+import Transport
+package import Wire
+
+package struct HealthReport: PlainReport {
+    /// The raw values are the exit codes of monitoring plugins.
+    package enum Level: Int32 {
+        case ok = 0
+        case warning, critical, unknown
+    }
+
+    /// A finding in words.
+    private struct Line {
+        var code: HealthFinding.Code
+        var severity: HealthFinding.Severity
+        var cause: String
+        var next: String
+        var subjects: [String]
+        var files: [JSON] = []
+
+        var text: String {
+            "\(severity.rawValue) \(code.rawValue): \(cause)\n  next: \(next)"
+        }
+        var json: JSON {
+            JSON([
+                "id": code.rawValue, "severity": severity.rawValue,
+                "cause": cause, "next": next,
+                "subjects": subjects,
+                "files": files,
+            ])
+        }
+    }
+
+    package let level: Level
+    /// Why the level is `unknown`.
+    package private(set) var failure: String?
+    /// The findings that are not muted.
+    private var lines: [Line] = []
+    private var redundancy: Redundancy?
+    private var muted: [String] = []
+    private var notes: [String] = []
+
+    /// Without `withPaths`, damaged files are named by inode, which avoids a walk of the tree.
+    package init(_ admin: Admin, withPaths: Bool) throws(MartletError) {
+        let picture = try admin.picture()
+        let files = try DamagedFile.all(picture, admin, withPaths: withPaths)
+        self.init(
+            picture, files, try DamagedByRestore(admin),
+            Self.shortMasters(picture.status, admin.target))
+    }
+
+    /// Judges a cell without damaged records.
+    package init(_ picture: CellPicture, restore: DamagedByRestore = DamagedByRestore()) {
+        self.init(picture, [], restore, [])
+    }
+
+    private init(
+        _ picture: CellPicture, _ files: [DamagedFile], _ restore: DamagedByRestore,
+        _ shortMasters: [MasterID]
+    ) {
+        let words = HealthWords(picture: picture, files: files, restore: restore)
+        var facts = picture.healthFacts
+        facts.shortMasters = shortMasters
+        let lost = files.filter(\.isLost)
+        facts.lostBlocks = Set(lost.map(\.place)).count + restore.count
+        facts.lostOn = Array(Set(lost.map(\.disk)))
+        let mutes = picture.facts.muted.filter { $0.until > picture.facts.time }
+        let findings = CellHealth.findings(facts)
+        let affected: [HealthFinding.Code: [JSON]] = [
+            .dataLost: lost.map(\.json) + restore.lost.map(\.json),
+            .damagedRecords: files.map(\.json),
+        ]
+        let lines = findings.filter { finding in
+            !mutes.contains { $0.code == finding.code.rawValue }
+        }.map { finding in
+            Line(
+                code: finding.code, severity: finding.severity, cause: words.cause(finding),
+                next: words.next(finding), subjects: words.subjects(finding),
+                files: affected[finding.code] ?? [])
+        }
+        let isCritical = lines.contains { $0.severity == .critical }
+        level = isCritical ? .critical : lines.isEmpty ? .ok : .warning
+        self.lines = lines
+        muted = mutes.map(\.code)
+        redundancy = Redundancy(picture.status, picture.operations)
+        notes = [picture.operations.pausedPlan, picture.restingServers, restore.note].compactMap {
+            $0
+        }
+        notes += mutes.map { mute in
+            let isFound = findings.contains { $0.code.rawValue == mute.code }
+            let left = Amounts.duration(UInt64((mute.until - picture.facts.time).wholeSeconds))
+            return "muted         \(mute.code) for \(left) more"
+                + (isFound ? ": there is something" : ": there is nothing")
+        }
+    }
+
+    /// The report for a check that failed. A cell that does not answer has no quorum.
+    package init(failure error: MartletError) {
+        guard error.status == .unreachable || error.status == .timedOut else {
+            level = .unknown
+            failure = error.message
+            return
+        }
+        level = .critical
+        lines = [
+            Line(
+                code: .noQuorum, severity: .critical, cause: error.message,
+                next: "start the masters that do not answer: " + HealthWords.startCommand("master")
+                    + "; if they run, check the firewalls and routes",
+                subjects: [])
+        ]
+    }
+
+    /// Masters whose disk has no room for two more segments of their log: only they can say so.
+    private static func shortMasters(_ status: CellStatus, _ target: CellTarget) -> [MasterID] {
+        let up = status.masters.filter(\.isUp)
+        let free = inParallel(up, threads: up.count) { master in
+            let known = MasterTarget(id: master.id, address: master.address)
+            return (try? known.ask(target.cell, target.keys))?.free ?? .max
+        }
+        return zip(up, free).filter { $0.1 < 2 * UInt64(Limits.segment) }.map(\.0.id)
+    }
+
+    /// Monitoring systems show the first line.
+    package var text: String {
+        let summary = failure ?? lines.map(\.code.rawValue).joined(separator: ", ")
+        var text = ["MARTLET \("\(level)".uppercased())" + (summary.isEmpty ? "" : ": " + summary)]
+        text += lines.map(\.text)
+        if let redundancy { text.append("redundancy: \(redundancy.text)") }
+        return (text + notes).joined(separator: "\n")
+    }
+
+    package var json: JSON {
+        JSON([
+            "schema": 1, "health": "\(level)".uppercased(), "exit": Int(level.rawValue),
+            "redundancy": redundancy?.json, "findings": lines.map(\.json), "muted": muted,
+        ])
+    }
+
+    /// The `martlet_health` metric of each code: 0 if absent, 1 for a warning, 2 if critical.
+    package var metrics: [Measure] {
+        let codes = level == .unknown ? [] : HealthFinding.Code.allCases
+        return codes.map { code in
+            let found = lines.filter { $0.code == code }
+            let isCritical = found.contains { $0.severity == .critical }
+            let value: UInt64 = isCritical ? 2 : found.isEmpty ? 0 : 1
+            return Measure(.health, value, MeasureLabel("code", code.rawValue))
+        } + [Measure(.health, level == .unknown ? 1 : 0, MeasureLabel("code", "UNKNOWN"))]
+    }
+
+    /// Codes as they are written on a command line.
+    package static func code(_ text: String) throws(MartletError) -> String {
+        let codes = HealthFinding.Code.allCases.map(\.rawValue)
+        guard codes.contains(text) else {
+            throw MartletError(
+                .usage, "there is no code '\(text)'.\(NearestName.hint(for: text, of: codes))")
+        }
+        return text
+    }
+}
+
+extension CellPicture {
+    /// What health is judged by.
+    var healthFacts: HealthFacts {
+        let patience = HealthFacts.patience
+        var facts = HealthFacts(
+            goal: Int(status.goal),
+            masters: status.masters.map {
+                HealthFacts.Master(id: $0.id, isUp: $0.isUp, hasRot: $0.hasRot || $0.isStranger)
+            },
+            view: view,
+            scrubbed: status.servers.flatMap(\.disks).map {
+                HealthFacts.Scrubbed(
+                    disk: $0.disk, damaged: $0.scrub.damaged, disputed: $0.scrub.disputed,
+                    everDamaged: $0.scrub.everDamaged)
+            },
+            refused: status.servers.filter(\.isRefused).map(\.id),
+            lost: status.servers.flatMap(\.lost),
+            sets: checkedSets,
+            idle: sets.filter { !$0.isServing && $0.held == nil }.map(\.id),
+            unknown: operations.unknownSets,
+            held: sets.filter { $0.held != nil }.map(\.id),
+            blocked: sets.filter { $0.task?.waits?.isBlocked ?? false }.map(\.id))
+        facts.refusing = status.servers.filter(\.isUp).flatMap(\.disks).filter(\.refusesData)
+            .map(\.disk)
+        facts.isLeaderNew = operations.leading < patience
+        facts.justDown = status.servers.filter { !$0.isUp && $0.silence < patience }.map(\.id)
+        // No program waits for a set without chunks, as long as new files have another one.
+        let hasAlternative = sets.contains { $0.isServing && !$0.isFull }
+        facts.justIdle = sets.filter {
+            !$0.isServing && ($0.idle < patience || $0.chunks == 0 && hasAlternative)
+        }.map(\.id)
+        facts.mastersInMaintenance = status.masters.filter { rest(of: $0) != nil }.map(\.id)
+        facts.diagnosed = diagnostics.findings
+        let away = status.servers.filter { !$0.isUp && rest(of: $0) != nil }
+        facts.resting = away.map(\.id)
+        let waits = away.compactMap { rest(of: $0) }
+        facts.restingSets = sets.filter { set in
+            // The leader waits with another copy until the maintenance is over.
+            guard case .absent(let seconds)? = set.task?.waits else { return false }
+            return waits.contains { max($0, UInt64(seconds)) - min($0, UInt64(seconds)) <= 3 }
+        }.map(\.id)
+        return facts
+    }
+
+    /// The sets as `fsck` and `health` check them.
+    var checkedSets: [CheckedSet] {
+        sets.map { set in
+            CheckedSet(
+                configuration: set.configuration, chunks: set.chunks,
+                copies: set.copies.map {
+                    CheckedSet.Copy(
+                        disk: $0.disk, epoch: $0.epoch,
+                        hasContent: $0.stored > 0 || $0.prepared > .none, hasRot: $0.hasRot)
+                }, learner: set.task?.to, keepsTrash: set.keepsTrash)
+        }
+    }
+}

@@ -1,0 +1,177 @@
+// Starts, follows and stops a rebalance plan, and reports on the last one.
+
+package import Base
+import Client
+package import MartletKit
+import Placement
+import Wire
+
+package struct Rebalancing {
+    private let admin: Admin
+    private let id: UInt64
+    private var abandoned = 0
+    /// Moves that were redirected, unnecessary or abandoned, as of the last `progress`.
+    package private(set) var skipped = 0
+
+    /// Starts a plan. `name` identifies it in errors; a rate of 0 is unlimited.
+    package init(
+        starting plan: PlanFile, called name: String, bytesPerSecond: UInt64,
+        _ picture: CellPicture, _ admin: Admin
+    ) throws(MartletError) {
+        guard picture.status.cell == plan.cell else {
+            throw MartletError(
+                .refusedAsUnsafe,
+                "\(name) is a plan of cell \(plan.cell), this is \(picture.status.cell)")
+        }
+        self.admin = admin
+        id = plan.id
+        let moves = plan.entries.map(\.move)
+        try admin.perform(
+            .startRebalance(Rebalance(id: id, bytesPerSecond: bytesPerSecond, moves: moves)), name)
+    }
+
+    package mutating func progress() throws(MartletError) -> TaskProgress {
+        let now = try admin.picture()
+        guard let plan = now.operations.rebalance, plan.id == id else {
+            throw MartletError(.failed, "another plan has taken its place")
+        }
+        if plan.state == .cancelled { throw MartletError(.partlyDone, "the plan was cancelled") }
+        skipped = plan.count(.skipped)
+        abandoned = now.abandonedMoves(of: plan)
+        let open = plan.moves.filter { $0.state == .waiting }
+        let sets = now.sets.filter { set in open.contains { $0.set == set.id } }
+        return TaskProgress(
+            done: plan.moves.count - open.count, mark: now.copied, total: plan.moves.count,
+            unit: "moves",
+            blocker: plan.state == .paused ? "martlet rebalance resume" : now.blocker(of: sets),
+            left: TaskProgress.left(
+                bytes: open.reduce(0) { $0 + $1.bytes }, now.operations.copyRate))
+    }
+
+    /// Fails if the finished plan abandoned any move.
+    package func checkComplete() throws(MartletError) {
+        guard abandoned > 0 else { return }
+        throw MartletError(
+            .partlyDone,
+            "\(abandoned) moves were abandoned because no disk could take them: see martlet "
+                + "health, then plan again")
+    }
+
+    /// Pauses, resumes or cancels the open plan.
+    package static func set(_ state: RebalanceState, _ admin: Admin) throws(MartletError) {
+        guard let plan = try admin.operations("rebalance").rebalance, plan.state.isOpen else {
+            throw MartletError(.notFound, "no plan is open: see martlet rebalance status")
+        }
+        try admin.perform(.setRebalance(id: plan.id, state), "plan \(plan.id)")
+    }
+}
+
+package struct RebalanceReport: PlainReport {
+    private let picture: CellPicture
+
+    package init(_ picture: CellPicture) { self.picture = picture }
+
+    package var text: String {
+        let automatic = "\nautomatic balancing: " + picture.balancing
+        guard let plan = picture.operations.rebalance else {
+            return "no plan was ever applied" + automatic
+        }
+        return describe(plan) + (plan.state.isOpen ? "" : automatic)
+    }
+
+    private func describe(_ plan: Rebalance) -> String {
+        var rows = [["SET", "FROM", "TO", "BYTES", "STATE"]]
+        for move in plan.moves where move.state == .waiting {
+            let task = picture.sets.first { $0.id == move.set }?.task
+            let isFilling = task.map { $0.kind == .move && $0.waits == nil } ?? false
+            let reason = (task?.waits).map { " for " + picture.text($0) } ?? ""
+            let state = isFilling ? "copying, \(task?.percent ?? 0) %" : "waits" + reason
+            rows.append([
+                "\(move.set)", picture.name(of: move.from),
+                picture.name(of: isFilling ? task?.to ?? move.to : move.to),
+                Amounts.human(move.bytes), state,
+            ])
+        }
+        let rate = plan.bytesPerSecond
+        let abandoned = picture.abandonedMoves(of: plan)
+        let head =
+            "plan \(plan.id): \(plan.state), \(plan.count(.done)) of \(plan.moves.count) moves "
+            + "done, \(plan.count(.skipped) - abandoned) redirected or unnecessary, "
+            + "\(abandoned) abandoned"
+            + (rate == 0 ? "" : ", at most \(Amounts.human(rate))/s")
+        return rows.count == 1 || !plan.state.isOpen ? head : head + "\n\n" + table(rows)
+    }
+
+    package var json: JSON {
+        // Every copy that is running or queued, whether or not a plan started it.
+        let tasks = picture.sets.compactMap { set in
+            set.task.map {
+                JSON(["set": set.id.rawValue, "percent": $0.percent, "text": picture.task(of: set)])
+            }
+        }
+        let activity = JSON(["under_way": tasks, "automatic": picture.balancing])
+        guard let plan = picture.operations.rebalance else {
+            return JSON(["schema": 1, "plan": JSON.null]) + activity
+        }
+        return JSON([
+            "schema": 1, "plan": "\(plan.id)", "state": "\(plan.state)",
+            "bytes_per_second": plan.bytesPerSecond, "moves": plan.moves.count,
+            "done": plan.count(.done), "skipped": plan.count(.skipped),
+            "abandoned": picture.abandonedMoves(of: plan),
+        ]) + activity
+    }
+}
+
+extension Rebalance {
+    fileprivate func count(_ state: ReplicaMove.State) -> Int { moves.count { $0.state == state } }
+}
+
+extension CellPicture {
+    /// Sets that are whole and that nothing else happens to may be moved.
+    var movableSets: [MovableSet] {
+        sets.filter { set in
+            set.isServing && !set.isFrozen && set.task == nil && !set.copies.contains { $0.hasRot }
+        }.map { set in
+            MovableSet(
+                set: set.id, epoch: set.configuration.epoch, members: set.configuration.members,
+                bytes: set.stored)
+        }
+    }
+
+    /// The number of skipped moves whose replica is still on the source and not on the target.
+    fileprivate func abandonedMoves(of plan: Rebalance) -> Int {
+        plan.moves.count { move in
+            guard move.state == .skipped,
+                let members = sets.first(where: { $0.id == move.set })?.configuration.members
+            else { return false }
+            return members.contains(move.from) && !members.contains(move.to)
+        }
+    }
+
+    /// Why automatic balancing does or does not start a plan.
+    fileprivate var balancing: String {
+        let percent = facts.settings.balance ?? Limits.balancePercent
+        let remedy = "martlet settings balance \(Limits.balancePercent) turns it on"
+        if percent == 0 { return "off; \(remedy)" }
+        if facts.refusesPlans { return "off because its last plan was cancelled; \(remedy)" }
+        if operations.rebalance?.state.isOpen == true { return "waits for the open plan to end" }
+        if !operations.draining.isEmpty { return "waits until no chunk server is drained" }
+        if !facts.resting.isEmpty { return "waits for maintenance to end" }
+        if let set = sets.first(where: { $0.task != nil || !$0.isServing }) {
+            return "waits until all sets are healthy (martlet explain \(set.id))"
+        }
+        switch AutomaticBalance(
+            view: view, sets: movableSets, percent: percent, minimum: Limits.balanceBytes)
+        {
+        case .even: return "idle; usable disks differ by at most \(percent) % of their capacity"
+        case .noUsefulMove:
+            return "idle; every possible move is too large, would put two replicas in one "
+                + "failure domain, or needs a broken link"
+        case .tooSmall(let bytes, let minimum):
+            return "idle; the useful moves total \(Amounts.human(bytes)), below the minimum of "
+                + "\(Amounts.human(minimum)) (martlet rebalance apply makes them anyway)"
+        case .plan(let moves):
+            return "\(moves.count) moves start within \(Limits.balancePause.wholeSeconds) s"
+        }
+    }
+}

@@ -1,0 +1,137 @@
+// The settings of a cell: parsing new values, reporting current ones, and changing the goal.
+
+package import Base
+package import MartletKit
+import Placement
+import Wire
+
+package enum SettingName: String, CaseIterable, Sendable {
+    case journal
+    case repairDelay = "repair-delay"
+    case balance
+    case goal
+    case trashHours = "trash-hours"
+
+    /// Parses a new value.
+    package func operation(_ value: String) throws(MartletError) -> Operation {
+        switch self {
+        case .goal:
+            guard let goal = UInt8(value), (1...Limits.members).contains(Int(goal)) else {
+                throw MartletError(
+                    .usage, "goal must be from 1 to \(Limits.members), not '\(value)'")
+            }
+            return .setGoal(goal)
+        case .trashHours:
+            let most = CellPolicy.maximumTrashHours
+            guard let hours = UInt32(value), hours <= most else {
+                throw MartletError(
+                    .usage, "trash-hours must be from 0 to \(most), not '\(value)'")
+            }
+            return .setTrashHours(hours)
+        case .journal:
+            guard ["on", "off"].contains(value) else {
+                throw MartletError(.usage, "journal is on or off, not '\(value)'")
+            }
+            return .useJournals(value == "on")
+        case .repairDelay:
+            let seconds = try Amounts.seconds(value, of: "repair-delay")
+            guard seconds <= CellSettings.longestDelay else {
+                throw MartletError(.usage, "repair-delay is a week at the most, not '\(value)'")
+            }
+            return .configure(CellSettings(repairDelay: seconds))
+        case .balance:
+            let digits = value.last == "%" ? String(value.dropLast()) : value
+            let percent = ["off": 0, "on": Limits.balancePercent][value] ?? UInt8(digits)
+            guard let percent, percent <= 100 else {
+                throw MartletError(
+                    .usage, "balance is off, on, or a number of percent, not '\(value)'")
+            }
+            return .configure(CellSettings(balance: percent))
+        }
+    }
+}
+
+package struct SettingsReport: PlainReport {
+    private let picture: CellPicture
+    /// Limits the text to the value of one setting.
+    private let name: SettingName?
+
+    package init(_ picture: CellPicture, only name: SettingName? = nil) {
+        self.picture = picture
+        self.name = name
+    }
+
+    /// Nil if the leader runs an older release, which does not report its policy.
+    private var policy: CellPolicy? {
+        picture.diagnostics.policy.isSeeded ? picture.diagnostics.policy : nil
+    }
+    private var delay: UInt64 {
+        let initial = policy?.initialRepairDelay ?? Limits.repairDelay
+        return UInt64(picture.facts.settings.repairDelay ?? initial.wholeSeconds)
+    }
+    private var trashHours: UInt64? { policy.map { UInt64($0.trashTime.wholeSeconds / 3_600) } }
+    private var balance: UInt8 { picture.facts.settings.balance ?? Limits.balancePercent }
+    private var goal: UInt8 { picture.status.goal }
+    private var pending: Int { picture.sets.count { $0.configuration.members.count != Int(goal) } }
+
+    package var text: String {
+        let progress = " (\(picture.sets.count - pending) of \(picture.sets.count) sets are at it)"
+        let values: [(SettingName, String)] = [
+            (.journal, picture.operations.usesJournals ? "on" : "off"),
+            (.repairDelay, Amounts.duration(delay)),
+            (.balance, balance == 0 ? "off" : "\(balance) %"),
+            (.goal, "\(goal)" + (pending > 0 && name == nil ? progress : "")),
+            (.trashHours, trashHours?.description ?? "unknown"),
+        ]
+        return values.first { $0.0 == name }?.1 ?? table(values.map { [$0.0.rawValue, $0.1] })
+    }
+
+    package var json: JSON {
+        JSON([
+            "schema": 1, "journal": picture.operations.usesJournals, "repair_delay": delay,
+            "balance": balance, "goal": goal, "sets_not_at_goal": pending,
+            "trash_hours": trashHours,
+        ])
+    }
+}
+
+/// Follows a change of the goal until every set has as many members as the servers allow.
+package struct GoalChange {
+    private let admin: Admin
+    private let goal: UInt8
+    /// The number of chunk servers that can hold a replica.
+    private let servers: Int
+
+    /// The warning to confirm before the goal is set; nil if the change deletes no replica.
+    package static func warning(for goal: UInt8, _ admin: Admin) throws(MartletError) -> String? {
+        let current = try admin.status().goal
+        guard goal < current else { return nil }
+        return "lowering the goal from \(current) to \(goal) deletes replicas of all existing data"
+            + (goal == 1 ? ", and the failure of any disk will then lose files" : "")
+    }
+
+    package init(following goal: UInt8, _ admin: Admin) throws(MartletError) {
+        self.admin = admin
+        self.goal = goal
+        let view = try admin.picture().view
+        servers = Set(view.servers.filter { $0.isUp && !$0.isDraining }.map(\.id.unit)).count
+        guard servers < goal else { return }
+        Warnings.report(
+            "goal \(goal) needs \(goal) chunk servers, and the cell has "
+                + "\(servers) available; the missing replicas are made when more are started")
+    }
+
+    package func progress() throws(MartletError) -> TaskProgress {
+        let picture = try admin.picture()
+        guard picture.status.goal == goal else {
+            throw MartletError(.failed, "the goal was changed to \(picture.status.goal)")
+        }
+        let wanted = min(servers, Int(goal))...Int(goal)
+        let pending = picture.sets.filter { !wanted.contains($0.configuration.members.count) }
+        return TaskProgress(
+            done: picture.sets.count - pending.count, mark: picture.copied,
+            total: picture.sets.count, unit: "sets", blocker: picture.blocker(of: pending),
+            left: TaskProgress.left(
+                bytes: picture.operations.repairBytes, picture.operations.copyRate))
+    }
+}

@@ -1,0 +1,37 @@
+// Deletes stray replicas ahead of their retention time (C14).
+
+import Base
+package import MartletKit
+import Wire
+
+package struct StrayCleanup {
+    private let admin: Admin
+    /// The number of stray replicas at the start.
+    package let total: Int
+
+    package init(starting admin: Admin) throws(MartletError) {
+        self.admin = admin
+        total = Self.copies(try admin.picture()).count
+        try admin.perform(.emptyTrash, "trash empty")
+    }
+
+    package func progress() throws(MartletError) -> TaskProgress {
+        let left = Self.copies(try admin.picture())
+        return TaskProgress(
+            done: total - min(total, left.count), mark: left.reduce(0) { $0 + $1.stored },
+            total: total, unit: "copies",
+            blocker: left.isEmpty
+                ? nil : "their sets to have all copies, up and sound: martlet health",
+            left: nil)
+    }
+
+    /// Former copies with content on servers that are up; others are emptied when they come back.
+    private static func copies(_ picture: CellPicture) -> [CopyStatus] {
+        picture.sets.flatMap { set in
+            set.copies.filter { copy in
+                !set.configuration.members.contains(copy.disk) && copy.disk != set.task?.to
+                    && copy.stored > 0 && picture.server(of: copy.disk)?.isUp == true
+            }
+        }
+    }
+}

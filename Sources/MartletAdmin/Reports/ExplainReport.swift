@@ -1,0 +1,303 @@
+// Why replicas are where they are, and what repairs and drains are waiting for.
+
+import Base
+package import MartletKit
+import Placement
+import Wire
+
+package struct ExplainReport: Report {
+    /// The argument of `martlet explain`.
+    package enum Subject {
+        case path(RemotePath)
+        /// The number of a set, or the name or id of a chunk server.
+        case name(String)
+
+        package init(_ text: String) throws(MartletError) {
+            self = text.hasPrefix("/") ? .path(try RemotePath(text)) : .name(text)
+        }
+    }
+    private enum Content {
+        case file(FilePlaces, [SetExplanation])
+        case set(SetExplanation)
+        case servers([ServerExplanation])
+    }
+
+    /// Sets of a file that are explained one by one.
+    private static let setsPerFile = 8
+
+    private let content: Content
+
+    package init(_ subject: Subject, _ admin: Admin) throws(MartletError) {
+        let picture = try admin.picture()
+        switch subject {
+        case .path(let path): self.init(try FilePlaces(path, admin, picture))
+        case .name(let name): try self.init(name, picture)
+        }
+    }
+
+    private init(_ file: FilePlaces) {
+        let sets = file.sets.prefix(Self.setsPerFile).map { SetExplanation($0.set, file.picture) }
+        content = .file(file, sets)
+    }
+
+    package init(_ name: String, _ picture: CellPicture) throws(MartletError) {
+        if let number = UInt64(name) {
+            if let set = picture.sets.first(where: { $0.id.rawValue == number }) {
+                content = .set(SetExplanation(set, picture))
+                return
+            }
+            guard picture.status.servers.contains(where: { "\($0.id)" == name }) else {
+                throw MartletError(
+                    .notFound, "there is no set \(name) (martlet explain SERVER lists sets)")
+            }
+        }
+        content = .servers(
+            try picture.servers(named: [name]).map { ServerExplanation($0, picture) })
+    }
+
+    package func text(_ show: NameStyle) -> String {
+        switch content {
+        case .set(let set): return set.text
+        case .servers(let servers): return servers.map(\.text).joined(separator: "\n\n")
+        case .file(let file, let sets):
+            var text = file.head(show)
+            if file.attributes.kind != .file {
+                text += "\n  it has no chunks: the masters keep it, on disk at a majority of them"
+            }
+            for (set, chunks) in zip(sets, file.sets.map(\.chunks)) {
+                text += "\n\nchunks \(FilePlaces.ranges(chunks)): " + set.text
+            }
+            if file.sets.count > sets.count {
+                text +=
+                    "\n\nand \(file.sets.count - sets.count) more sets: martlet info \(file.path)"
+            }
+            return text
+        }
+    }
+
+    package var json: JSON {
+        let fields =
+            switch content {
+            case .set(let set): set.json
+            case .servers(let servers): JSON(["chunkservers": servers.map(\.json)])
+            case .file(let file, let sets): file.json(sets: sets.map(\.json))
+            }
+        return JSON(["schema": 1]) + fields
+    }
+}
+
+/// Why a set is where it is.
+private struct SetExplanation {
+    let set: SetStatus
+    let picture: CellPicture
+    private let places: PlaceExplanation
+
+    init(_ set: SetStatus, _ picture: CellPicture) {
+        self.set = set
+        self.picture = picture
+        places = PlaceExplanation(
+            members: set.configuration.members, goal: Int(picture.status.goal), in: picture.view)
+    }
+
+    private func reason(_ member: MemberPlace) -> String {
+        let far: String? =
+            switch (member.separation, member.nearest) {
+            case (.otherRack, _): "another rack than all other copies"
+            case (.otherHost, _): "another host than all other copies"
+            case (.otherServer, let near?):
+                "another server, on the same host as \(picture.name(of: near))"
+            case (.otherDisk, let near?):
+                "another disk of the same server as \(picture.name(of: near))"
+            default: nil
+            }
+        let use = "\(member.usedPercent) % used"
+        let now = member.obstacle.map { "now it \($0.text)" }
+        return [far, use, now].compactMap { $0 }.joined(separator: ", ")
+    }
+
+    /// Why there is no other copy, or what is done about it.
+    private var doing: String {
+        if let task = picture.task(of: set) {
+            guard set.task?.waits?.isBlocked != true, picture.stall(of: set) == nil,
+                let seconds = picture.seconds(of: set)
+            else { return task }
+            return task + ", about \(seconds) s without other copies running"
+        }
+        let goal = Int(picture.status.goal)
+        let members = set.configuration.members.count
+        if members < goal { return "the next round of the leader begins a repair" }
+        if members > goal {
+            return "surplus replicas are removed once the remaining ones are sound"
+        }
+        return set.isServing
+            ? "nothing: it has its \(goal) copies" : "no copy; the set has to start serving first"
+    }
+
+    var text: String {
+        let configuration = set.configuration
+        var rows = [CellPicture.memberHead + ["WHY HERE"]]
+        for row in picture.memberRows(set) {
+            let member = places.members.first { "\($0.disk)" == row[2] }
+            rows.append(row + [member.map(reason) ?? "-"])
+        }
+        var lines = [
+            "set \(set.id), epoch \(configuration.epoch): \(configuration.members.count) of "
+                + "\(picture.status.goal) copies; \(picture.service(of: set))",
+            "  \(set.chunks) chunks, \(Amounts.human(set.stored)) stored per copy", "",
+            table(rows), "",
+        ]
+        if !places.others.isEmpty {
+            lines.append("not on:")
+            lines += places.others.map {
+                "  \(picture.name(of: $0.disk)): \(picture.text($0.absence))"
+            }
+        }
+        lines.append("under way: " + doing)
+        if let advice = LossPlan.advice(for: set, picture) { lines.append(advice) }
+        return lines.joined(separator: "\n")
+    }
+
+    var json: JSON {
+        let reasons = places.members.map { member in
+            JSON([
+                "id": "\(member.disk)",
+                "chunkserver": picture.name(of: member.disk),
+                "reason": reason(member),
+                "used_percent": member.usedPercent,
+            ])
+        }
+        let others = places.others.map { other in
+            JSON([
+                "id": "\(other.disk)",
+                "chunkserver": picture.name(of: other.disk),
+                "reason": picture.text(other.absence),
+            ])
+        }
+        return picture.json(set)
+            + JSON([
+                "here_because": reasons, "not_on": others,
+                "under_way": doing,
+            ])
+    }
+}
+
+/// What a chunk server, or one disk of several, has and waits for.
+private struct ServerExplanation {
+    let server: ServerStatus
+    let picture: CellPicture
+    private let sets: [SetStatus]
+    private let obstacles: [(disk: DiskReport, obstacle: String?)]
+
+    init(_ server: ServerStatus, _ picture: CellPicture) {
+        self.server = server
+        self.picture = picture
+        sets = picture.sets(on: server)
+        let view = picture.view
+        let isolation = view.isIsolated(server.id) ? "has no link to another chunk server" : nil
+        obstacles = server.disks.map { ($0, view.obstacle($0.disk)?.text ?? isolation) }
+    }
+
+    private var primaries: Int {
+        sets.count { picture.server(of: $0.configuration.primary)?.id == server.id }
+    }
+    /// Sets with a copy here, or one that comes here, for which something is under way.
+    private var waiting: [SetStatus] {
+        picture.sets.filter { set in
+            guard let task = set.task else { return false }
+            let here = set.configuration.members + [task.to].compactMap { $0 }
+            return here.contains { picture.server(of: $0)?.id == server.id }
+        }
+    }
+    private var draining: [SetStatus] { sets.filter { $0.task?.kind == .drain } }
+
+    /// How far a drain is and what stops it; nil: the server is not drained.
+    private var drain: String? {
+        guard picture.isDraining(server) else { return nil }
+        guard !sets.isEmpty else {
+            return "drained: no copy is left; martlet chunkserver remove "
+                + picture.handle(of: server)
+        }
+        let bytes = sets.reduce(0) { $0 + $1.stored }
+        let left = Redundancy.seconds(toCopy: bytes, picture.operations.copyRate)
+        let blocked = draining.compactMap { $0.task?.waits }.filter(\.isBlocked)
+        var text = "draining: \(sets.count) sets are left, \(Amounts.human(bytes)) to copy"
+        text += ", about \(left) s"
+        if let first = blocked.first {
+            text += "; \(blocked.count) of them wait for \(picture.text(first))"
+        }
+        return text
+    }
+
+    private var isUnreachable: Bool { picture.repair.unreachable.contains(server.id) }
+
+    private var state: String {
+        if server.isRefused {
+            return "refused: its disk is older than the masters remember, or a copy; start it with "
+                + "the disk that it had last, or an empty one"
+        }
+        if isUnreachable { return "up, but no other chunk server can reach its address" }
+        if server.isUp { return "up" }
+        let unit = picture.servers.filter { $0.id.unit == server.id.unit && $0.isUp }
+        if server.disks.contains(where: \.hasFailed) || !unit.isEmpty {
+            return "down: its disk has failed, or was taken out"
+        }
+        return "down: " + CellPicture.silence(of: server)
+    }
+
+    var text: String {
+        var lines = [
+            "\(server.name) (\(server.id)) at \(server.address.network), rack "
+                + "\(server.rack.isEmpty ? "-" : server.rack): \(state)",
+            "  \(sets.count) sets have a copy here, \(primaries) of them their primary",
+        ]
+        for (disk, obstacle) in obstacles {
+            let data = obstacle.map { "takes no new data: it \($0)" } ?? "takes new data"
+            lines.append(
+                "  disk \(disk.disk): \(Amounts.human(disk.used)) of "
+                    + "\(Amounts.human(disk.capacity)) used, \(data)")
+        }
+        lines += picture.brokenLinks(of: server).map { "  " + $0 }
+        let trash = picture.trash(on: server)
+        if trash > 0 {
+            lines.append(
+                "  \(Amounts.human(trash)) of it are former copies, kept in the trash: martlet "
+                    + "trash empty")
+        }
+        for disk in server.lost {
+            let sets = picture.copies(on: [disk])
+            lines.append(
+                "  disk \(disk): not there any more; \(sets) sets still have it as a member, with "
+                    + "none it is forgotten")
+        }
+        if let drain { lines.append("  " + drain) }
+        if !waiting.isEmpty {
+            lines.append("  under way:")
+            lines += waiting.prefix(16).map { "    set \($0.id): \(picture.task(of: $0) ?? "")" }
+            if waiting.count > 16 { lines.append("    and \(waiting.count - 16) more sets") }
+        }
+        return lines.joined(separator: "\n")
+    }
+
+    var json: JSON {
+        let disks = obstacles.map { disk, obstacle in
+            JSON([
+                "id": "\(disk.disk)", "used": disk.used,
+                "capacity": disk.capacity, "failed": disk.hasFailed,
+                "takes_new_data": obstacle == nil,
+                "obstacle": obstacle,
+            ])
+        }
+        let tasks = waiting.map { picture.json($0) }
+        return JSON([
+            "id": "\(server.id)", "name": server.name,
+            "rack": server.rack, "address": server.address.network,
+            "up": server.isUp, "state": state, "disks": disks,
+            "trash": picture.trash(on: server),
+            "lost_disks": server.lost.map { "\($0)" },
+            "sets": sets.map { $0.id.rawValue },
+            "broken_links": picture.brokenLinks(of: server),
+            "primaries": primaries,
+            "drain": drain, "under_way": tasks,
+        ])
+    }
+}

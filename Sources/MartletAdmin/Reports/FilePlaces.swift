@@ -1,0 +1,135 @@
+// Where the chunks of files are stored.
+
+import Base
+import Client
+package import MartletKit
+import Wire
+
+package struct InfoReport: Report {
+    private let files: [FilePlaces]
+
+    package init(_ files: [FilePlaces]) { self.files = files }
+
+    package func text(_ show: NameStyle) -> String {
+        files.map { $0.text(show) }.joined(separator: "\n\n")
+    }
+    package var json: JSON {
+        JSON(["schema": 1, "entries": files.map { $0.json(sets: $0.setsJSON) }])
+    }
+}
+
+/// A file's chunks by their sets.
+package struct FilePlaces {
+    let path: String
+    let attributes: Attributes
+    let picture: CellPicture
+    /// Indices of its chunks that have a place, by set; sets ascending.
+    let sets: [(set: SetStatus, chunks: [UInt32])]
+    /// Chunks whose set the map of the cell did not have: it is newer than the map.
+    let unknown: [UInt32]
+
+    package init(
+        _ path: RemotePath, _ admin: Admin, _ picture: CellPicture
+    ) throws(MartletError) {
+        self.path = path.text
+        self.picture = picture
+        let found = try path.resolve(in: admin.fileSystem, followLast: path.meansDirectory)
+        attributes = found
+        var chunks: [LayoutChunk] = []
+        if found.kind == .file {
+            chunks = try admin.request(path.text) { () throws(FileError) in
+                try admin.fileSystem.places(of: found.inode, size: found.size, admin.cancellation)
+            }
+        }
+        var places: [SetID: [UInt32]] = [:]
+        for chunk in chunks { places[chunk.set, default: []].append(chunk.chunk.index) }
+        sets = picture.sets.compactMap { set in places[set.id].map { (set, $0) } }
+        let known = Set(sets.map(\.set.id))
+        unknown = chunks.filter { !known.contains($0.set) }.map(\.chunk.index)
+    }
+
+    private var chunkCount: Int { sets.reduce(unknown.count) { $0 + $1.chunks.count } }
+    private var allChunks: UInt64 {
+        (attributes.size + UInt64(Limits.chunk) - 1) / UInt64(Limits.chunk)
+    }
+    /// The fewest copies of any chunk that are there and current; nil: it has no chunks.
+    var fewestCopies: Int? {
+        sets.map { set, _ in
+            set.configuration.members.count { picture.state(of: $0, in: set) == .current }
+        }.min()
+    }
+    /// Stored bytes of one copy, by how well the disks that it is on compress.
+    private var storedEstimate: UInt64? {
+        let disks = Set(sets.flatMap(\.set.configuration.members))
+        let reports = picture.status.servers.flatMap(\.disks).filter { disks.contains($0.disk) }
+        let stored = reports.reduce(0) { $0 + $1.stored }
+        let logical = reports.reduce(0) { $0 + $1.logical }
+        guard logical > 0 else { return nil }
+        return UInt64(Double(attributes.size) * min(1, Double(stored) / Double(logical)))
+    }
+
+    func head(_ show: NameStyle) -> String {
+        let goal = picture.status.goal
+        var lines = [
+            show(path),
+            "  \(attributes.kind), inode \(attributes.inode), size \(attributes.size) "
+                + "(\(Amounts.human(attributes.size))), goal \(goal)",
+        ]
+        guard attributes.kind == .file else { return lines.joined(separator: "\n") }
+        var copies = "  \(chunkCount) of \(allChunks) chunks have a place, in \(sets.count) sets"
+        if let fewestCopies { copies += "; at least \(fewestCopies) current copies of each" }
+        lines.append(copies)
+        if let stored = storedEstimate {
+            lines.append(
+                "  about \(Amounts.human(stored)) stored per copy, as the disks it is on compress")
+        }
+        if !unknown.isEmpty {
+            lines.append("  chunks \(Self.ranges(unknown)) just got a place: ask again")
+        }
+        return lines.joined(separator: "\n")
+    }
+
+    package func text(_ show: NameStyle) -> String {
+        guard !sets.isEmpty else { return head(show) }
+        var rows = [["SET", "CHUNKS", "EPOCH"] + CellPicture.memberHead]
+        for (set, chunks) in sets {
+            for (index, row) in picture.memberRows(set).enumerated() {
+                let first = ["\(set.id)", Self.ranges(chunks), "\(set.configuration.epoch)"]
+                rows.append((index == 0 ? first : ["", "", ""]) + row)
+            }
+        }
+        return head(show) + "\n\n" + table(rows)
+    }
+
+    fileprivate var setsJSON: [JSON] {
+        sets.map { set, chunks in picture.json(set) + JSON(["file_chunks": chunks]) }
+    }
+
+    func json(sets: [JSON]) -> JSON {
+        JSON([
+            "id": attributes.inode.rawValue, "path": path,
+            "kind": "\(attributes.kind)", "size": attributes.size,
+            "goal": picture.status.goal,
+            "chunks": chunkCount,
+            "fewest_copies": fewestCopies,
+            "stored_estimate": storedEstimate,
+            "sets": sets,
+        ])
+    }
+
+    /// `0-3, 7`, the first few of them.
+    package static func ranges(_ numbers: [UInt32]) -> String {
+        var ranges: [ClosedRange<UInt32>] = []
+        for number in numbers {
+            if let last = ranges.last, last.upperBound + 1 == number {
+                ranges[ranges.count - 1] = last.lowerBound...number
+            } else {
+                ranges.append(number...number)
+            }
+        }
+        let shown = ranges.prefix(4).map {
+            $0.count == 1 ? "\($0.lowerBound)" : "\($0.lowerBound)-\($0.upperBound)"
+        }
+        return shown.joined(separator: ", ") + (ranges.count > 4 ? ", …" : "")
+    }
+}

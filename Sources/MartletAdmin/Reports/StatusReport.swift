@@ -1,0 +1,157 @@
+// The summary of a cell: masters, chunk servers, replica sets and content.
+
+import Base
+import Client
+package import MartletKit
+import Wire
+
+package struct StatusReport: PlainReport {
+    private let picture: CellPicture
+    /// Masters that the cell removed but that are still running.
+    private let removed: [String]
+
+    private var status: CellStatus { picture.status }
+    private var redundancy: Redundancy { Redundancy(status, picture.operations) }
+
+    package init(_ admin: Admin) throws(MartletError) {
+        let picture = try admin.picture()
+        self.init(picture, removed: MasterAnswers.removed(admin.target, picture.status).map(\.name))
+    }
+
+    package init(_ picture: CellPicture, removed: [String] = []) {
+        self.picture = picture
+        self.removed = removed
+    }
+
+    private func total(_ value: (DiskReport) -> UInt64) -> UInt64 {
+        status.servers.flatMap(\.disks).reduce(0) { $0 + value($1) }
+    }
+
+    private var ratio: Double? {
+        let stored = total(\.stored)
+        return stored == 0 ? nil : Double(total(\.logical)) / Double(stored)
+    }
+
+    package var text: String {
+        let sets = status.sets
+        let isWell =
+            sets.healthy == sets.total && status.masters.allSatisfy(\.isUp)
+            && status.servers.allSatisfy(\.isUp)
+            && total(\.scrub.damaged) + total(\.scrub.disputed) == 0
+        var rows = [["MASTER", "ADDRESS", "STATE", "DURABLE"]]
+        for master in status.masters {
+            rows.append([
+                "\(master.id)", master.address.network, master.state, "\(master.durable)",
+            ])
+        }
+        var servers = [
+            ["CHUNK SERVER", "ADDRESS", "STATE", "USED", "CAPACITY", "STORED", "TRASH"]
+        ]
+        for server in CellPicture.sorted(status.servers) {
+            let failed = server.disks.contains(where: \.hasFailed)
+            // Of one that is down since before this master led, nobody knows.
+            let used = server.disks.reduce(0) { $0 + $1.used }
+            servers.append([
+                picture.name(of: server), server.address.network,
+                !server.isUp ? "down" : failed ? "disk failed" : "up",
+                used == 0 && !server.isUp ? "-" : Amounts.human(used),
+                Amounts.human(server.disks.reduce(0) { $0 + $1.capacity }),
+                Amounts.human(server.disks.reduce(0) { $0 + $1.stored }),
+                Amounts.human(picture.trash(on: server)),
+            ])
+        }
+        let ratio = self.ratio.map { Amounts.decimal($0, places: 2) } ?? "-"
+        var notes = [picture.operations.pausedPlan, picture.restingServers].compactMap { $0 }
+        notes += removed.map {
+            "\($0) was removed from the cell and still runs: end it, and name it no more"
+        }
+        return """
+            cell \(status.cell): \(isWell ? "well" : "degraded"), goal \(status.goal)
+
+            \(table(rows))
+
+            \(table(servers))
+
+            replica sets  \(sets.total): \(sets.healthy) healthy, \(sets.waiting) waiting for a \
+            member, \(sets.underReplicated) with too few copies
+            redundancy    \(redundancy.text)
+            content       \(status.files) files, \(status.directories) directories, \
+            \(Amounts.human(status.fileBytes))
+            data          \(Amounts.human(picture.content)) compressed, ratio \(ratio); on disks \
+            \(Amounts.human(total(\.stored))): all copies, \
+            \(Amounts.human(picture.trash)) of it in the trash
+            scrub         \(total(\.scrub.damaged)) damaged records, \
+            \(total(\.scrub.disputed)) blocks whose copies differ
+            clients       \(status.sessions) sessions\(notes.map { "\n" + $0 }.joined())
+            """
+    }
+
+    package var json: JSON {
+        let masters = status.masters.map { master in
+            master.json(chosen: status.chosen)
+                + JSON([
+                    "connections": master.connections.map { Self.json($0) }
+                ])
+        }
+        let leader = status.masters.first(where: \.isLeader)
+        let sets = status.sets
+        return JSON([
+            "schema": 1, "cell": "\(status.cell)",
+            "goal": status.goal,
+            "leader": leader.map { $0.id.rawValue },
+            "configuration": status.configuration,
+            "round": status.round, "chosen": status.chosen.rawValue,
+            "applied": status.applied.rawValue, "masters": masters,
+            "removed_masters": removed,
+            "chunkservers": picture.servers.map { Self.json($0, picture.trash(on: $0)) },
+            "sets": JSON([
+                "total": sets.total, "healthy": sets.healthy,
+                "waiting": sets.waiting,
+                "under_replicated": sets.underReplicated,
+            ]),
+            "redundancy": redundancy.json,
+            "files": status.files, "directories": status.directories,
+            "sessions": status.sessions, "file_bytes": status.fileBytes,
+            "capacity": total(\.capacity),
+            "used": total(\.used),
+            "logical": total(\.logical),
+            "stored": total(\.stored),
+            "content_stored": picture.content, "trash": picture.trash,
+            "damaged": total(\.scrub.damaged),
+            "disputed": total(\.scrub.disputed),
+            "ratio": ratio,
+        ])
+    }
+
+    private static func json(_ server: ServerStatus, _ trash: UInt64) -> JSON {
+        let disks = server.disks.map { disk in
+            JSON([
+                "id": "\(disk.disk)",
+                "incarnation": disk.incarnation.rawValue,
+                "capacity": disk.capacity, "used": disk.used,
+                "stored": disk.stored, "logical": disk.logical,
+                "recent_bytes": disk.recentBytes, "failed": disk.hasFailed,
+                "refuses_data": disk.refusesData,
+                "file_system": "\(disk.space.fileSystem)",
+                "file_system_free": disk.space.free,
+                "appended": disk.cleaning.appended,
+                "moved": disk.cleaning.moved,
+                "cleaned_segments": disk.cleaning.segments,
+                "folded_blocks": disk.cleaning.folded,
+            ])
+        }
+        return JSON([
+            "id": "\(server.id)", "name": server.name,
+            "rack": server.rack, "address": server.address.network,
+            "up": server.isUp, "silent_seconds": server.silence,
+            "trash": trash, "connections": json(server.connections),
+            "disks": disks,
+        ])
+    }
+
+    private static func json(_ counts: ConnectionCounts) -> JSON {
+        JSON([
+            "bad_frames": counts.badFrames, "refused": counts.refused,
+        ])
+    }
+}

@@ -1,0 +1,103 @@
+// Maintenance: hosts and servers that may be down for a while without causing repairs.
+
+import Base
+package import MartletKit
+import Wire
+
+package enum Maintenance {
+    /// Returns the names of the servers, and whether the cell stays available without them.
+    package static func start(
+        _ names: [String], seconds: UInt32, isForced: Bool, _ admin: Admin
+    ) throws(MartletError) -> (names: String, isSafe: Bool) {
+        let stop = try StopReport(admin) { (picture) throws(MartletError) in
+            let wanted = try MaintenanceTargets(names, in: picture).servers
+            // Servers that are already in maintenance may be down at the same time.
+            return picture.servers.filter { wanted.contains($0) || picture.rest(of: $0) != nil }
+        }
+        var targets = try MaintenanceTargets(names, in: stop.picture)
+        let problem = stop.problem ?? targets.quorumProblem(in: stop.picture)
+        if let problem, !isForced { throw MartletError(.refusedAsUnsafe, problem) }
+        targets.restrict(toFormat: stop.picture.facts.format)
+        try admin.perform(targets.operation(seconds: seconds), targets.names)
+        return (targets.names, problem == nil)
+    }
+
+    /// Ends the maintenance of the named servers, or of all. Returns their names, or nil for none.
+    package static func end(_ names: [String], _ admin: Admin) throws(MartletError) -> String? {
+        let picture = try admin.picture()
+        var targets =
+            names.isEmpty
+            ? MaintenanceTargets(current: picture) : try MaintenanceTargets(names, in: picture)
+        guard !targets.isEmpty else { return nil }
+        targets.restrict(toFormat: picture.facts.format)
+        try admin.perform(targets.operation(seconds: 0), targets.names)
+        return targets.names
+    }
+}
+
+package struct MaintenanceReport: PlainReport {
+    private let servers: [MaintenanceRow]
+    private let masters: [MaintenanceRow]
+
+    package init(_ picture: CellPicture) {
+        (servers, masters) = (picture.serverMaintenance, picture.masterMaintenance)
+    }
+
+    package var text: String {
+        let rows = (servers + masters).map {
+            [$0.shownName, $0.isUp ? "up" : "down", Amounts.duration($0.secondsLeft)]
+        }
+        guard !rows.isEmpty else { return "no chunk server is in maintenance" }
+        return table([["SERVER", "STATE", "LEFT"]] + rows)
+    }
+
+    package var json: JSON {
+        JSON(["schema": 1, "maintenance": servers.map(\.json), "masters": masters.map(\.json)])
+    }
+}
+
+/// A chunk server or master in maintenance.
+private struct MaintenanceRow {
+    var id: String
+    var name: String
+    /// Includes the id if the name is ambiguous.
+    var shownName: String
+    var isUp: Bool
+    var secondsLeft: UInt64
+
+    var json: JSON {
+        JSON([
+            "id": id, "name": name, "up": isUp,
+            "seconds_left": secondsLeft,
+        ])
+    }
+}
+
+extension CellPicture {
+
+    fileprivate var serverMaintenance: [MaintenanceRow] {
+        servers.compactMap { server in
+            rest(of: server).map {
+                MaintenanceRow(
+                    id: "\(server.id)", name: server.name, shownName: name(of: server),
+                    isUp: server.isUp, secondsLeft: $0)
+            }
+        }
+    }
+    fileprivate var masterMaintenance: [MaintenanceRow] {
+        status.masters.compactMap { master in
+            rest(of: master).map {
+                MaintenanceRow(
+                    id: "\(master.id)", name: master.name, shownName: master.name,
+                    isUp: master.isUp, secondsLeft: $0)
+            }
+        }
+    }
+    /// The line of `status` and `health` that lists everything in maintenance.
+    var restingServers: String? {
+        let names = (serverMaintenance + masterMaintenance).map {
+            "\($0.shownName) for \(Amounts.duration($0.secondsLeft)) more"
+        }
+        return names.isEmpty ? nil : "maintenance   " + names.joined(separator: ", ")
+    }
+}

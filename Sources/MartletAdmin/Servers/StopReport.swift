@@ -1,0 +1,63 @@
+// Whether reads and writes continue while some chunk servers are stopped.
+
+import Base
+import Glibc
+package import MartletKit
+import Placement
+package import Wire
+
+package struct StopReport: JSONConvertible {
+    let picture: CellPicture
+    package let servers: [ServerStatus]
+    /// The sets whose reads or writes would block.
+    private let problems: [StopProblem]
+
+    package init(_ picture: CellPicture, stopping servers: [ServerStatus]) {
+        self.picture = picture
+        self.servers = servers
+        problems = StopCheck.problems(
+            stopping: Set(servers.flatMap(\.disks).map(\.disk)),
+            sets: picture.sets.map(\.configuration), isSound: picture.isSound)
+    }
+
+    /// Retries for two seconds, because a new leader has not yet heard from every server.
+    package init(
+        _ admin: Admin, stopping servers: (CellPicture) throws(MartletError) -> [ServerStatus]
+    ) throws(MartletError) {
+        let end = Clock.now + .seconds(2)
+        var picture = try admin.picture()
+        var report = StopReport(picture, stopping: try servers(picture))
+        while !report.problems.isEmpty, Clock.now < end {
+            usleep(200_000)
+            picture = try admin.picture()
+            report = StopReport(picture, stopping: try servers(picture))
+        }
+        self = report
+    }
+
+    /// Why the servers cannot be stopped; nil if they can.
+    package var problem: String? {
+        problems.first.map { problem in
+            "without \(servers.names) set \(problem.set) would have "
+                + "\(problem.left) of at least \(problem.needed) sound copies (\(problems.count) sets in all): "
+                + "martlet health shows what is missing, drain moves copies away"
+        }
+    }
+
+    package var json: JSON {
+        let list = problems.map {
+            JSON(["set": $0.set.rawValue, "left": $0.left, "needed": $0.needed])
+        }
+        return JSON(["schema": 1, "can_stop": problems.isEmpty, "problems": list])
+    }
+}
+
+extension CellPicture {
+    /// Up, in the present epoch, without damage.
+    fileprivate func isSound(_ set: SetID, _ disk: DiskID) -> Bool {
+        guard server(of: disk)?.isUp == true, let state = sets.first(where: { $0.id == set }),
+            let copy = state.copies.first(where: { $0.disk == disk })
+        else { return false }
+        return copy.epoch == state.configuration.epoch && !copy.hasRot
+    }
+}

@@ -1,0 +1,21 @@
+// The progress of an operation that the cell performs in the background.
+
+package struct TaskProgress {
+    package let done: Int
+    /// Changes whenever there is progress, even if `done` does not.
+    package let mark: UInt64
+    package let total: Int
+    package let unit: String
+    /// What the operation is waiting for, if anything.
+    package let blocker: String?
+    /// The estimated seconds to completion; nil if unknown.
+    package let left: Int?
+
+    package var isDone: Bool { done >= total }
+    package var text: String {
+        "\(done) of \(total) \(unit)" + (blocker.map { "; waits for \($0)" } ?? "")
+    }
+
+    /// The seconds needed to copy `bytes`; nil while nothing is being copied.
+    static func left(bytes: UInt64, _ rate: UInt64) -> Int? { rate == 0 ? nil : Int(bytes / rate) }
+}

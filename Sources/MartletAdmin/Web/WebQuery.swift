@@ -1,0 +1,94 @@
+// The read-only queries of the web API. Each returns what a command prints with --json.
+//
+// Invariants:
+//  1. Each query has a client of its own, which is closed before the query returns.
+//  2. A request to the masters waits at most `requestLimit`, and none starts after `queryLimit`.
+
+import Base
+import Client
+import Glibc
+package import MartletKit
+
+/// The raw values are the routes below /api.
+package enum WebQuery: String, CaseIterable, Sendable {
+    case health, status, top, rebalance, clients, events, list, info, explain
+
+    /// Whether the query needs a path or the name of a server.
+    package var takesSubject: Bool { self == .list || self == .info || self == .explain }
+}
+
+/// Runs the queries of one master against its own cell. Calls block.
+package struct WebBackend: Sendable {
+    private static let requestLimit = Interval.seconds(10)
+    private static let queryLimit = Interval.seconds(15)
+    /// One more than the page shows, so that it can tell that a listing is incomplete.
+    private static let listingLimit = 2_001
+
+    private let masters: [String]
+    private let keyPath: String
+
+    /// The key file is read for each query, so queries follow a key rotation.
+    package init(masters: [String], keyPath: String) {
+        self.masters = masters
+        self.keyPath = keyPath
+    }
+
+    /// Returns the JSON text. Fails with `interrupted` if the query exceeds its time limit.
+    package func run(_ query: WebQuery, subject: String) throws(MartletError) -> String {
+        let json: JSON
+        do throws(MartletError) {
+            json = try connected(query.rawValue) { (admin) throws(MartletError) in
+                try Self.report(query, subject, admin).json
+            }
+        } catch {
+            // A cell that does not answer is itself a health finding.
+            guard query == .health, error.status != .interrupted else { throw error }
+            json = HealthReport(failure: error).json
+        }
+        return json.encoded(indented: query != .top) + "\n"
+    }
+
+    /// The health for metrics, which need no paths of damaged files.
+    package func health() -> HealthReport {
+        do throws(MartletError) {
+            return try connected("health") { (admin) throws(MartletError) in
+                try HealthReport(admin, withPaths: false)
+            }
+        } catch {
+            return HealthReport(failure: error)
+        }
+    }
+
+    private func connected<Value>(
+        _ label: String, _ body: (Admin) throws(MartletError) -> Value
+    ) throws(MartletError) -> Value {
+        let end = Clock.now + Self.queryLimit
+        let address = CellAddress.hosts(masters, key: keyPath)
+        try address.resolveHosts(within: Self.requestLimit)
+        let options = ClientOptions(label: "martlet \(label)", deadline: Self.requestLimit)
+        let admin = try Admin(connectingTo: try address.target(), options, until: end)
+        defer { admin.close() }
+        return try body(admin)
+    }
+
+    private static func report(
+        _ query: WebQuery, _ subject: String, _ admin: Admin
+    ) throws(MartletError) -> any JSONConvertible {
+        switch query {
+        case .health: return try HealthReport(admin, withPaths: true)
+        case .status: return try StatusReport(admin)
+        case .rebalance: return RebalanceReport(try admin.picture())
+        case .clients: return try SessionReport(admin)
+        case .events: return try EventReport(admin, seconds: 7 * 86_400)
+        case .list: return try DirectoryListing(try RemotePath(subject), limit: listingLimit, admin)
+        case .info:
+            return InfoReport([try FilePlaces(try RemotePath(subject), admin, try admin.picture())])
+        case .explain: return try ExplainReport(try ExplainReport.Subject(subject), admin)
+        case .top:
+            let sampler = try TopSampler(admin)
+            defer { sampler.close() }
+            usleep(500_000)
+            return try sampler.next()
+        }
+    }
+}
