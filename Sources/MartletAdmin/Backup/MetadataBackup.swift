@@ -35,8 +35,9 @@ package struct MetadataBackup {
         }
         throw MartletError(
             .failed,
-            "the masters let each snapshot go before it was read: nothing was written; "
-                + "try again when there is less to do")
+            "the masters replaced each metadata checkpoint before it could be read: nothing was "
+                + "written; retry when the load is lower"
+        )
     }
 
     /// False if what came is not what it should be.
@@ -73,7 +74,7 @@ package struct DumpReport: PlainReport {
 
     package var text: String {
         """
-        \(file) is whole
+        \(file) is valid
         cell         \(dump.header.cell)
         slot         \(dump.header.mark.slot), at \(time)
         root         \(dump.header.mark.root)
@@ -108,11 +109,11 @@ private final class DumpOutput {
     init(_ path: String, replacing: Bool) throws(MartletError) {
         guard replacing || !LocalFile.exists(path) else {
             throw MartletError(
-                .refusedAsUnsafe, "\(path) exists already: take another name, or give --force")
+                .refusedAsUnsafe, "\(path) already exists: choose another name, or use --force")
         }
         if let mode = LocalFile.status(path)?.st_mode, mode & S_IFMT != S_IFREG {
             throw MartletError(
-                .refusedAsUnsafe, "\(path) is no regular file, and a dump takes the place of one")
+                .refusedAsUnsafe, "\(path) is not a regular file, so a dump cannot replace it")
         }
         // A symbolic link stays one.
         let path = LocalFile.absolute(path)

@@ -45,14 +45,15 @@ package struct MetadataRestore {
         guard target.cell == dump.header.cell else {
             throw MartletError(
                 .refusedAsUnsafe,
-                "\(file) is of cell \(dump.header.cell), not of \(target.cell): "
+                "\(file) is a dump of cell \(dump.header.cell), not of \(target.cell): "
                     + "nothing was changed")
         }
         for place in places where LocalFile.exists(place.disk) {
             throw MartletError(
                 .refusedAsUnsafe,
-                "\(place.disk) holds a master already: nothing was changed; "
-                    + "move it away if it is lost, or take another folder")
+                "\(place.disk) already contains a master: nothing was changed; move it away if it "
+                    + "is unusable, or choose another directory"
+            )
         }
         try Self.checkNobodyAnswers(target)
         do throws(DumpFault) { try dump.startOver() } catch {
@@ -85,8 +86,9 @@ package struct MetadataRestore {
         }
         throw MartletError(
             .refusedAsUnsafe,
-            "a master of the cell answers: nothing was changed; there must be "
-                + "none but those that are made from one dump")
+            "a master of the cell is still running: nothing was changed; stop every master that "
+                + "was not restored from this dump"
+        )
     }
 
     private static func make(
@@ -130,9 +132,10 @@ package struct MetadataRestore {
             guard Clock.now < end else {
                 throw MartletError(
                     .partlyDone,
-                    "\(held.count) of \(picture.sets.count) sets wait; set "
-                        + "\(first.id): \(picture.text(reason)). They go on by themselves "
-                        + "when it is there; if it is lost: martlet meta adopt --without-missing")
+                    "\(held.count) of \(picture.sets.count) sets are still offline; set "
+                        + "\(first.id): \(picture.text(reason)). They come online when their disks "
+                        + "report; if a disk is lost, run martlet meta adopt --without-missing"
+                )
             }
             usleep(200_000)
         }

@@ -86,8 +86,8 @@ package struct CellPicture {
         throw MartletError(
             .notFound,
             found.isEmpty
-                ? "there is no chunk server '\(text)'; there are: \(names)"
-                : "several chunk servers are called '\(text)': use the id "
+                ? "there is no chunk server '\(text)'; the cell has: \(names)"
+                : "several chunk servers are named '\(text)': use the ID "
                     + "(martlet chunkserver list)"
         )
     }
@@ -95,7 +95,7 @@ package struct CellPicture {
     /// A disk in words: its server's name, and its own number where the server has several.
     func name(of disk: DiskID) -> String {
         guard let server = server(of: disk) else {
-            let former = formerHomes[disk].map { " (lost, of \(status.servers[$0].name))" }
+            let former = formerHomes[disk].map { " (lost, formerly on \(status.servers[$0].name))" }
             return "disk \(disk)" + (former ?? "")
         }
         return server.disks.count > 1 ? "\(server.name) (disk \(disk))" : name(of: server)

@@ -25,7 +25,7 @@ struct MasterAnswers {
             case .success: "up"
             case .failure(.unreachable(let reason)), .failure(.session(let reason)):
                 "no answer: \(reason)"
-            case .failure(.refused(_, let reason)): "refuses: \(reason)"
+            case .failure(.refused(_, let reason)): "refuses the connection: \(reason)"
             case .failure(.revoked): "refuses this key"
             }
         }
@@ -87,10 +87,10 @@ struct MasterAnswers {
     /// What is missing, in one line.
     var summary: String {
         let count = "\(up.count) of \(answers.count) masters answer"
-        if isNew { return count + "; a new cell begins when all of them are up" }
+        if isNew { return count + "; a new cell starts when all of them are up" }
         let needed = voters / 2 + 1
         return count + ", \(needed) are needed"
-            + (up.count >= needed ? ": they are choosing a leader" : "")
+            + (up.count >= needed ? ": they are electing a leader" : "")
     }
     /// A line for each master.
     var lines: [String] { answers.map { "  \($0.name): \($0.state)" } }

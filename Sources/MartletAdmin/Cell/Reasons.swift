@@ -11,15 +11,18 @@ extension CellPicture {
     func text(_ reason: WaitReason) -> String {
         switch reason {
         case .held(let reason): text(reason)
-        case .frozen: "a disk knows a later epoch than the masters: see the log"
-        case .primary(let disk): "its primary, \(name(of: disk)), which does not serve yet"
-        case .busy(let disk): "its turn: \(name(of: disk)) is busy copying"
-        case .planRate: "its turn: the plan's limit of bytes a second"
-        case .absent(let seconds): "\(seconds) s more for the disk that left"
-        case .unseen(let disk): "\(name(of: disk)), which has a copy that the masters never knew"
+        case .frozen:
+            "an operator: a disk has a newer epoch than the masters (see the masters' log)"
+        case .primary(let disk): "its primary, \(name(of: disk)), which is not serving yet"
+        case .busy(let disk): "\(name(of: disk)) to finish other copies"
+        case .planRate: "the plan's bandwidth limit"
+        case .absent(let seconds):
+            "the missing disk to return (\(seconds) s of the repair delay left)"
+        case .unseen(let disk):
+            "\(name(of: disk)), which has a replica that the masters do not know"
         case .place(let disk): text(disk)
-        case .noPlace(let disks) where disks.isEmpty: "another disk: the cell has no more"
-        case .noPlace(let disks): "a place: " + disks.map(text).joined(separator: ", ")
+        case .noPlace(let disks) where disks.isEmpty: "another disk: the cell has no spare one"
+        case .noPlace(let disks): "a suitable disk: " + disks.map(text).joined(separator: ", ")
         }
     }
     private func text(_ disk: UnfitDisk) -> String {
@@ -52,12 +55,12 @@ extension CellPicture {
     /// Why a set of a loaded state does not go on.
     func text(_ reason: HoldReason) -> String {
         switch reason {
-        case .notOrdered: "no adoption was ordered"
+        case .notOrdered: "martlet meta adopt has not been run"
         case .notReported(let disk): "\(name(of: disk)) has not reported"
-        case .hasNoCopy(let disk): "\(name(of: disk)), a member, has no copy of it"
-        case .isUnknown(let disk): "disk \(disk), a member, is not known: start its server"
-        case .noSoundCopy: "no member has a sound copy of it"
-        case .goesOn: "goes on"
+        case .hasNoCopy(let disk): "member \(name(of: disk)) has no replica"
+        case .isUnknown(let disk): "member disk \(disk) is unknown: start its server"
+        case .noSoundCopy: "no member has an intact replica"
+        case .goesOn: "coming online"
         }
     }
 
@@ -67,12 +70,12 @@ extension CellPicture {
         case .obstacle(let obstacle): obstacle.text
         case .disconnected(let disk): "has no working link to \(name(of: disk))"
         case .shares(.otherDisk, let disk):
-            "is on the same server as the copy on \(name(of: disk))"
+            "is on the same server as the replica on \(name(of: disk))"
         case .shares(.otherServer, let disk):
-            "is on the same host as the copy on \(name(of: disk))"
-        case .shares(_, let disk): "is in the same rack as the copy on \(name(of: disk))"
-        case .spare: "is as good a place; the set has all its copies"
-        case .candidate: "may get the missing copy"
+            "is on the same host as the replica on \(name(of: disk))"
+        case .shares(_, let disk): "is in the same rack as the replica on \(name(of: disk))"
+        case .spare: "is suitable, but the set is fully replicated"
+        case .candidate: "is a candidate for the missing replica"
         }
     }
 
@@ -85,11 +88,11 @@ extension CellPicture {
 extension DiskObstacle {
     var text: String {
         switch self {
-        case .unknown: "is not known"
+        case .unknown: "is unknown"
         case .serverIsDown: "is on a server that is down"
         case .hasFailed: "has failed"
-        case .isGray: "was too slow lately"
-        case .isDraining: "is on a server that is drained"
+        case .isGray: "has recently been too slow"
+        case .isDraining: "is on a server that is being drained"
         case .isFull: "is full"
         }
     }

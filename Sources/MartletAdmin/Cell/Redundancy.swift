@@ -35,13 +35,13 @@ struct Redundancy {
     }
 
     var text: String {
-        guard lacking > 0 else { return "full: every set has all its copies" }
-        let head = "\(lacking) sets lack copies, \(Amounts.human(bytes)) to copy"
+        guard lacking > 0 else { return "full: every set has all its replicas" }
+        let head = "\(lacking) sets are under-replicated, \(Amounts.human(bytes)) to copy"
         let copying = "about \(Self.seconds(toCopy: bytes, rate)) s"
         if wait > 0 {
-            return head + "; waits \(wait) s for disks that may come back, then \(copying)"
+            return head + "; waiting \(wait) s for disks to return, then \(copying)"
         }
-        return rate == 0 ? head + "; nothing is being copied just now" : head + ", " + copying
+        return rate == 0 ? head + "; nothing is being copied" : head + ", " + copying
     }
 
     var json: JSON {
@@ -59,6 +59,6 @@ extension CellOperations {
     var pausedPlan: String? {
         guard let plan = rebalance, plan.state == .paused else { return nil }
         let left = plan.moves.count { $0.state == .waiting }
-        return "rebalance     paused, \(left) moves are left: martlet rebalance resume, or cancel"
+        return "rebalance     paused, \(left) moves left: run martlet rebalance resume or cancel"
     }
 }

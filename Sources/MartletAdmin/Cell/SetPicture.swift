@@ -19,10 +19,10 @@ extension CellPicture {
             switch self {
             case .current: "current"
             case .behind(let records): "\(records) records behind"
-            case .older(let epoch): "of the older epoch \(epoch)"
+            case .older(let epoch): "at older epoch \(epoch)"
             case .damaged: "has damaged records"
-            case .absent: "not there yet"
-            case .down: "its server is down"
+            case .absent: "not yet created"
+            case .down: "server is down"
             }
         }
     }
@@ -43,17 +43,17 @@ extension CellPicture {
         let from = task.from.map { name(of: $0) } ?? "a disk"
         let what =
             switch task.kind {
-            case .repair: "another copy is made"
+            case .repair: "adding a replica"
             case .drain where task.from.flatMap({ server(of: $0) }).map(isDraining) == false:
-                "the copy on \(from) leaves: a client cannot reach its server"
-            case .drain: "the copy on \(from) leaves: its server is drained"
-            case .move: "the copy on \(from) moves: a plan says so"
+                "moving the replica off \(from), which a client cannot reach"
+            case .drain: "moving the replica off \(from), which is being drained"
+            case .move: "moving the replica off \(from) for a rebalance plan"
             }
-        let to = task.to.map { ", on \(name(of: $0)), \(task.percent) % copied" } ?? ""
+        let to = task.to.map { ", target \(name(of: $0)), \(task.percent) % copied" } ?? ""
         let stalled = stall(of: set).map {
             "; no progress for \($0.seconds) s, abandoned the copy to \(name(of: $0.target))"
         }
-        return what + to + (stalled ?? "") + (task.waits.map { "; waits for " + text($0) } ?? "")
+        return what + to + (stalled ?? "") + (task.waits.map { "; waiting for " + text($0) } ?? "")
     }
 
     /// The leader's report that the set's task makes no progress.
@@ -77,20 +77,22 @@ extension CellPicture {
 
     /// Whether it can be read and written, in a few words.
     func service(of set: SetStatus) -> String {
-        if let reason = set.held { return "held, as a dump says: \(text(reason))" }
-        if set.isFrozen { return "frozen: a disk knows a later epoch than the masters" }
+        if let reason = set.held { return "offline after a metadata restore: \(text(reason))" }
+        if set.isFrozen { return "frozen: a disk has a newer epoch than the masters" }
         let backups = set.configuration.backups.compactMap { server(of: $0) }
         if let primary = server(of: set.configuration.primary),
             let link = brokenLinks(of: primary, to: backups).first
         {
             return "cannot replicate writes: \(link)"
         }
-        if set.isServing { return "serves" + (set.isFull ? ", takes no new chunks (full)" : "") }
+        if set.isServing {
+            return "serving" + (set.isFull ? ", but full: accepts no new chunks" : "")
+        }
         let living = set.configuration.members.count { server(of: $0)?.isUp ?? false }
         let needed = max(1, Int(set.configuration.minMembers))
         return living < needed
-            ? "closed to writing: \(living) members are up, \(needed) are needed"
-            : "waits for its primary, \(name(of: set.configuration.primary)), or a new epoch"
+            ? "not writable: \(living) members are up, \(needed) are needed"
+            : "waiting for its primary, \(name(of: set.configuration.primary)), or a new epoch"
     }
 
     /// A row for each member, the primary first.

@@ -78,23 +78,24 @@ package struct FsckReport: Report {
         switch finding.kind {
         case .missing:
             let way = set.flatMap { LossPlan.advice(for: $0, picture) }
-            return "no server that is up has a copy; \(set?.chunks ?? 0) chunks can't be read"
+            return "no running server has a replica; \(set?.chunks ?? 0) chunks cannot be read"
                 + (way.map { "; " + $0 } ?? "")
-        case .newer: return "\(disk) knows a later epoch than the masters, which lost state"
-        case .unknown: return "disks have it, the masters do not know it: kept"
-        case .absent: return "\(disk) is a member and has no copy"
+        case .newer: return "\(disk) has a newer epoch than the masters, which have lost metadata"
+        case .unknown: return "the set exists on disks but is unknown to the masters; it is kept"
+        case .absent: return "\(disk) is a member but has no replica"
         case .damaged:
             let way = set.flatMap { LossPlan.advice(for: $0, picture) }
-            return "the copy on \(disk) has damaged records" + (way.map { ", and " + $0 } ?? "")
-        case .stale: return "the copy on \(disk) is of an older epoch"
+            return "the replica on \(disk) has damaged records" + (way.map { "; " + $0 } ?? "")
+        case .stale: return "the replica on \(disk) is at an older epoch"
         case .unavailable: return "\(disk) is a member and is down"
-        case .under: return "\(members) of \(picture.status.goal) copies"
-        case .over: return "\(members) copies, \(picture.status.goal) are wanted"
+        case .under: return "\(members) of \(picture.status.goal) replicas"
+        case .over: return "\(members) replicas, but the goal is \(picture.status.goal)"
         case .misplaced:
             let better = finding.better.map { picture.name(of: $0) } ?? ""
-            return "the copy on \(disk) shares a server, host or rack with another; \(better) "
-                + "is free"
-        case .orphan: return "\(disk) has a copy and is no member"
+            return
+                "the replica on \(disk) shares a server, host or rack with another; \(better) is "
+                + "available"
+        case .orphan: return "\(disk) has a replica but is not a member"
         }
     }
 
@@ -112,7 +113,7 @@ package struct FsckReport: Report {
             + (restore.progress.map { "; " + $0 } ?? "")
         let head =
             files.joined() + "\(picture.sets.count) sets checked"
-            + (trash == 0 ? "" : " (\(trash) former copies are kept in the trash)")
+            + (trash == 0 ? "" : " (\(trash) stray replicas are retained)")
         if left.isEmpty {
             guard restore.isClean else { return head + losses }
             return head + (found.isEmpty ? ": clean" : ": \(found.count) findings, all corrected")

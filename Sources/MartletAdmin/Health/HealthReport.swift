@@ -95,7 +95,7 @@ package struct HealthReport: PlainReport {
             let isFound = findings.contains { $0.code.rawValue == mute.code }
             let left = Amounts.duration(UInt64((mute.until - picture.facts.time).wholeSeconds))
             return "muted         \(mute.code) for \(left) more"
-                + (isFound ? ": there is something" : ": there is nothing")
+                + (isFound ? ": currently present" : ": currently absent")
         }
     }
 
@@ -111,7 +111,7 @@ package struct HealthReport: PlainReport {
             Line(
                 code: .noQuorum, severity: .critical, cause: error.message,
                 next: "start the masters that do not answer: " + HealthWords.startCommand("master")
-                    + "; if they run, check the firewalls and routes",
+                    + "; if they are running, check the firewalls and routes",
                 subjects: [])
         ]
     }
@@ -158,7 +158,8 @@ package struct HealthReport: PlainReport {
         let codes = HealthFinding.Code.allCases.map(\.rawValue)
         guard codes.contains(text) else {
             throw MartletError(
-                .usage, "there is no code '\(text)'.\(NearestName.hint(for: text, of: codes))")
+                .usage,
+                "there is no health code '\(text)'.\(NearestName.hint(for: text, of: codes))")
         }
         return text
     }

@@ -27,18 +27,19 @@ struct HealthWords {
     func cause(_ finding: HealthFinding) -> String {
         let who = abridged(subjects(finding))
         switch finding.code {
-        case .noQuorum: return "no majority of the masters answers"
+        case .noQuorum: return "fewer than a majority of the masters answer"
         case .masterDown:
             let up = picture.status.masters.count(where: \.isUp)
             let needed = picture.status.masters.count(where: \.isVoter) / 2 + 1
             return "\(who) down: \(up) of \(picture.status.masters.count) masters are up, "
                 + "\(needed) are needed"
         case .masterDamaged:
-            return "the log of \(who) is damaged, or on another disk than before: it takes part, "
-                + "never votes"
+            return
+                "the log of \(who) is damaged or on a different disk than before: the master "
+                + "follows the log but does not vote"
         case .masterDiskNearlyFull:
             return "the disk of \(who) has less than \(Amounts.human(2 * UInt64(Limits.segment))) "
-                + "free: without space for its log a master can't lead"
+                + "free: a master without space for its log cannot lead"
         case .serverDown:
             return abridged(
                 finding.servers.map { id in
@@ -46,23 +47,24 @@ struct HealthWords {
                         + (server(id).map { ": " + CellPicture.silence(of: $0) } ?? "")
                 })
         case .serverRefused:
-            return "\(who): its disk is older than the masters remember, or a copy; nothing of it "
-                + "is used"
-        case .diskFailed: return "the disk of \(who) has failed; it is not used any more"
+            return "\(who): its disk is outdated or a clone, so the masters do not use it"
+        case .diskFailed: return "the disk of \(who) has failed and is no longer used"
         case .diskLost:
-            return "\(who): not there any more, its server has another one; "
-                + "\(picture.copies(on: finding.disks)) sets still count on it"
+            return "\(who): missing, and its server now has a different disk; "
+                + "\(picture.copies(on: finding.disks)) sets still list it as a member"
         case .diskWorn:
-            return "\(finding.count) records on \(who) were found damaged so far, "
-                + "\(Limits.wornRecords) are too many: it is drained as soon as others have room"
-        case .diskFull: return "\(who) full: no new data goes there"
+            return
+                "\(finding.count) records on \(who) were found damaged, and the limit is "
+                + "\(Limits.wornRecords): the disk is drained as soon as other disks have space"
+        case .diskFull: return "\(who) full: no new data is placed there"
         case .diskNearlyFull: return "\(who) \(Limits.nearlyFullPercent) % full or more"
         case .writesFail:
-            return "\(who) full: writes to files with a copy there fail (ENOSPC)"
-        case .noPlace: return "new data can't be placed: \(finding.count) disks take it"
+            return "\(who) full: writes to files with a replica there fail (ENOSPC)"
+        case .noPlace: return "new data cannot be placed: \(finding.count) disks accept it"
         case .tooFewPlaces:
-            return "only \(finding.count) servers take new data: it gets fewer than "
-                + "\(picture.status.goal) copies"
+            return
+                "only \(finding.count) servers accept new data, so it gets fewer than "
+                + "\(picture.status.goal) replicas"
         default: return causeInSets(finding, who)
         }
     }
@@ -72,32 +74,37 @@ struct HealthWords {
         let first = set(finding.sets.first)
         switch finding.code {
         case .setsHeld:
-            return "the masters' state was loaded from a dump; \(who) can't be read or written: "
+            return
+                "the metadata was restored from a dump, and \(who) cannot be read or written yet: "
                 + (first?.held.map(picture.text) ?? "")
         case .mastersLostState:
-            return "disks know more of \(who) than the masters: the masters lost state; nothing "
-                + "is deleted"
+            return
+                "disks have newer state of \(who) than the masters, which have lost metadata; "
+                + "nothing is deleted"
         case .setUnavailable:
-            return "no server that is up has a copy of \(who): their chunks can't be read"
+            return "no running server has a replica of \(who): their chunks cannot be read"
         case .setNotServing:
-            return "\(who): writes wait; set \(first?.id.description ?? "") "
+            return "\(who): writes are blocked; set \(first?.id.description ?? ""): "
                 + service(of: first?.id)
         case .setUnderReplicated:
-            return "\(who): fewer than \(picture.status.goal) copies; "
+            return "\(who): fewer than \(picture.status.goal) replicas; "
                 + Redundancy(picture.status, picture.operations).text
-        case .copyIncomplete: return "a member of \(who) has no copy yet, or an old one"
+        case .copyIncomplete: return "a member of \(who) has a missing or outdated replica"
         case .copiesMisplaced:
-            return "copies of \(who) share a server, host or rack although another is free"
+            return
+                "replicas of \(who) share a server, host or rack although another one is available"
         case .copyingBlocked:
             let reason = first?.task?.waits.map(picture.text) ?? service(of: first?.id)
-            return "\(who) waits for \(reason)"
+            return "\(who): waiting for \(reason)"
         case .dataLost:
             return losses(
                 byDamage: "no available replica holds these blocks: " + abridged(lostBlocks),
                 byRestore: restore.cause)
         case .damagedRecords: return "\(finding.count) records on \(who) are damaged"
         case .copiesDisputed:
-            return "\(finding.count) blocks on \(who) differ between copies, and nothing decides"
+            return
+                "\(finding.count) blocks on \(who) differ between replicas, and the correct "
+                + "version is unknown"
         default: return abridged(picture.faults(finding.code).map(\.text), separator: "; ")
         }
     }
@@ -121,44 +128,50 @@ struct HealthWords {
         let set = finding.sets.first?.description ?? ""
         switch finding.code {
         case .noQuorum, .masterDown:
-            return "start it again: " + Self.startCommand("master")
-                + "; if it runs, check its link to \(picture.leaderText)"
+            return "start the master: " + Self.startCommand("master")
+                + "; if it is running, check its link to \(picture.leaderText)"
         case .masterDamaged:
-            return "its vote comes back within seconds; otherwise martlet master replace"
-        case .masterDiskNearlyFull: return "make room on that disk, or martlet master replace"
+            return
+                "the master should vote again within seconds; if it does not, run martlet master "
+                + "replace"
+        case .masterDiskNearlyFull: return "free space on that disk, or run martlet master replace"
         case .setsHeld:
-            return "start every chunk server that the cell had, and make sure that no old master "
-                + "runs; then: martlet meta adopt"
-        case .mastersLostState: return "martlet fsck, and the alarm in the masters' logs"
-        case .setUnavailable: return "martlet explain \(set), and start a server that has it"
+            return
+                "start every chunk server and make sure that no old master is running; then run "
+                + "martlet meta adopt"
+        case .mastersLostState: return "run martlet fsck, and read the alarm in the masters' logs"
+        case .setUnavailable:
+            return "martlet explain \(set), then start a server that has a replica"
         case .setNotServing:
             let way = self.set(finding.sets.first).flatMap { LossPlan.advice(for: $0, picture) }
             return way ?? "martlet explain \(set)"
         case .noPlace, .tooFewPlaces, .diskFull:
-            return "start another chunk server, or martlet chunkserver undrain NAME"
+            return "add a chunk server, or run martlet chunkserver undrain NAME"
         case .writesFail:
-            return "martlet trash empty; start another chunk server, and then martlet rebalance "
+            return "martlet trash empty; add a chunk server, then run martlet rebalance "
                 + "plan"
         case .serverDown: return nextForDown(finding.servers)
         case .serverRefused:
-            return "start it with the disk that it had last, or with an empty one: copies are made "
-                + "from others"
+            return
+                "start the server with its most recent disk, or with an empty one that the cell "
+                + "will refill"
         case .diskLost:
-            return "nothing, or put the old disk back: it is forgotten when its copies are "
-                + "elsewhere"
+            return
+                "reattach the old disk, or wait: it is forgotten once its replicas have been "
+                + "rebuilt"
         case .diskWorn:
-            return "replace \(disk): martlet chunkserver list shows how far the drain is"
+            return "replace \(disk): martlet chunkserver list shows the progress of the drain"
         case .diskFailed:
             let handle = server(finding.servers.first).map(picture.handle) ?? ""
             return "replace the disk with an empty one and start the server again; martlet "
                 + "explain \(handle)"
         case .diskNearlyFull:
-            return "start another chunk server, and then martlet rebalance plan"
+            return "add a chunk server, then run martlet rebalance plan"
         case .setUnderReplicated, .copyIncomplete, .copyingBlocked:
             return "martlet explain \(set)"
         case .copiesMisplaced: return "martlet fsck --repair"
         case .dataLost: return losses(byDamage: nextForLost, byRestore: restore.next)
-        case .damagedRecords: return "martlet scrub status; if more come, replace \(disk)"
+        case .damagedRecords: return "martlet scrub status; if more damage appears, replace \(disk)"
         case .copiesDisputed: return "martlet scrub status, and martlet verify PATH"
         case .serverUnreachable:
             return "open that port in the firewall, or correct the server's --listen address"
@@ -168,7 +181,7 @@ struct HealthWords {
             return "martlet explain \(picture.repair.stalledCopies.first?.set.description ?? "SET")"
         case .planStalled: return "martlet rebalance status; martlet rebalance cancel ends the plan"
         case .clientLostWrites:
-            return "write the files again that the mount's log names; a remount clears this warning"
+            return "rewrite the files listed in the mount's log; a remount clears this warning"
         case .keyRotationUnfinished:
             return "run martlet key rotate --finish if it has not been run, then copy the key file "
                 + "to these servers"
@@ -182,12 +195,15 @@ struct HealthWords {
 
     /// `remove` is offered only of a server that nothing needs.
     private func nextForDown(_ servers: [ServerID]) -> String {
-        let start = "start it again: " + Self.startCommand("chunkserver")
+        let start = "start the server: " + Self.startCommand("chunkserver")
         let free = servers.compactMap { server($0) }.first {
             $0.neededBy == nil && picture.sets(on: $0).isEmpty
         }
-        guard let free else { return start + "; after a minute its copies are made elsewhere" }
-        return start + "; its copies are elsewhere: if it never comes back, martlet chunkserver "
+        guard let free else {
+            return start + "; after the repair delay, its replicas are rebuilt on other servers"
+        }
+        return start
+            + "; its replicas have been rebuilt, so if it will not return, run martlet chunkserver "
             + "remove \(picture.handle(of: free))"
     }
 
@@ -195,9 +211,10 @@ struct HealthWords {
         let lost = files.filter(\.isLost)
         let absent = Set(lost.flatMap(\.absent)).sorted().map { picture.name(of: $0) }
         let start =
-            absent.isEmpty ? "" : "start \(abridged(absent)), which may have it; otherwise "
+            absent.isEmpty ? "" : "start \(abridged(absent)), which may hold the data; otherwise "
         let sets = Set(lost.compactMap(\.set)).sorted().map(\.description)
-        return start + "restore the file from a backup (martlet put --force), or go on without "
-            + "the block: martlet set accept-loss \(sets.first ?? "SET")"
+        return start
+            + "restore the file from a backup (martlet put --force), or give up the block: martlet "
+            + "set accept-loss \(sets.first ?? "SET")"
     }
 }

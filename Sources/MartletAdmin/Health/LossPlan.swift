@@ -35,8 +35,9 @@ package struct LossPlan {
         if !isFormer, let sound = there.first(where: { !$0.hasRot }) {
             throw MartletError(
                 .refusedAsUnsafe,
-                "the copy of set \(set.id) on \(picture.name(of: sound.disk)) is sound: the set "
-                    + "goes on by itself (martlet explain \(set.id))")
+                "the replica of set \(set.id) on \(picture.name(of: sound.disk)) is intact, so the "
+                    + "set recovers automatically (martlet explain \(set.id))"
+            )
         }
         let best = there.max {
             ($0.epoch, $0.prepared, $0.disk == configuration.primary ? 1 : 0)
@@ -45,7 +46,7 @@ package struct LossPlan {
         guard let best, !set.isFrozen, set.held == nil else {
             throw MartletError(
                 .refusedAsUnsafe,
-                "no copy of set \(set.id) is there to go on with: start a server that has one "
+                "set \(set.id) has no usable replica: start a server that has one "
                     + "(martlet explain \(set.id))")
         }
         let isEnough = !isFormer && there.count >= Int(configuration.minMembers)
@@ -61,10 +62,13 @@ package struct LossPlan {
     static func advice(for set: SetStatus, _ picture: CellPicture) -> String? {
         guard let plan = try? LossPlan(set, picture) else { return nil }
         if plan.former != nil {
-            return "a former copy is on \(picture.name(of: plan.primary)): start its members' "
-                + "servers, or, if they are lost, martlet set accept-loss \(set.id)"
+            return
+                "a stray replica is on \(picture.name(of: plan.primary)): start the servers of the "
+                + "members or, if they are lost, run martlet set accept-loss \(set.id)"
         }
-        return "no sound copy is there: start its other servers, or, if they are lost, martlet set "
+        return
+            "no intact replica is available: start the set's other servers or, if they are lost, "
+            + "run martlet set "
             + "accept-loss \(set.id)"
     }
 
@@ -79,23 +83,24 @@ package struct LossPlan {
         var lines: [String]
         if let former {
             lines = [
-                "goes on with: \(names(members)), which left it after epoch \(former): what was "
-                    + "written later is lost, and blocks read as they were then, or as zeros"
+                "resumes from: \(names(members)), which left the set after epoch \(former); later "
+                    + "writes are lost, and their blocks read as old data or zeros"
             ]
         } else {
-            let damage = members.count == 1 ? "it is" : "they are"
-            lines = ["goes on with: \(names(members)), damaged as \(damage)"]
+            lines = ["resumes from: \(names(members)) (damaged)"]
         }
         if !absent.isEmpty {
             lines.append(
-                "leave it: \(names(absent)); what only they have is lost even if they come back")
+                "removed from the set: \(names(absent)); data that only they hold is lost even if "
+                    + "they return"
+            )
         }
         lines.append(
-            "given up: what is damaged on "
-                + (members.count == 1 ? "it" : "all of them")
-                + "; where not even the place of a record is known, blocks may read as they were "
-                + "before it (martlet verify tells files with lost blocks, the servers' logs each "
-                + "record)")
+            "lost: the blocks that are damaged on "
+                + (members.count == 1 ? "that replica" : "all of these replicas")
+                + "; if the position of a damaged record is unknown, its blocks may read as older "
+                + "data (martlet verify lists the affected files, and the servers log each record)"
+        )
         return lines.joined(separator: "\n")
     }
 }

@@ -53,8 +53,8 @@ package struct ScrubSummary: PlainReport {
                 "\(disk.scrub.damaged)", "\(disk.scrub.disputed)",
             ])
         }
-        let since = oldest.map { "after " + time($0) } ?? "at times that nobody knows"
-        return table(rows) + "\n\neverything at rest was written or verified \(since)"
+        let since = oldest.map { "after " + time($0) } ?? "at an unknown time"
+        return table(rows) + "\n\nall stored data was written or verified \(since)"
     }
 
     package var json: JSON {

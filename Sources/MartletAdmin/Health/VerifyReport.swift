@@ -100,10 +100,10 @@ package struct VerifyReport: Report {
             let what: String
             switch copy.content {
             case .damaged: what = "damaged"
-            case .unavailable: what = "can't be read"
+            case .unavailable: what = "cannot be read"
             case .sound(let sum):
                 guard differ else { return nil }
-                what = "differs from other copies (content \(sum.value))"
+                what = "differs from other replicas (content \(sum.value))"
             }
             return Problem(
                 path: path, offset: block.offset, set: block.set,
@@ -113,8 +113,8 @@ package struct VerifyReport: Report {
 
     package func text(_ show: NameStyle) -> String {
         let summary =
-            "\(files) files, \(blocks) blocks, \(copies) copies read: "
-            + (isClean ? "all sound and alike" : "problems in \(problems.count) files")
+            "\(files) files, \(blocks) blocks, \(copies) replicas read: "
+            + (isClean ? "all intact and identical" : "problems in \(problems.count) files")
         return (problems.map { Self.line($0, show) } + [summary]).joined(separator: "\n")
     }
 

@@ -61,7 +61,7 @@ package struct PlanFile {
 
     private static let head = "martlet-plan 1"
     private static let bound = 1 << 20
-    private static let kind = "plan (martlet rebalance plan -o FILE makes one)"
+    private static let kind = "plan (create one with martlet rebalance plan -o FILE)"
 
     /// Refuses to replace what is there, as `meta dump` does, unless it is an older plan.
     package static func checkReplaceable(_ path: String, isForced: Bool) throws(MartletError) {
@@ -70,7 +70,7 @@ package struct PlanFile {
         guard first != head else { return }
         throw MartletError(
             .refusedAsUnsafe,
-            "\(path) exists already and is no plan: take another name, or give --force")
+            "\(path) already exists and is not a plan: choose another name, or use --force")
     }
 
     /// Reads a file that `plan -o` wrote; anything else is refused.
@@ -82,7 +82,7 @@ package struct PlanFile {
             lines = all.map { $0.text.hasPrefix("move ") ? $0.text : $0.content }
         }
         guard lines.first == Self.head else {
-            throw MartletError(.failed, "\(path) is no \(Self.kind)")
+            throw MartletError(.failed, "\(path) is not a \(Self.kind)")
         }
         guard lines.count > 3, lines.last == Self.lastLine(of: lines.dropLast()),
             let cell = Self.cell(lines[1]), let scores = Self.scores(lines[2])
@@ -98,7 +98,7 @@ package struct PlanFile {
     private static func altered(_ path: String) -> MartletError {
         MartletError(
             .refusedAsUnsafe,
-            "\(path) was altered or cut: nothing was changed; make a new plan with "
+            "\(path) was modified or truncated: nothing was changed; create a new plan with "
                 + "martlet rebalance plan -o FILE")
     }
     private static func cell(_ line: String) -> CellID? {

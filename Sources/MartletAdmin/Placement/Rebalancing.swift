@@ -21,7 +21,7 @@ package struct Rebalancing {
         guard picture.status.cell == plan.cell else {
             throw MartletError(
                 .refusedAsUnsafe,
-                "\(name) is a plan of cell \(plan.cell), this is \(picture.status.cell)")
+                "\(name) is a plan for cell \(plan.cell), but this is cell \(picture.status.cell)")
         }
         self.admin = admin
         id = plan.id
@@ -33,7 +33,7 @@ package struct Rebalancing {
     package mutating func progress() throws(MartletError) -> TaskProgress {
         let now = try admin.picture()
         guard let plan = now.operations.rebalance, plan.id == id else {
-            throw MartletError(.failed, "another plan has taken its place")
+            throw MartletError(.failed, "the plan was replaced by another one")
         }
         if plan.state == .cancelled { throw MartletError(.partlyDone, "the plan was cancelled") }
         skipped = plan.count(.skipped)
@@ -60,7 +60,7 @@ package struct Rebalancing {
     /// Pauses, resumes or cancels the open plan.
     package static func set(_ state: RebalanceState, _ admin: Admin) throws(MartletError) {
         guard let plan = try admin.operations("rebalance").rebalance, plan.state.isOpen else {
-            throw MartletError(.notFound, "no plan is open: see martlet rebalance status")
+            throw MartletError(.notFound, "no plan is active: see martlet rebalance status")
         }
         try admin.perform(.setRebalance(id: plan.id, state), "plan \(plan.id)")
     }
@@ -74,7 +74,7 @@ package struct RebalanceReport: PlainReport {
     package var text: String {
         let automatic = "\nautomatic balancing: " + picture.balancing
         guard let plan = picture.operations.rebalance else {
-            return "no plan was ever applied" + automatic
+            return "no plan has been applied" + automatic
         }
         return describe(plan) + (plan.state.isOpen ? "" : automatic)
     }
@@ -85,7 +85,7 @@ package struct RebalanceReport: PlainReport {
             let task = picture.sets.first { $0.id == move.set }?.task
             let isFilling = task.map { $0.kind == .move && $0.waits == nil } ?? false
             let reason = (task?.waits).map { " for " + picture.text($0) } ?? ""
-            let state = isFilling ? "copying, \(task?.percent ?? 0) %" : "waits" + reason
+            let state = isFilling ? "copying, \(task?.percent ?? 0) %" : "waiting" + reason
             rows.append([
                 "\(move.set)", picture.name(of: move.from),
                 picture.name(of: isFilling ? task?.to ?? move.to : move.to),
@@ -154,11 +154,13 @@ extension CellPicture {
         let remedy = "martlet settings balance \(Limits.balancePercent) turns it on"
         if percent == 0 { return "off; \(remedy)" }
         if facts.refusesPlans { return "off because its last plan was cancelled; \(remedy)" }
-        if operations.rebalance?.state.isOpen == true { return "waits for the open plan to end" }
-        if !operations.draining.isEmpty { return "waits until no chunk server is drained" }
-        if !facts.resting.isEmpty { return "waits for maintenance to end" }
+        if operations.rebalance?.state.isOpen == true {
+            return "waiting for the active plan to end"
+        }
+        if !operations.draining.isEmpty { return "waiting for drains to end" }
+        if !facts.resting.isEmpty { return "waiting for maintenance to end" }
         if let set = sets.first(where: { $0.task != nil || !$0.isServing }) {
-            return "waits until all sets are healthy (martlet explain \(set.id))"
+            return "waiting until all sets are healthy (martlet explain \(set.id))"
         }
         switch AutomaticBalance(
             view: view, sets: movableSets, percent: percent, minimum: Limits.balanceBytes)

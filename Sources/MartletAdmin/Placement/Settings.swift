@@ -30,13 +30,13 @@ package enum SettingName: String, CaseIterable, Sendable {
             return .setTrashHours(hours)
         case .journal:
             guard ["on", "off"].contains(value) else {
-                throw MartletError(.usage, "journal is on or off, not '\(value)'")
+                throw MartletError(.usage, "journal must be on or off, not '\(value)'")
             }
             return .useJournals(value == "on")
         case .repairDelay:
             let seconds = try Amounts.seconds(value, of: "repair-delay")
             guard seconds <= CellSettings.longestDelay else {
-                throw MartletError(.usage, "repair-delay is a week at the most, not '\(value)'")
+                throw MartletError(.usage, "repair-delay must be at most one week, not '\(value)'")
             }
             return .configure(CellSettings(repairDelay: seconds))
         case .balance:
@@ -44,7 +44,7 @@ package enum SettingName: String, CaseIterable, Sendable {
             let percent = ["off": 0, "on": Limits.balancePercent][value] ?? UInt8(digits)
             guard let percent, percent <= 100 else {
                 throw MartletError(
-                    .usage, "balance is off, on, or a number of percent, not '\(value)'")
+                    .usage, "balance must be off, on or a percentage, not '\(value)'")
             }
             return .configure(CellSettings(balance: percent))
         }
@@ -75,7 +75,8 @@ package struct SettingsReport: PlainReport {
     private var pending: Int { picture.sets.count { $0.configuration.members.count != Int(goal) } }
 
     package var text: String {
-        let progress = " (\(picture.sets.count - pending) of \(picture.sets.count) sets are at it)"
+        let progress =
+            " (\(picture.sets.count - pending) of \(picture.sets.count) sets have reached it)"
         let values: [(SettingName, String)] = [
             (.journal, picture.operations.usesJournals ? "on" : "off"),
             (.repairDelay, Amounts.duration(delay)),
@@ -118,7 +119,7 @@ package struct GoalChange {
         guard servers < goal else { return }
         Warnings.report(
             "goal \(goal) needs \(goal) chunk servers, and the cell has "
-                + "\(servers) available; the missing replicas are made when more are started")
+                + "\(servers) available; the missing replicas are created when more are started")
     }
 
     package func progress() throws(MartletError) -> TaskProgress {

@@ -19,9 +19,9 @@ package struct StrayCleanup {
         let left = Self.copies(try admin.picture())
         return TaskProgress(
             done: total - min(total, left.count), mark: left.reduce(0) { $0 + $1.stored },
-            total: total, unit: "copies",
+            total: total, unit: "replicas",
             blocker: left.isEmpty
-                ? nil : "their sets to have all copies, up and sound: martlet health",
+                ? nil : "their sets to be fully replicated and intact (see martlet health)",
             left: nil)
     }
 

@@ -23,7 +23,7 @@ package struct EventReport: Report {
     package init(_ events: [CellEvent]) { self.events = events }
 
     package func text(_ show: NameStyle) -> String {
-        guard !events.isEmpty else { return "nothing happened" }
+        guard !events.isEmpty else { return "no events" }
         return events.map { "\(Amounts.local($0.time))  \($0.text(show))" }.joined(separator: "\n")
     }
 
@@ -35,8 +35,8 @@ extension CellEvent {
     fileprivate func text(_ show: NameStyle) -> String {
         let sets = count == 1 ? "1 set" : "\(count) sets"
         return switch kind {
-        case .copiesLeft: "\(sets) went on without \(name): it was down, or too slow"
-        case .copiesMade: "\(sets) got a copy on \(name)"
+        case .copiesLeft: "\(sets) dropped \(name), which was down or too slow"
+        case .copiesMade: "\(sets) gained a replica on \(name)"
         case .replicasRemoved: "\(sets) dropped a surplus replica on \(name)"
         default: sentence(show) + (count == 1 ? "" : " (\(count) times)")
         }
@@ -44,33 +44,33 @@ extension CellEvent {
     private func sentence(_ show: NameStyle) -> String {
         let duration = Amounts.duration(subject)
         return switch kind {
-        case .leader: "master \(subject) leads"
+        case .leader: "master \(subject) became the leader"
         case .masterDown: "master \(subject) at \(name) is down"
-        case .masterUp: "master \(subject) at \(name) is back"
+        case .masterUp: "master \(subject) at \(name) is up again"
         case .noQuorum: "no quorum from \(outageStart) to \(Amounts.local(time)) (\(duration))"
         case .quorumRestored:
             "no quorum from \(outageStart) (last log entry) or later to \(Amounts.local(time))"
         case .clockJump:
             "the clock of \(name) is \(duration) ahead; expiry times were postponed by as much"
-        case .newServer: "\(name) is new"
+        case .newServer: "\(name) joined the cell"
         case .serverStarted: "\(name) started"
         case .copyAbandoned: "a copy to \(name) made no progress and was abandoned"
         case .clientLost:
             "the session of client \(subject) (\(show(name))) was ended by the masters"
         case .clientEvicted: "client \(subject) was evicted"
-        case .drained: "\(name) is drained"
+        case .drained: "the drain of \(name) started"
         case .undrained: "the drain of \(name) was cancelled"
         case .removed: "\(name) was removed"
         case .diskForgotten: "disk \(subject) of \(name) was forgotten"
         case .resting: "\(name) is in maintenance"
-        case .restEnded: "the maintenance of \(name) is over"
+        case .restEnded: "the maintenance of \(name) ended"
         case .masterMaintenance: "master \(subject) is in maintenance"
-        case .masterMaintenanceEnded: "the maintenance of master \(subject) is over"
-        case .planStarted: "plan \(subject) of moves began"
-        case .planFinished: "plan \(subject) is done"
-        case .planPaused: "plan \(subject) was paused"
-        case .planResumed: "plan \(subject) was resumed"
-        case .planCancelled: "plan \(subject) was cancelled"
+        case .masterMaintenanceEnded: "the maintenance of master \(subject) ended"
+        case .planStarted: "rebalance plan \(subject) started"
+        case .planFinished: "rebalance plan \(subject) finished"
+        case .planPaused: "rebalance plan \(subject) was paused"
+        case .planResumed: "rebalance plan \(subject) was resumed"
+        case .planCancelled: "rebalance plan \(subject) was cancelled"
         case .lossAccepted: "an operator accepted the data loss in set \(subject)"
         case .muted: "health code \(name) was muted for \(duration)"
         case .unmuted: "health code \(name) was unmuted"
@@ -78,15 +78,15 @@ extension CellEvent {
             subject == 0 ? "balance was turned off" : "balance was set to \(subject) %"
         case .setting where name == "repair-delay": "repair-delay was set to \(duration)"
         case .setting: "\(name) was set to \(subject)"
-        case .trashEmptied: "the trash was emptied"
-        case .format: "all masters understand format \(subject) of the log"
+        case .trashEmptied: "the deletion of stray replicas was requested"
+        case .format: "all masters support log format \(subject)"
         case .adoption: "martlet meta adopt was run to bring the restored sets online"
-        case .keyMade: "key \(name) was made"
+        case .keyMade: "key \(name) was created"
         case .keyRenewed:
             "key \(name) was renewed " + (subject == 0 ? "without expiry" : "for \(duration)")
         case .keyExpired: "key \(name) expired"
         case .keyRevoked: "key \(name) was revoked or expired, which ended its sessions"
-        case .joined: "a host joined by \(name)"
+        case .joined: "a host joined with \(name)"
         case .joinedFrom: "\(name.prefix { $0 != " " }) was used from\(name.drop { $0 != " " })"
         case .rotationStarted: "key rotation started: servers accept the old and the new cell key"
         case .rotationFinished: "key rotation finished: every running server accepts one cell key"

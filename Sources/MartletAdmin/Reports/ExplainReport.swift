@@ -62,7 +62,7 @@ package struct ExplainReport: Report {
         case .file(let file, let sets):
             var text = file.head(show)
             if file.attributes.kind != .file {
-                text += "\n  it has no chunks: the masters keep it, on disk at a majority of them"
+                text += "\n  no chunks: it is stored as metadata on a majority of the masters"
             }
             for (set, chunks) in zip(sets, file.sets.map(\.chunks)) {
                 text += "\n\nchunks \(FilePlaces.ranges(chunks)): " + set.text
@@ -102,16 +102,16 @@ private struct SetExplanation {
     private func reason(_ member: MemberPlace) -> String {
         let far: String? =
             switch (member.separation, member.nearest) {
-            case (.otherRack, _): "another rack than all other copies"
-            case (.otherHost, _): "another host than all other copies"
+            case (.otherRack, _): "no other replica in this rack"
+            case (.otherHost, _): "no other replica on this host"
             case (.otherServer, let near?):
-                "another server, on the same host as \(picture.name(of: near))"
+                "a different server on the same host as \(picture.name(of: near))"
             case (.otherDisk, let near?):
-                "another disk of the same server as \(picture.name(of: near))"
+                "a different disk of the same server as \(picture.name(of: near))"
             default: nil
             }
         let use = "\(member.usedPercent) % used"
-        let now = member.obstacle.map { "now it \($0.text)" }
+        let now = member.obstacle.map { "the disk \($0.text)" }
         return [far, use, now].compactMap { $0 }.joined(separator: ", ")
     }
 
@@ -125,12 +125,13 @@ private struct SetExplanation {
         }
         let goal = Int(picture.status.goal)
         let members = set.configuration.members.count
-        if members < goal { return "the next round of the leader begins a repair" }
+        if members < goal { return "the leader is about to start a repair" }
         if members > goal {
-            return "surplus replicas are removed once the remaining ones are sound"
+            return "surplus replicas are removed once the remaining ones are intact"
         }
         return set.isServing
-            ? "nothing: it has its \(goal) copies" : "no copy; the set has to start serving first"
+            ? "nothing; the set has all \(goal) replicas"
+            : "nothing; the set must start serving first"
     }
 
     var text: String {
@@ -142,8 +143,8 @@ private struct SetExplanation {
         }
         var lines = [
             "set \(set.id), epoch \(configuration.epoch): \(configuration.members.count) of "
-                + "\(picture.status.goal) copies; \(picture.service(of: set))",
-            "  \(set.chunks) chunks, \(Amounts.human(set.stored)) stored per copy", "",
+                + "\(picture.status.goal) replicas; \(picture.service(of: set))",
+            "  \(set.chunks) chunks, \(Amounts.human(set.stored)) stored per replica", "",
             table(rows), "",
         ]
         if !places.others.isEmpty {
@@ -152,7 +153,7 @@ private struct SetExplanation {
                 "  \(picture.name(of: $0.disk)): \(picture.text($0.absence))"
             }
         }
-        lines.append("under way: " + doing)
+        lines.append("in progress: " + doing)
         if let advice = LossPlan.advice(for: set, picture) { lines.append(advice) }
         return lines.joined(separator: "\n")
     }
@@ -214,7 +215,7 @@ private struct ServerExplanation {
     private var drain: String? {
         guard picture.isDraining(server) else { return nil }
         guard !sets.isEmpty else {
-            return "drained: no copy is left; martlet chunkserver remove "
+            return "drained: no replicas are left; run martlet chunkserver remove "
                 + picture.handle(of: server)
         }
         let bytes = sets.reduce(0) { $0 + $1.stored }
@@ -223,7 +224,7 @@ private struct ServerExplanation {
         var text = "draining: \(sets.count) sets are left, \(Amounts.human(bytes)) to copy"
         text += ", about \(left) s"
         if let first = blocked.first {
-            text += "; \(blocked.count) of them wait for \(picture.text(first))"
+            text += "; \(blocked.count) of them are waiting for \(picture.text(first))"
         }
         return text
     }
@@ -232,14 +233,15 @@ private struct ServerExplanation {
 
     private var state: String {
         if server.isRefused {
-            return "refused: its disk is older than the masters remember, or a copy; start it with "
-                + "the disk that it had last, or an empty one"
+            return
+                "refused: its disk is outdated or a clone; start it with its most recent disk or "
+                + "an empty one"
         }
         if isUnreachable { return "up, but no other chunk server can reach its address" }
         if server.isUp { return "up" }
         let unit = picture.servers.filter { $0.id.unit == server.id.unit && $0.isUp }
         if server.disks.contains(where: \.hasFailed) || !unit.isEmpty {
-            return "down: its disk has failed, or was taken out"
+            return "down: its disk has failed or was removed"
         }
         return "down: " + CellPicture.silence(of: server)
     }
@@ -248,10 +250,10 @@ private struct ServerExplanation {
         var lines = [
             "\(server.name) (\(server.id)) at \(server.address.network), rack "
                 + "\(server.rack.isEmpty ? "-" : server.rack): \(state)",
-            "  \(sets.count) sets have a copy here, \(primaries) of them their primary",
+            "  \(sets.count) sets have a replica here; primary of \(primaries)",
         ]
         for (disk, obstacle) in obstacles {
-            let data = obstacle.map { "takes no new data: it \($0)" } ?? "takes new data"
+            let data = obstacle.map { "accepts no new data: it \($0)" } ?? "accepts new data"
             lines.append(
                 "  disk \(disk.disk): \(Amounts.human(disk.used)) of "
                     + "\(Amounts.human(disk.capacity)) used, \(data)")
@@ -260,18 +262,18 @@ private struct ServerExplanation {
         let trash = picture.trash(on: server)
         if trash > 0 {
             lines.append(
-                "  \(Amounts.human(trash)) of it are former copies, kept in the trash: martlet "
-                    + "trash empty")
+                "  \(Amounts.human(trash)) in stray replicas; martlet trash empty deletes them")
         }
         for disk in server.lost {
             let sets = picture.copies(on: [disk])
             lines.append(
-                "  disk \(disk): not there any more; \(sets) sets still have it as a member, with "
-                    + "none it is forgotten")
+                "  disk \(disk): missing; it is forgotten when it has left its last set (\(sets) "
+                    + "remain)"
+            )
         }
         if let drain { lines.append("  " + drain) }
         if !waiting.isEmpty {
-            lines.append("  under way:")
+            lines.append("  in progress:")
             lines += waiting.prefix(16).map { "    set \($0.id): \(picture.task(of: $0) ?? "")" }
             if waiting.count > 16 { lines.append("    and \(waiting.count - 16) more sets") }
         }

@@ -76,15 +76,18 @@ package struct FilePlaces {
                 + "(\(Amounts.human(attributes.size))), goal \(goal)",
         ]
         guard attributes.kind == .file else { return lines.joined(separator: "\n") }
-        var copies = "  \(chunkCount) of \(allChunks) chunks have a place, in \(sets.count) sets"
-        if let fewestCopies { copies += "; at least \(fewestCopies) current copies of each" }
+        var copies = "  \(chunkCount) of \(allChunks) chunks are allocated, in \(sets.count) sets"
+        if let fewestCopies { copies += "; at least \(fewestCopies) current replicas of each" }
         lines.append(copies)
         if let stored = storedEstimate {
             lines.append(
-                "  about \(Amounts.human(stored)) stored per copy, as the disks it is on compress")
+                "  about \(Amounts.human(stored)) stored per replica, estimated from the disks' "
+                    + "compression ratio"
+            )
         }
         if !unknown.isEmpty {
-            lines.append("  chunks \(Self.ranges(unknown)) just got a place: ask again")
+            lines.append(
+                "  chunks \(Self.ranges(unknown)) were just allocated: run the command again")
         }
         return lines.joined(separator: "\n")
     }

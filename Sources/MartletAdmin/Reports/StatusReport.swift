@@ -63,25 +63,26 @@ package struct StatusReport: PlainReport {
         let ratio = self.ratio.map { Amounts.decimal($0, places: 2) } ?? "-"
         var notes = [picture.operations.pausedPlan, picture.restingServers].compactMap { $0 }
         notes += removed.map {
-            "\($0) was removed from the cell and still runs: end it, and name it no more"
+            "\($0) was removed from the cell but is still running: stop it, and remove it from the "
+                + "list of masters"
         }
         return """
-            cell \(status.cell): \(isWell ? "well" : "degraded"), goal \(status.goal)
+            cell \(status.cell): \(isWell ? "healthy" : "degraded"), goal \(status.goal)
 
             \(table(rows))
 
             \(table(servers))
 
             replica sets  \(sets.total): \(sets.healthy) healthy, \(sets.waiting) waiting for a \
-            member, \(sets.underReplicated) with too few copies
+            member, \(sets.underReplicated) under-replicated
             redundancy    \(redundancy.text)
             content       \(status.files) files, \(status.directories) directories, \
             \(Amounts.human(status.fileBytes))
             data          \(Amounts.human(picture.content)) compressed, ratio \(ratio); on disks \
-            \(Amounts.human(total(\.stored))): all copies, \
-            \(Amounts.human(picture.trash)) of it in the trash
+            \(Amounts.human(total(\.stored))) for all replicas, including \
+            \(Amounts.human(picture.trash)) of stray replicas
             scrub         \(total(\.scrub.damaged)) damaged records, \
-            \(total(\.scrub.disputed)) blocks whose copies differ
+            \(total(\.scrub.disputed)) blocks whose replicas differ
             clients       \(status.sessions) sessions\(notes.map { "\n" + $0 }.joined())
             """
     }

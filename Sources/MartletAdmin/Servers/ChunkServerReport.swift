@@ -92,7 +92,7 @@ package struct Drain {
     package func progress() throws(MartletError) -> TaskProgress {
         let now = try admin.picture()
         if let undone = servers.first(where: { !now.isDraining($0) }) {
-            throw MartletError(.failed, "the drain of \(undone.name) was taken back")
+            throw MartletError(.failed, "the drain of \(undone.name) was cancelled")
         }
         let sets = servers.flatMap { now.sets(on: $0) }
         return TaskProgress(

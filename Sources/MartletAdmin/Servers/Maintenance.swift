@@ -47,7 +47,7 @@ package struct MaintenanceReport: PlainReport {
         let rows = (servers + masters).map {
             [$0.shownName, $0.isUp ? "up" : "down", Amounts.duration($0.secondsLeft)]
         }
-        guard !rows.isEmpty else { return "no chunk server is in maintenance" }
+        guard !rows.isEmpty else { return "no server is in maintenance" }
         return table([["SERVER", "STATE", "LEFT"]] + rows)
     }
 

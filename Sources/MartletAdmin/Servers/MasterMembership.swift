@@ -48,18 +48,18 @@ package struct MasterMembership {
             let failure = MartletError(error)
             throw MartletError(
                 failure.status,
-                "master \(id) at \(target.address.network) can't be added: \(failure.message)")
+                "master \(id) at \(target.address.network) cannot be added: \(failure.message)")
         }
         let known = try status().masters
         guard !known.contains(where: { $0.id == id }) else {
             throw MartletError(
-                .refusedAsUnsafe, "\(what): master \(id) is there already (martlet master list)")
+                .refusedAsUnsafe, "\(what): master \(id) is already a member (martlet master list)")
         }
         guard view.membership.number == 0, view.end == .none else {
             throw MartletError(
                 .refusedAsUnsafe,
                 "\(what): master \(id) at \(target.address.network) is not new: start it with "
-                    + "--join on an empty folder")
+                    + "--join on an empty directory")
         }
     }
 
@@ -77,19 +77,20 @@ package struct MasterMembership {
 
     /// The leader accepts an order shortly before its log entry is chosen.
     package func awaitMembership(of id: MasterID) throws(MartletError) {
-        while try master(id) == nil { try pause("master \(id) does not join") }
+        while try master(id) == nil { try pause("master \(id) did not join in time") }
     }
 
     /// Done when a new master has caught up and votes.
     package func progress(of id: MasterID) throws(MartletError) -> TaskProgress {
         let status = try status()
         guard let master = status.masters.first(where: { $0.id == id }) else {
-            throw MartletError(.failed, "\(what): master \(id) was removed meanwhile")
+            throw MartletError(.failed, "\(what): master \(id) was removed in the meantime")
         }
         let lag = master.lag(behind: status.chosen)
         let blocker =
             master.isUp
-            ? "master \(id), which lacks \(lag) slots" : "master \(id), which is not heard"
+            ? "master \(id), which is \(lag) log entries behind"
+            : "master \(id), which does not answer"
         return TaskProgress(
             done: master.isVoter ? 1 : 0, mark: lag / Limits.learnerLag, total: 1, unit: "masters",
             blocker: master.isVoter ? nil : blocker, left: nil)
@@ -102,7 +103,7 @@ package struct MasterMembership {
         if let refusal = try order(.remove(id)), refusal.cause != .unknownMaster {
             throw fail(refusal)
         }
-        while try master(id) != nil { try pause("master \(id) is still there") }
+        while try master(id) != nil { try pause("master \(id) was not removed in time") }
     }
 
     /// Lets another lead; who does.
@@ -113,7 +114,7 @@ package struct MasterMembership {
         while true {
             let now = try status().masters.first(where: \.isLeader)?.id
             if let now, id.map({ $0 == now }) ?? (now != before) { return now }
-            try pause("the leadership did not move")
+            try pause("the leadership was not transferred in time")
         }
     }
 

@@ -38,9 +38,9 @@ package struct StopReport: JSONConvertible {
     /// Why the servers cannot be stopped; nil if they can.
     package var problem: String? {
         problems.first.map { problem in
-            "without \(servers.names) set \(problem.set) would have "
-                + "\(problem.left) of at least \(problem.needed) sound copies (\(problems.count) sets in all): "
-                + "martlet health shows what is missing, drain moves copies away"
+            "without \(servers.names), set \(problem.set) would have \(problem.left) intact "
+                + "replicas but needs \(problem.needed) (\(problems.count) sets are affected): "
+                + "check martlet health, or drain the servers first"
         }
     }
 

@@ -19,7 +19,7 @@ package enum Amounts {
             throw MartletError(.usage, "\(option) '\(text)': \(error)")
         }
         throw MartletError(
-            .usage, "\(option) '\(text)': at least \(human(UInt64(least))) are needed")
+            .usage, "\(option) '\(text)': the minimum is \(human(UInt64(least)))")
     }
 
     /// Reads the size of a segment: whole pages, from 1 MiB to 1 GiB; nil for anything else.
@@ -60,7 +60,8 @@ package enum Amounts {
         guard let (seconds, isTooLong) = number?.multipliedReportingOverflow(by: unit ?? 1),
             !isTooLong
         else {
-            throw MartletError(.usage, "\(option) '\(text)': a time is like 90s, 45m, 2h or 3d")
+            throw MartletError(
+                .usage, "\(option) '\(text)': expected a duration such as 90s, 45m, 2h or 3d")
         }
         return seconds
     }

@@ -13,7 +13,7 @@ package struct TaskProgress {
 
     package var isDone: Bool { done >= total }
     package var text: String {
-        "\(done) of \(total) \(unit)" + (blocker.map { "; waits for \($0)" } ?? "")
+        "\(done) of \(total) \(unit)" + (blocker.map { "; waiting for \($0)" } ?? "")
     }
 
     /// The seconds needed to copy `bytes`; nil while nothing is being copied.

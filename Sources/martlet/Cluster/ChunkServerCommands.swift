@@ -8,7 +8,7 @@ import Wire
 
 struct ChunkServerList: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "list", abstract: "Show chunk servers, and how far drained ones are.")
+        commandName: "list", abstract: "List chunk servers with their state and usage.")
 
     @OptionGroup var cell: CellOptions
     @Flag(help: "Print JSON.")
@@ -22,13 +22,14 @@ struct ChunkServerList: ParsableCommand {
 
 struct ChunkServerDrain: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "drain", abstract: "Move every copy off chunk servers, and wait for it.",
+        commandName: "drain", abstract: "Move all replicas off chunk servers.",
         discussion: """
-            Copies are made elsewhere before they leave: redundancy never drops below what it is. \
-            Interrupting the command changes nothing; undrain takes the drain back.
+            Each replica is copied to another server before it is removed, so redundancy never \
+            drops. The drain continues if this command is interrupted. To cancel it, run `martlet \
+            chunkserver undrain`.
             """)
 
-    @Argument(help: "Chunk servers, by name or id; NAME/2 is one disk of several.")
+    @Argument(help: "Chunk server names or IDs. NAME/2 selects the second disk of a server.")
     var servers: [String]
     @OptionGroup var wait: WaitOptions
     @OptionGroup var cell: CellOptions
@@ -38,7 +39,7 @@ struct ChunkServerDrain: ParsableCommand {
         defer { admin.close() }
         let drain = try Drain(starting: servers, admin)
         let command = "martlet chunkserver list"
-        guard !wait.detach else { return print("draining: \(command) shows how far") }
+        guard !wait.detach else { return print("draining: \(command) shows the progress") }
         try Waiting.until(wait, "chunkserver drain", shownBy: command, drain.progress)
         print("drained: \(drain.names)")
     }
@@ -46,9 +47,9 @@ struct ChunkServerDrain: ParsableCommand {
 
 struct ChunkServerUndrain: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "undrain", abstract: "Take a drain back; copies that left stay away.")
+        commandName: "undrain", abstract: "Cancel a drain. Replicas that have moved stay there.")
 
-    @Argument(help: "Chunk servers, by name or id; NAME/2 is one disk of several.")
+    @Argument(help: "Chunk server names or IDs. NAME/2 selects the second disk of a server.")
     var servers: [String]
     @OptionGroup var cell: CellOptions
 
@@ -64,16 +65,17 @@ struct ChunkServerUndrain: ParsableCommand {
 
 struct ChunkServerRemove: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "remove", abstract: "Forget chunk servers that hold no copy any more.",
+        commandName: "remove", abstract: "Remove chunk servers that no longer hold replicas.",
         discussion: """
-            Refused while a set lacks copies and the server may have one: it may only reboot. \
-            A removed server can't come back with its folder: start one in a new folder. Where \
-            CELL is a folder made by `martlet up` its process ends; on other hosts end it yourself.
+            Removal is refused while the server may hold a replica of an under-replicated set, \
+            because the server may only be rebooting. A removed server cannot rejoin with its old \
+            directory. In a cell created by `martlet up`, this command also stops the process; on \
+            other hosts, stop it yourself.
             """)
 
-    @Argument(help: "Chunk servers, by name or id; NAME/2 is one disk of several.")
+    @Argument(help: "Chunk server names or IDs. NAME/2 selects the second disk of a server.")
     var servers: [String]
-    @Flag(help: "Forget them although sets lack copies that they may have.")
+    @Flag(help: "Remove the servers even if under-replicated sets may need their replicas.")
     var force = false
     @OptionGroup var cell: CellOptions
 
@@ -98,7 +100,7 @@ struct ChunkServerRemove: ParsableCommand {
             guard isGone || servers.contains(member.name) else { continue }
             try folder.forget(member)
             print(
-                "its process has ended; its folder can be deleted: "
+                "the process was stopped; its directory can be deleted: "
                     + folder.folder(of: member.name))
         }
     }
@@ -118,10 +120,10 @@ struct ChunkServerRemove: ParsableCommand {
 struct ChunkServerCanStop: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "can-stop",
-        abstract: "Say whether chunk servers can be stopped together while programs go on.",
-        discussion: "Ends with 0 if they can, with 9 if not.")
+        abstract: "Check whether the cell stays available without some chunk servers.",
+        discussion: "Exits with 0 if the servers can be stopped together, and with 9 otherwise.")
 
-    @Argument(help: "Chunk servers, by name or id; NAME/2 is one disk of several.")
+    @Argument(help: "Chunk server names or IDs. NAME/2 selects the second disk of a server.")
     var servers: [String]
     @OptionGroup var cell: CellOptions
     @Flag(help: "Print JSON.")
@@ -135,7 +137,7 @@ struct ChunkServerCanStop: ParsableCommand {
         }
         if json { print(report.json.encoded(indented: true)) }
         if let problem = report.problem { throw MartletError(.refusedAsUnsafe, "no: " + problem) }
-        if !json { print("yes: reads and writes go on without \(report.servers.names)") }
+        if !json { print("yes: reads and writes continue without \(report.servers.names)") }
     }
 
 }

@@ -8,13 +8,13 @@ import Wire
 
 struct ClientCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "client", abstract: "Show mounts and other clients, or end one's session.",
+        commandName: "client", abstract: "List clients, or evict one.",
         subcommands: [ClientList.self, ClientEvict.self])
 }
 
 struct ClientList: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "list", abstract: "Show clients with their keys, addresses, locks and faults.",
+        commandName: "list", abstract: "List clients with their keys, addresses, locks and faults.",
         discussion: """
             DIRECTORIES counts the directories delegated to a client. A session expires after 30 s \
             of silence. UNSENT counts metadata changes that the masters do not have yet, and LOST \
@@ -34,13 +34,14 @@ struct ClientList: ParsableCommand {
 
 struct ClientEvict: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "evict", abstract: "End a client's session now.",
+        commandName: "evict", abstract: "End a client's session immediately.",
         discussion: """
-            Its locks and directories are free when every chunk server refuses its writes. It goes \
-            on in a new session; what it had written and not synced may be lost, and is told.
+            The client's locks and directory delegations are released once every chunk server \
+            rejects its writes. The client continues in a new session. Its unsynced writes may be \
+            lost, which it reports as an error.
             """)
 
-    @Argument(help: "The client's id, as `client list` shows it.")
+    @Argument(help: "The client's ID, as shown by `martlet client list`.")
     var id: UInt64
     @OptionGroup var cell: CellOptions
 

@@ -8,13 +8,13 @@ import Wire
 
 struct EventsCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "events", abstract: "Show what happened: servers, copies, orders, clients.",
+        commandName: "events", abstract: "Show the event history of the cell.",
         discussion: """
-            The masters keep the last \(CellEvent.kept) events. What repeats itself within a \
-            minute is one.
+            The masters keep the last \(CellEvent.kept) events. Repeats of an event within a \
+            minute are merged.
             """)
 
-    @Option(help: "Only those of the last 45m, 2h, 3d.")
+    @Option(help: "Show only events newer than this age, such as 45m, 2h or 3d.")
     var since: String?
     @OptionGroup var cell: CellOptions
     @Flag(help: "Print JSON.")

@@ -8,14 +8,14 @@ import MartletKit
 struct Explain: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "explain",
-        abstract: "Say why copies are where they are, and what a repair or drain waits for.",
+        abstract: "Explain replica placement, and what a repair or drain is waiting for.",
         discussion: """
-            WHAT is an absolute path in the cell, the number of a set, or a chunk server's name or \
-            id. Reasons are those of the cell as it is now: the rules that chose the members, \
-            applied to every disk.
+            WHAT is an absolute path in the cell, the number of a replica set, or the name or ID \
+            of a chunk server. The explanation applies the placement rules to the current state of \
+            every disk.
             """)
 
-    @Argument(help: "A path, a set or a chunk server.")
+    @Argument(help: "A path, a replica set or a chunk server.")
     var what: String
     @OptionGroup var cell: CellOptions
     @Flag(help: "Print JSON.")

@@ -16,19 +16,19 @@ struct Fsck: ParsableCommand {
     }
     static let configuration = CommandConfiguration(
         commandName: "fsck",
-        abstract: "Compare the masters' view of all copies with what chunk servers have.",
+        abstract: "Check that the chunk servers hold the replicas that the masters expect.",
         discussion: """
-            Changes nothing without --repair. Ends with 0: nothing found, 1: all was corrected, \
-            4: something is left, 8: the check could not be made, 16: wrong usage.
+            Without --repair, nothing is changed. Exit codes: 0, no findings; 1, all findings \
+            corrected; 4, findings remain; 8, the check failed; 16, usage error.
             """)
 
     @Flag(
         help: """
-            Move misplaced copies, and wait until the cell has made and removed the copies it has \
-            to. Never touches copies that the masters do not know.
+            Move misplaced replicas, and wait until the cell has added missing replicas and \
+            removed surplus ones. Replicas that the masters do not know are never touched.
             """)
     var repair = false
-    @Option(help: "With --repair, wait so many seconds.")
+    @Option(help: "With --repair, the number of seconds to wait for repairs.")
     var wait = 300
     @OptionGroup var cell: CellOptions
     @Flag(help: "Print JSON.")
@@ -36,7 +36,7 @@ struct Fsck: ParsableCommand {
 
     func validate() throws {
         guard (0...86_400).contains(wait) else {
-            throw ValidationError("--wait is a number of seconds, 0 to 86400")
+            throw ValidationError("--wait must be from 0 to 86400 seconds")
         }
     }
 

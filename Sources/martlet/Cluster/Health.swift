@@ -13,10 +13,10 @@ struct Health: ParsableCommand {
 
     static let configuration = CommandConfiguration(
         commandName: "health",
-        abstract: "Show what is wrong with the cell, why, and the command to run next.",
+        abstract: "Report problems of the cell, with their causes and remedies.",
         discussion: """
-            Ends with 0: nothing found, 1: warnings, 2: something critical, 3: it could not be \
-            found out (wrong key, wrong usage). docs/OPERATIONS.md lists the codes.
+            Exit codes: 0, healthy; 1, warning; 2, critical; 3, unknown (for example, a wrong key \
+            or a usage error). docs/MONITORING.md lists the health codes.
             """,
         subcommands: [HealthMute.self, HealthUnmute.self])
 
@@ -44,11 +44,11 @@ struct Health: ParsableCommand {
 
 struct HealthMute: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "mute", abstract: "Let a code count for nothing for a while.")
+        commandName: "mute", abstract: "Suppress a health code for a limited time.")
 
-    @Argument(help: "As health shows it: MASTER_DOWN.")
+    @Argument(help: "The health code, such as MASTER_DOWN.")
     var code: String
-    @Option(name: .customLong("for"), help: "How long: 45m, 2h, 3d.")
+    @Option(name: .customLong("for"), help: "The duration, such as 45m, 2h or 3d.")
     var time = "2h"
     @OptionGroup var cell: CellOptions
 
@@ -63,9 +63,9 @@ struct HealthMute: ParsableCommand {
 
 struct HealthUnmute: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "unmute", abstract: "Let a code count again.")
+        commandName: "unmute", abstract: "Report a muted health code again.")
 
-    @Argument(help: "As health shows it.")
+    @Argument(help: "The health code, such as MASTER_DOWN.")
     var code: String
     @OptionGroup var cell: CellOptions
 

@@ -6,8 +6,8 @@ import MartletKit
 
 struct Info: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "info", abstract: "Show where every copy of a file is.",
-        discussion: "martlet explain PATH says why they are there.")
+        commandName: "info", abstract: "Show where the replicas of files are stored.",
+        discussion: "`martlet explain PATH` gives the reasons for the placement.")
 
     @Argument(help: "Absolute paths in the cell.")
     var paths: [String]

@@ -17,24 +17,26 @@ struct MaintenanceStart: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "start", abstract: "Announce that hosts or servers may be down for a while.",
         discussion: """
-            No copies are made because of them, health does not complain, and nothing new goes \
-            there, if enough others are there. Refused where reads or writes would wait without \
-            them (exit code 9). It ends by itself; a set that can't be written is repaired all the \
-            same.
+            During maintenance, the cell does not re-replicate the servers' data and does not \
+            report the servers as down. New data goes to other servers if enough are available. \
+            The command is refused with exit code 9 if reads or writes would block without the \
+            servers. Maintenance ends automatically. A replica set that cannot be written is \
+            repaired even during maintenance.
             """)
 
-    @Argument(help: "HOST (with its master), master-N, or a chunk server's name or id.")
+    @Argument(help: "A HOST (including its master), master-N, or a chunk server's name or ID.")
     var servers: [String]
-    @Option(name: .customLong("for"), help: "How long: 45m, 2h.")
+    @Option(name: .customLong("for"), help: "The duration, such as 45m or 2h.")
     var time = "30m"
-    @Flag(help: "Although reads or writes will wait.")
+    @Flag(help: "Start even if reads or writes will block.")
     var force = false
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
         let seconds = try Amounts.seconds(time, of: "--for")
         guard seconds > 0, seconds <= CellSettings.longestDelay else {
-            throw MartletError(.usage, "--for is a time of up to a week, not '\(time)'")
+            throw MartletError(
+                .usage, "--for must be between one second and one week, not '\(time)'")
         }
         let admin = try cell.admin("maintenance start")
         defer { admin.close() }
@@ -43,7 +45,8 @@ struct MaintenanceStart: ParsableCommand {
         print(
             "\(names): in maintenance for \(Amounts.duration(UInt64(seconds))); "
                 + (isSafe
-                    ? "reads and writes go on during the downtime" : "reads or writes may wait"))
+                    ? "reads and writes continue during the downtime" : "reads or writes may block")
+        )
     }
 }
 
@@ -51,7 +54,7 @@ struct MaintenanceEnd: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "end", abstract: "End the maintenance of hosts or servers.")
 
-    @Argument(help: "As for `maintenance start`; by default, everything in maintenance.")
+    @Argument(help: "Hosts or servers, as for `maintenance start` (default: all).")
     var servers: [String] = []
     @OptionGroup var cell: CellOptions
 
@@ -59,7 +62,7 @@ struct MaintenanceEnd: ParsableCommand {
         let admin = try cell.admin("maintenance end")
         defer { admin.close() }
         let names = try Maintenance.end(servers, admin)
-        print(names.map { "\($0): no maintenance" } ?? "no chunk server is in maintenance")
+        print(names.map { "\($0): maintenance ended" } ?? "no server is in maintenance")
     }
 }
 

@@ -47,12 +47,12 @@ struct MasterChange {
             let wanted = try new.map { (text) throws(MartletError) in
                 let found = try masterAddresses(text)
                 guard found.count == 1, let first = found.first else {
-                    throw MartletError(.usage, "name one new master, not '\(text)'")
+                    throw MartletError(.usage, "specify exactly one new master, not '\(text)'")
                 }
                 return MasterTarget(id: first.id, address: first.address)
             }
             guard let newcomer = wanted ?? starter?.target, let id = newcomer.id else {
-                throw MartletError(.usage, "name a new master: ID=HOST:PORT")
+                throw MartletError(.usage, "specify the new master as ID=HOST:PORT")
             }
             if starter == nil { try masters.checkNew(newcomer, id) }
             try masters.add(id, at: newcomer.address, replacing: old)
@@ -96,7 +96,7 @@ struct MasterChange {
     private func start() throws(MartletError) -> Started {
         guard let folder else {
             throw MartletError(
-                .usage, "name the new master, which runs with --join: ID=HOST:PORT")
+                .usage, "start the new master with --join, and specify it as ID=HOST:PORT")
         }
         let description = try folder.description()
         var ports = try FreePorts(count: 1)

@@ -11,7 +11,7 @@ import Wire
 
 struct MasterList: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "list", abstract: "Show masters, who leads, who votes, and how far each is.")
+        commandName: "list", abstract: "List masters with their role, vote and log position.")
 
     @OptionGroup var cell: CellOptions
     @Flag(help: "Print JSON.")
@@ -25,14 +25,14 @@ struct MasterList: ParsableCommand {
 
 /// Where a new master runs; the same words for `add` and `replace`.
 private let newcomer: ArgumentHelp = """
-    ID=HOST:PORT of a master that runs there already, started with --join on an empty folder; \
-    without it one is started on this machine, where CELL is a folder made by `martlet up`.
+    ID=HOST:PORT of a running master that was started with --join on an empty directory. In a cell \
+    created by `martlet up`, omit it to start a new master on this host.
     """
 
 struct MasterAdd: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "add", abstract: "Give a new master the log, and then a vote.",
-        discussion: "Interrupting the command changes nothing: it only waits.")
+        commandName: "add", abstract: "Add a master. It becomes a voter when it has caught up.",
+        discussion: "The change continues if this command is interrupted.")
 
     @Argument(help: newcomer)
     var new: String?
@@ -45,21 +45,22 @@ struct MasterAdd: ParsableCommand {
         let id = try change.add(new, replacing: nil, wait)
         print(
             wait.detach
-                ? "master \(id) joins: martlet master list shows how far"
-                : "master \(id) has a vote")
+                ? "master \(id) is joining: martlet master list shows the progress"
+                : "master \(id) is now a voter")
     }
 }
 
 struct MasterReplace: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "replace",
-        abstract: "Give the place of a master, maybe a lost one, to a new one in one step.",
+        abstract: "Replace a running or lost master with a new one in one step.",
         discussion: """
-            Interrupting the command changes nothing: it only waits. Where the old one runs in a \
-            folder made by `martlet up`, and nobody waited, `martlet master remove` ends it then.
+            The change continues if this command is interrupted. In a cell created by `martlet \
+            up`, run `martlet master remove` to stop the old process if this command did not wait \
+            for the change.
             """)
 
-    @Argument(help: "The id of the master that goes.")
+    @Argument(help: "The ID of the master to replace.")
     var old: UInt16
     @Argument(help: newcomer)
     var new: String?
@@ -73,19 +74,20 @@ struct MasterReplace: ParsableCommand {
         try change.masters.check(gone)
         let id = try change.add(new, replacing: gone, wait)
         guard !wait.detach else {
-            return print("master \(id) takes its place: martlet master list shows how far")
+            return print(
+                "master \(id) is replacing master \(gone): martlet master list shows the progress")
         }
         try change.forget(gone)
-        print("master \(id) has the place of master \(gone)")
+        print("master \(id) has replaced master \(gone)")
     }
 }
 
 struct MasterRemove: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "remove", abstract: "Take a master's vote, or stop a new one from joining.",
-        discussion: "Its folder is not used any more and can be deleted; its id never comes back.")
+        commandName: "remove", abstract: "Remove a master, or cancel the addition of a new one.",
+        discussion: "The master's directory can be deleted afterwards. Its ID cannot be reused.")
 
-    @Argument(help: "Its id.")
+    @Argument(help: "The master's ID.")
     var id: UInt16
     @OptionGroup var cell: CellOptions
 
@@ -95,15 +97,15 @@ struct MasterRemove: ParsableCommand {
         let gone = MasterID(rawValue: id)
         if !change.isLeftOver(gone) { try change.masters.remove(gone) }
         try change.forget(gone)
-        print("master \(gone) is removed")
+        print("master \(gone) was removed")
     }
 }
 
 struct MasterTransfer: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "transfer", abstract: "Let another master lead.")
+        commandName: "transfer", abstract: "Transfer the leadership to another master.")
 
-    @Argument(help: "Its id; the one that is furthest, if none is given.")
+    @Argument(help: "The ID of the new leader (default: the most up-to-date master).")
     var id: UInt16?
     @OptionGroup var cell: CellOptions
 
@@ -111,6 +113,6 @@ struct MasterTransfer: ParsableCommand {
         let change = try MasterChange(cell, "master transfer")
         defer { change.end() }
         let leader = try change.masters.transfer(id.map { MasterID(rawValue: $0) })
-        print("master \(leader) leads")
+        print("master \(leader) is now the leader")
     }
 }

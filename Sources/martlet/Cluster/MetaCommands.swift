@@ -13,21 +13,21 @@ import Wire
 
 struct MetaCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "meta", abstract: "Back up the masters' state, and start a cell from it.",
+        commandName: "meta", abstract: "Back up and restore the metadata.",
         subcommands: [MetaDump.self, MetaVerify.self, MetaLoad.self, MetaAdopt.self])
 }
 
 struct MetaDump: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "dump", abstract: "Write the masters' state to a file, while the cell runs.",
+        commandName: "dump", abstract: "Write the metadata of a running cell to a file.",
         discussion: """
-            All names, attributes and places of data as of one moment after the command began; \
-            not the data itself. `martlet meta verify FILE` checks it.
+            The dump contains all names, attributes and chunk locations as of one moment after the \
+            command started. It contains no file data. Check it with `martlet meta verify FILE`.
             """)
 
-    @Argument(help: "The file to make.")
+    @Argument(help: "The dump file to create.")
     var file: String
-    @Flag(help: "Replace the file if it is there.")
+    @Flag(help: "Replace the file if it exists.")
     var force = false
     @OptionGroup var cell: CellOptions
 
@@ -43,10 +43,10 @@ struct MetaDump: ParsableCommand {
 
 struct MetaVerify: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "verify", abstract: "Check a dump, and show what is in it.",
-        discussion: "Needs no cell. Everything that `load` needs is checked.")
+        commandName: "verify", abstract: "Check a dump and summarize its contents.",
+        discussion: "Checks everything that `meta load` requires, without a running cell.")
 
-    @Argument(help: "The file.")
+    @Argument(help: "The dump file.")
     var file: String
     @Flag(help: "Print JSON.")
     var json = false
@@ -58,27 +58,27 @@ struct MetaVerify: ParsableCommand {
 
 struct MetaLoad: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "load", abstract: "Make the folders of masters that start from a dump.",
+        commandName: "load", abstract: "Create master directories from a dump.",
         discussion: """
-            All masters of the cell must be new, each made from the same file and with the same \
-            --peers. Where CELL is a folder made by `martlet up`, all of its masters are made at \
-            once; else one, with the words that it is then served with. The chunk servers stay as \
-            they are. Then start the masters and run `martlet meta adopt`.
+            Restore every master of the cell from the same dump and with the same --peers. In a \
+            cell created by `martlet up`, this command restores all masters at once. Otherwise it \
+            restores one master; pass the options that `martlet master serve` will get. The chunk \
+            servers are not changed. Afterwards, start the masters and run `martlet meta adopt`.
             """)
 
-    @Argument(help: "The file.")
+    @Argument(help: "The dump file.")
     var file: String
-    @Option(help: "The cell: a folder made by `up`. Also from MARTLET_CELL.")
+    @Option(help: "A cell directory created by `martlet up` (default: MARTLET_CELL).")
     var cell: String?
-    @Option(help: "Of one master: its folder, as in `martlet master serve`.")
+    @Option(help: "For one master: its directory, as for `martlet master serve`.")
     var dir: String?
-    @Option(help: "Of one master: its number.")
+    @Option(help: "For one master: its ID.")
     var id: UInt16?
-    @Option(help: "Of one master: all masters, this one too: ID=HOST:PORT[@SOCKET],…")
+    @Option(help: "For one master: all masters, including this one: ID=HOST:PORT[@SOCKET],…")
     var peers: String?
-    @Option(help: "Of one master: the key file of the cell.")
+    @Option(help: "For one master: the cell's key file.")
     var key: String?
-    @Option(help: "Of one master: the size of a segment of its log (as fits the disk).")
+    @Option(help: "For one master: the log segment size (default: based on the disk size).")
     var segmentSize: String?
 
     mutating func run() throws {
@@ -89,8 +89,9 @@ struct MetaLoad: ParsableCommand {
         print(
             "restored " + places.map { "master \($0.id)" }.joined(separator: ", ")
                 + " from slot \(restore.slot)"
-                + "\nnext: make and start all masters, start every chunk server, make sure that "
-                + "no old master runs; then: martlet meta adopt")
+                + "\nnext: restore and start all masters, start every chunk server, and make sure "
+                + "that no old master is running; then run martlet meta adopt"
+        )
     }
 
     private typealias Place = MetadataRestore.Place
@@ -101,7 +102,8 @@ struct MetaLoad: ParsableCommand {
             let file = try KeyFile(reading: key)
             guard let cell = file.cell, masters.contains(where: { $0.id.rawValue == id }) else {
                 throw MartletError(
-                    .usage, "--peers must name master \(id) itself, and \(key) the cell")
+                    .usage, "--peers must include master \(id), and \(key) must contain the cell ID"
+                )
             }
             let size = segmentSize.flatMap { Amounts.segment($0) }
             guard segmentSize == nil || size != nil else {
@@ -119,8 +121,9 @@ struct MetaLoad: ParsableCommand {
         else {
             throw MartletError(
                 .usage,
-                "give --cell DIR, a folder made by `martlet up`; or --dir, --id, --peers "
-                    + "and --key of one master")
+                "specify either --cell DIR (a directory created by `martlet up`), or --dir, --id, "
+                    + "--peers and --key for one master"
+            )
         }
         let description = try folder.description()
         try folder.lock()
@@ -129,7 +132,7 @@ struct MetaLoad: ParsableCommand {
         }
         if let running {
             throw MartletError(
-                .refusedAsUnsafe, "\(running.name) runs: nothing was changed; end it first")
+                .refusedAsUnsafe, "\(running.name) is running: stop it first; nothing was changed")
         }
         let places = description.masters.map {
             Place(id: MasterID(rawValue: UInt16($0.id)), folder: folder.folder(of: $0.name))
@@ -147,12 +150,13 @@ struct MetaAdopt: ParsableCommand {
         commandName: "adopt",
         abstract: "Bring replica sets online after a metadata restore.",
         discussion: """
-            Run it when every chunk server that the cell had is up, and no master that is older \
-            than the load. A set goes on when all disks have reported and all its copies are \
-            there; the command waits for that. Interrupting it takes nothing back.
+            Run this command when every chunk server of the cell is up and no master from before \
+            the restore is running. A replica set comes online when all disks have reported and \
+            all of its replicas are present; the command waits for that. The adoption continues if \
+            this command is interrupted.
             """)
 
-    @Flag(help: "What is not up is lost: go on without it, where one copy is left.")
+    @Flag(help: "Treat servers that are down as lost, and adopt every set with a replica left.")
     var withoutMissing = false
     @OptionGroup var cell: CellOptions
 

@@ -8,8 +8,8 @@ import Wire
 
 struct RebalanceCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "rebalance", abstract: "Make chunk servers equally full.",
-        discussion: "A plan changes nothing; apply carries it out, and survives any restart.",
+        commandName: "rebalance", abstract: "Even out the disk usage of chunk servers.",
+        discussion: "`plan` changes nothing. `apply` runs a plan, which survives restarts.",
         subcommands: [
             RebalancePlan.self, RebalanceShow.self, RebalanceApply.self, RebalanceStatus.self,
             RebalancePause.self, RebalanceResume.self, RebalanceCancel.self,
@@ -18,15 +18,15 @@ struct RebalanceCommand: ParsableCommand {
 
 struct RebalancePlan: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "plan", abstract: "Show what should move, with reasons; change nothing.")
+        commandName: "plan", abstract: "Compute a plan of replica moves without running it.")
 
-    @Option(name: [.short, .long], help: "Write the plan to this file, for apply.")
+    @Option(name: [.short, .long], help: "Write the plan to this file for `rebalance apply`.")
     var output: String?
-    @Option(help: "Disks may differ by so many percent.")
+    @Option(help: "The tolerated difference in disk usage, in percent.")
     var threshold = PlanFile.usualThreshold
-    @Option(help: "Move at most so many bytes (K, M, G, T).")
+    @Option(help: "The maximum number of bytes to move (suffixes: K, M, G, T).")
     var maxBytes: String?
-    @Flag(help: "Replace the file whatever it is.")
+    @Flag(help: "Replace the output file even if it is not a plan.")
     var force = false
     @OptionGroup var cell: CellOptions
     @Flag(help: "Print JSON.")
@@ -34,7 +34,7 @@ struct RebalancePlan: ParsableCommand {
 
     func validate() throws {
         if !(threshold >= 0 && threshold <= 100) {
-            throw ValidationError("--threshold is a number of percent, 0 to 100")
+            throw ValidationError("--threshold must be from 0 to 100 percent")
         }
     }
 
@@ -50,7 +50,11 @@ struct RebalancePlan: ParsableCommand {
         print(json ? plan.json.encoded(indented: true) : plan.table(picture))
         if let output {
             try LocalFile.write(Array(plan.text.utf8), to: output)
-            write(error: "martlet: written to \(output); martlet rebalance apply \(output)")
+            write(
+                error:
+                    "martlet: plan written to \(output); run it with martlet rebalance apply "
+                    + "\(output)"
+            )
         }
     }
 
@@ -60,7 +64,7 @@ struct RebalanceShow: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "show", abstract: "Show the plan in a file.")
 
-    @Argument(help: "A file of rebalance plan -o.")
+    @Argument(help: "A file written by `rebalance plan -o`.")
     var file: String
     @Flag(help: "Print JSON.")
     var json = false
@@ -73,15 +77,16 @@ struct RebalanceShow: ParsableCommand {
 
 struct RebalanceApply: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "apply", abstract: "Carry out a plan, and wait for it.",
+        commandName: "apply", abstract: "Run a plan and wait until it finishes.",
         discussion: """
-            Refused when a set has changed since the plan was made. Interrupting the command \
-            does not stop the plan; cancel does.
+            The plan is refused if one of its replica sets has changed since it was computed. The \
+            plan continues if this command is interrupted. To stop it, run `martlet rebalance \
+            cancel`.
             """)
 
-    @Argument(help: "A file of rebalance plan -o; without one the plan is made now.")
+    @Argument(help: "A file written by `rebalance plan -o` (default: compute a new plan).")
     var file: String?
-    @Option(help: "All moves together copy at most so many bytes a second (K, M, G).")
+    @Option(help: "The bandwidth limit for all moves together (suffixes: K, M, G).")
     var bytesPerSecond: String?
     @OptionGroup var wait: WaitOptions
     @OptionGroup var cell: CellOptions
@@ -101,7 +106,7 @@ struct RebalanceApply: ParsableCommand {
         var run = try Rebalancing(
             starting: plan, called: file ?? "the plan", bytesPerSecond: rate ?? 0, picture, admin)
         let command = "martlet rebalance status"
-        guard !wait.detach else { return print("started: \(command) shows how far") }
+        guard !wait.detach else { return print("started: \(command) shows the progress") }
         try Waiting.until(wait, "rebalance apply", shownBy: command) { () throws(MartletError) in
             try run.progress()
         }
@@ -114,7 +119,7 @@ struct RebalanceApply: ParsableCommand {
 
 struct RebalanceStatus: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "status", abstract: "Show how far the last plan is.")
+        commandName: "status", abstract: "Show the progress of the latest plan.")
 
     @OptionGroup var cell: CellOptions
     @Flag(help: "Print JSON.")
@@ -134,21 +139,21 @@ private func setRebalance(_ cell: CellOptions, _ state: RebalanceState) throws {
 
 struct RebalancePause: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "pause", abstract: "Begin no more moves; what is being copied is let go.")
+        commandName: "pause", abstract: "Pause the active plan and abort its running copies.")
     @OptionGroup var cell: CellOptions
     mutating func run() throws { try setRebalance(cell, .paused) }
 }
 
 struct RebalanceResume: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "resume", abstract: "Go on with a plan that was paused.")
+        commandName: "resume", abstract: "Resume a paused plan.")
     @OptionGroup var cell: CellOptions
     mutating func run() throws { try setRebalance(cell, .running) }
 }
 
 struct RebalanceCancel: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "cancel", abstract: "End the open plan; moves that are done stay.")
+        commandName: "cancel", abstract: "Cancel the active plan. Completed moves are kept.")
     @OptionGroup var cell: CellOptions
     mutating func run() throws { try setRebalance(cell, .cancelled) }
 }

@@ -8,20 +8,20 @@ import Wire
 
 struct ScrubCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "scrub", abstract: "Read everything at rest and check it.",
+        commandName: "scrub", abstract: "Verify the checksums of all stored data.",
         discussion: """
-            Every chunk server scrubs by itself, so slowly that it is done within its period. \
-            What is found damaged is fetched from another copy.
+            Each chunk server scrubs in the background, at a rate that completes one pass per \
+            scrub period. Damaged data is repaired from another replica.
             """,
         subcommands: [ScrubStart.self, ScrubPause.self, ScrubStatus.self])
 }
 
 struct ScrubStart: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "start", abstract: "Scrub now, as fast as --scrub-rate of the servers allows.",
-        discussion: "One that was paused goes on where it was.")
+        commandName: "start", abstract: "Start a scrub now, at each server's --scrub-rate.",
+        discussion: "A paused scrub resumes where it stopped.")
 
-    @Argument(help: "Names or ids of chunk servers; all by default.")
+    @Argument(help: "Chunk server names or IDs (default: all).")
     var servers: [String] = []
     @OptionGroup var cell: CellOptions
 
@@ -32,9 +32,9 @@ struct ScrubStart: ParsableCommand {
 
 struct ScrubPause: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "pause", abstract: "Scrub nothing until it is started again.")
+        commandName: "pause", abstract: "Pause scrubbing until the next `scrub start`.")
 
-    @Argument(help: "Names or ids of chunk servers; all by default.")
+    @Argument(help: "Chunk server names or IDs (default: all).")
     var servers: [String] = []
     @OptionGroup var cell: CellOptions
 
@@ -60,7 +60,7 @@ private func orderScrub(
 
 struct ScrubStatus: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "status", abstract: "Show what was verified when, found and repaired.")
+        commandName: "status", abstract: "Show scrub progress and the damage found and repaired.")
 
     @OptionGroup var cell: CellOptions
     @Flag(help: "Print JSON.")

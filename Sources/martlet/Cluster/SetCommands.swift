@@ -7,25 +7,26 @@ import MartletKit
 
 struct SetCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "set", abstract: "Decide what becomes of a replica set that can't go on.",
+        commandName: "set", abstract: "Recover a replica set that has no intact replica.",
         subcommands: [SetAcceptLoss.self])
 }
 
 struct SetAcceptLoss: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "accept-loss",
-        abstract: "Go on with a set whose last copies are damaged, without what is lost.",
+        abstract: "Accept data loss and bring a set with only damaged replicas online.",
         discussion: """
-            A damaged copy never takes over by itself, and is never copied as it is: a member that \
-            is down may have the bytes. Where none will come back, this goes on with the copies \
-            that are left. Blocks that are damaged on all of them are given up: reading one is an \
-            error until it is written anew; everything else of the set is there, and is copied \
-            again. Prints what it would do; with --yes it does it. It can't be taken back.
+            A damaged replica never becomes primary automatically and is never copied as it is, \
+            because a member that is down may still hold the data. If no such member will return, \
+            this command resumes the set from the remaining replicas. Blocks that are damaged on \
+            all of them are lost: reading one fails until it is rewritten. All other data stays \
+            readable and is replicated again. Without --yes, the command only prints its plan. The \
+            change cannot be undone.
             """)
 
-    @Argument(help: "The set, by its id (martlet fsck).")
+    @Argument(help: "The ID of the replica set, as shown by `martlet fsck`.")
     var set: UInt64
-    @Flag(help: "Do it.")
+    @Flag(help: "Apply the change.")
     var yes = false
     @OptionGroup var cell: CellOptions
 
@@ -36,9 +37,10 @@ struct SetAcceptLoss: ParsableCommand {
         let plan = try LossPlan(set: set, picture)
         print(plan.text(picture))
         guard yes else {
-            throw MartletError(.refusedAsUnsafe, "nothing was changed; add --yes to do it")
+            throw MartletError(
+                .refusedAsUnsafe, "nothing was changed; add --yes to apply the change")
         }
         try admin.perform(plan.operation, "set accept-loss")
-        print("set \(set) goes on: martlet fsck shows when it has all its copies again")
+        print("set \(set) is resuming: martlet fsck shows when it is fully replicated")
     }
 }

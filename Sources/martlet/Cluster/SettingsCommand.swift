@@ -11,18 +11,18 @@ extension SettingName: ExpressibleByArgument {}
 
 struct SettingsCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "settings", abstract: "Show or change what holds for the whole cell.",
+        commandName: "settings", abstract: "Show or change the settings of the cell.",
         discussion: """
             goal N: replicas per chunk, 1 to \(Limits.members), for existing data too. The command \
             waits until all sets have them. Lowering the goal asks for confirmation.
             trash-hours N: how long a disk keeps a replica that left its set after a failure.
-            journal on|off: mounts change new directories by themselves. With it, which is how new \
-            cells begin, a change that nobody else sees is on disk within a second, and at once \
-            with fsync; without it, each is on disk when its call returns.
+            journal on|off: whether mounts change newly created directories locally. When on (the \
+            default), a change that no other client has seen becomes durable within a second, or \
+            immediately with fsync. When off, each change is durable when its call returns.
             repair-delay TIME: how long a set waits for a chunk server that is down before it gets \
-            another copy; a minute in a new cell.
-            balance PERCENT|off: the cell moves copies by itself, slowly, where disks differ by \
-            more in how full they are.
+            a new replica (default: one minute).
+            balance PERCENT|off: the cell slowly moves replicas when disk usage differs by more \
+            than this.
             """)
 
     @Argument(help: "goal, trash-hours, journal, repair-delay or balance.")

@@ -6,7 +6,7 @@ import MartletKit
 
 struct Status: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "status", abstract: "Show masters, chunk servers, data and what is missing.")
+        commandName: "status", abstract: "Show a summary of masters, chunk servers and data.")
 
     @OptionGroup var cell: CellOptions
     @Flag(help: "Print JSON.")

@@ -10,26 +10,26 @@ extension TopTable.Order: ExpressibleByArgument {}
 
 struct TopCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "top", abstract: "Show what servers, operations and clients do now.",
+        commandName: "top", abstract: "Show the current load by server, operation and client.",
         discussion: """
-            On a terminal n, r and p sort by name, requests and p99, q ends it. Requests of \
-            clients are counted by the servers: what a mount answers from its memory is not among \
-            them.
+            On a terminal, press n, r or p to sort by name, requests or p99 latency, and q to \
+            quit. The servers count the requests, so calls that a mount serves from its cache are \
+            not included.
             """)
 
-    @Option(help: "Seconds between two looks.")
+    @Option(help: "Seconds between samples.")
     var interval: Double = 2
-    @Option(help: "End after so many.")
+    @Option(help: "Exit after this many samples.")
     var count: Int?
-    @Option(help: "name, requests or p99.")
+    @Option(help: "The sort order.")
     var sort = TopTable.Order.requests
     @OptionGroup var cell: CellOptions
-    @Flag(help: "Print JSON, an object in a line for each look.")
+    @Flag(help: "Print one line of JSON per sample.")
     var json = false
 
     func validate() throws {
         if !(interval >= 0.1 && interval <= 3_600) {
-            throw ValidationError("--interval is a number of seconds, 0.1 to 3600")
+            throw ValidationError("--interval must be from 0.1 to 3600 seconds")
         }
     }
 

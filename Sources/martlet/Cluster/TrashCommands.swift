@@ -7,18 +7,18 @@ import MartletKit
 
 struct TrashCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "trash", abstract: "Empty what chunk servers keep of sets that they left.",
+        commandName: "trash", abstract: "Manage stray replicas (not deleted files).",
         subcommands: [TrashEmpty.self])
 }
 
 struct TrashEmpty: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "empty",
-        abstract: "Empty former copies now, and wait for it.",
+        abstract: "Delete stray replicas now.",
         discussion: """
-            A copy that left its set by a failure is kept for a day, in case its disk is needed \
-            again; it is emptied sooner where a disk gets full. It never goes before the set has \
-            all its copies, up and sound: this command waits for that too. Files are not touched.
+            A replica that left its set after a failure is kept in case it is needed again: for a \
+            day by default, or less if its disk fills up. It is deleted only when its set has all \
+            replicas up and intact, and this command waits for that. Files are not affected.
             """)
 
     @OptionGroup var wait: WaitOptions
@@ -29,9 +29,9 @@ struct TrashEmpty: ParsableCommand {
         defer { admin.close() }
         let cleanup = try StrayCleanup(starting: admin)
         let command = "martlet chunkserver list"
-        guard !wait.detach else { return print("ordered: \(command) shows what is left") }
+        guard !wait.detach else { return print("started: \(command) shows the progress") }
         try Waiting.until(wait, "trash empty", shownBy: command, cleanup.progress)
-        print("emptied: \(cleanup.total) former copies")
+        print("deleted \(cleanup.total) stray replicas")
     }
 
 }

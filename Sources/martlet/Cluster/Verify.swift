@@ -7,8 +7,8 @@ import MartletKit
 struct Verify: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "verify",
-        abstract: "Read every copy of every block of a file or tree, and compare them.",
-        discussion: "Ends with 0 if all copies are sound and the same, with 4 if not.")
+        abstract: "Read and compare all replicas of a file or directory tree.",
+        discussion: "Exits with 0 if all replicas are intact and identical, and with 4 otherwise.")
 
     @Argument(help: "Absolute paths in the cell.")
     var paths: [String]
@@ -25,8 +25,9 @@ struct Verify: ParsableCommand {
         if !report.isClean {
             throw MartletError(
                 .differences,
-                "copies are damaged, differ or can't be read: martlet scrub status shows what is "
-                    + "being repaired, martlet fsck what is missing")
+                "replicas are damaged, different or unreadable: martlet scrub status shows "
+                    + "repairs, and martlet fsck shows missing replicas"
+            )
         }
     }
 

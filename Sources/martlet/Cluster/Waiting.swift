@@ -10,9 +10,9 @@ import MartletKit
 
 /// The options of every command that waits.
 struct WaitOptions: ParsableArguments {
-    @Flag(help: "Do not wait.")
+    @Flag(help: "Return without waiting for completion.")
     var detach = false
-    @Option(help: "Give up waiting after so many seconds in which nothing moved.")
+    @Option(help: "Stop waiting after this many seconds without progress.")
     var patience: Double = 600
 
     func validate() throws {
@@ -45,8 +45,9 @@ enum Waiting {
             guard (Clock.now - moved).seconds < options.patience else {
                 throw MartletError(
                     .timedOut,
-                    "\(what): \(now.text). Nothing moved for \(Int(options.patience)) s: it goes "
-                        + "on without this command, and \(command) shows how far")
+                    "\(what): \(now.text). No progress for \(Int(options.patience)) s. The "
+                        + "operation continues in the background: \(command) shows the progress"
+                )
             }
             usleep(500_000)
         }
@@ -59,7 +60,7 @@ enum Waiting {
             String(repeating: "#", count: filled) + String(repeating: ".", count: width - filled)
         var line = "\r[\(bar)] \(step.done) of \(step.total) \(step.unit)"
         if let left = step.left, !step.isDone { line += ", about \(left) s left" }
-        if let blocker = step.blocker { line += ", waits for \(blocker.prefix(60))" }
+        if let blocker = step.blocker { line += ", waiting for \(blocker.prefix(60))" }
         line += "\u{1B}[K" + (step.isDone ? "\n" : "")
         let bytes = Array(line.utf8)
         _ = bytes.withUnsafeBytes { Glibc.write(2, $0.baseAddress, $0.count) }

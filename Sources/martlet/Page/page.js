@@ -1,5 +1,5 @@
-// The pages of a master: it asks for what the commands print with --json, and shows it. Whatever
-// comes from the cell becomes text, never markup.
+// The status page of a master. It fetches the reports that the commands print with --json.
+// Everything that comes from the cell is inserted as text, never as markup.
 "use strict";
 
 const main = document.getElementById("main");
@@ -8,7 +8,7 @@ const trend = { requests: [], p99: [] };
 let round = 0;
 let open = 0;
 
-// The address that `martlet web` prints ends with the key to look, which no server sees.
+// The read-only token is in the fragment of the URL that `martlet web` prints.
 function takeKey() {
   if (!/^#[0-9a-f]{64}$/.test(location.hash)) return;
   sessionStorage.setItem("key", location.hash.slice(1));
@@ -88,12 +88,12 @@ function table(heads, rows, none) {
 
 const critical = {
   NO_QUORUM: "The masters have no quorum", DATA_LOST: "Data is lost", WRITES_FAIL: "Writes fail",
-  SETS_HELD: "The restore is not finished", MASTERS_LOST_STATE: "The masters lost state",
+  SETS_HELD: "The restore is not finished", MASTERS_LOST_STATE: "The masters lost metadata",
   SET_UNAVAILABLE: "Data is unavailable", SET_NOT_SERVING: "Writes are blocked", NO_PLACE: "New data cannot be placed",
 };
 function headline(health) {
   const causes = health.findings.filter((finding) => finding.severity === "CRITICAL").map((finding) => critical[finding.id] || finding.id);
-  return { OK: "✓ All is well", WARNING: "! Something needs a look", CRITICAL: "✕ " + causes.join(". ") }[health.health] || "? Health is unknown";
+  return { OK: "✓ Healthy", WARNING: "! Needs attention", CRITICAL: "✕ " + causes.join(". ") }[health.health] || "? Health is unknown";
 }
 
 // `top` waits for every server, so a page takes the previous sample if the next one is late.
@@ -108,7 +108,7 @@ async function askLoad() {
 
 const pages = {
   async ""() {
-    // Health has something to say just when the others have not.
+    // The health report is available even when the other queries fail.
     const [health, status, top] = await Promise.all([ask("health"),
       ask("status").catch(() => null), askLoad()]);
     const kind = { OK: "good", WARNING: "warn" }[health.health] || "bad";
@@ -127,19 +127,19 @@ const pages = {
     const lacking = health.redundancy ? health.redundancy.sets_lacking : 0;
     return [
       make("div", { class: "card banner " + kind }, make("div", {}, make("b", {}, headline(health)),
-        make("div", {}, make("span", {}, health.findings.length === 0 ? "Nothing was found." : health.findings.length === 1 ? "1 finding." : health.findings.length + " findings, the worst first.")))),
+        make("div", {}, make("span", {}, health.findings.length === 0 ? "No findings." : health.findings.length === 1 ? "1 finding." : health.findings.length + " findings, most severe first.")))),
       findings,
       health.muted.length > 0 ? make("p", { class: "faint" }, "muted: " + health.muted.join(", ")) : null,
-      status && make("h2", {}, "The cell"),
+      status && make("h2", {}, "Overview"),
       status && make("div", { class: "cards" },
         card("Raw space", bytes(status.capacity - status.used) + " free", usageBar(used), make("span", { class: "faint" }, bytes(status.used) + " of " + bytes(status.capacity) + " used; room for about "
           + bytes(Math.max(0, status.capacity - status.used) / status.goal) + " of files at goal " + status.goal)),
-        card("Copies", lacking === 0 ? "all there" : count(lacking) + " sets lack some",
+        card("Replicas", lacking === 0 ? "complete" : count(lacking) + " sets degraded",
           make("span", { class: "faint" }, lacking === 0 ? count(status.sets.total) + " sets" : bytes(health.redundancy.bytes_to_copy) + " to copy")),
         card("Content", bytes(status.file_bytes), make("span", { class: "faint" }, count(status.files) + " files, " + count(status.directories) + " directories")),
-        card("Requests a second", top === noLoad ? "–" : count(requests), line(trend.requests, "requests a second")),
-        card("Time of 99 % of requests", milliseconds(top === noLoad ? null : slowest), line(trend.p99, "milliseconds")),
-        card("Clients", count(status.sessions), make("a", { href: "#/clients" }, "who they are"))),
+        card("Requests per second", top === noLoad ? "–" : count(requests), line(trend.requests, "requests per second")),
+        card("Latency (p99)", milliseconds(top === noLoad ? null : slowest), line(trend.p99, "milliseconds")),
+        card("Clients", count(status.sessions), make("a", { href: "#/clients" }, "list clients"))),
     ];
   },
 
@@ -151,7 +151,7 @@ const pages = {
         make("h1", {}, server.name),
         make("p", {}, server.state, server.drain ? "; " + server.drain : ""),
         table(["disk", { number: "used" }, { number: "capacity" }, "new data"], server.disks.map((disk) => [disk.id,
-          { number: bytes(disk.used) }, { number: bytes(disk.capacity) }, disk.takes_new_data ? "takes it" : disk.obstacle]), "no disk"),
+          { number: bytes(disk.used) }, { number: bytes(disk.capacity) }, disk.takes_new_data ? "accepted" : disk.obstacle]), "No disks."),
         make("p", {}, count(server.sets.length) + " replica sets, primary of " + count(server.primaries)),
         make("a", { href: "#/servers" }, "all servers"),
       ];
@@ -178,10 +178,10 @@ const pages = {
     }
     for (const master of status.masters) {
       place("", master.address, make("div", { class: "card" }, "master " + master.id + " ",
-        make("span", { class: master.up ? "good" : "bad" }, master.up ? "● " + (master.leader ? "leads" : "up") : "○ down")));
+        make("span", { class: master.up ? "good" : "bad" }, master.up ? "● " + (master.leader ? "leader" : "up") : "○ down")));
     }
     const sorted = [...hosts.values()].sort((one, other) => (one.rack + one.host).localeCompare(other.rack + other.host));
-    return [make("h1", {}, "Hosts and what runs there"), sorted.map((host) => make("section", { class: "host" },
+    return [make("h1", {}, "Hosts and servers"), sorted.map((host) => make("section", { class: "host" },
       make("header", {}, host.host, host.rack ? make("span", { class: "faint" }, " in rack " + host.rack) : null),
       make("div", { class: "cards" }, host.boxes)))];
   },
@@ -191,13 +191,13 @@ const pages = {
     const redundancy = health.redundancy || {};
     const tasks = plan.under_way.map((task) => make("div", { class: "card" }, "set " + task.set, progressBar(task.percent, "copied"), make("div", { class: "faint" }, task.text)));
     return [
-      make("h1", {}, "Copies that are made"),
+      make("h1", {}, "Replication in progress"),
       make("p", {}, redundancy.sets_lacking > 0
-        ? count(redundancy.sets_lacking) + " sets lack copies, " + bytes(redundancy.bytes_to_copy) + " to copy" + (redundancy.seconds === null ? "" : ", about " + count(redundancy.seconds) + " s")
-        : "Every set has all its copies."),
+        ? count(redundancy.sets_lacking) + " sets are under-replicated, " + bytes(redundancy.bytes_to_copy) + " to copy" + (redundancy.seconds === null ? "" : ", about " + count(redundancy.seconds) + " s")
+        : "Every set has all its replicas."),
       tasks.length > 0 ? make("div", { class: "cards" }, tasks) : make("p", { class: "faint" }, "Nothing is being copied."),
-      make("h2", {}, "The last plan of moves"),
-      plan.plan === null ? make("p", { class: "faint" }, "There never was one.") : make("div", { class: "card" }, "plan " + plan.plan + ": " + plan.state,
+      make("h2", {}, "Latest rebalance plan"),
+      plan.plan === null ? make("p", { class: "faint" }, "No plan has been applied.") : make("div", { class: "card" }, "plan " + plan.plan + ": " + plan.state,
         progressBar(percent(plan.done + plan.skipped, plan.moves), "done"), make("div", { class: "faint" }, count(plan.done) + " of " + count(plan.moves) + " moves done, " + count(plan.skipped) + " skipped")),
     ];
   },
@@ -205,20 +205,20 @@ const pages = {
   async clients() {
     const [clients, top] = await Promise.all([ask("clients"), askLoad()]);
     const load = new Map(top.clients.map((client) => [client.name, client]));
-    return [make("h1", {}, "Clients"), table(["client", "address", "key", "heard", { number: "requests/s" }, { number: "bytes/s" }, { number: "directories" }, { number: "locks" }, "problems"],
+    return [make("h1", {}, "Clients"), table(["client", "address", "key", "last seen", { number: "requests/s" }, { number: "bytes/s" }, { number: "directories" }, { number: "locks" }, "problems"],
       clients.map((client) => {
         const now = load.get(client.client);
         const problems = (client.unreachable ?? []).map((server) => "cannot reach " + server);
         if (client.lost_files > 0) problems.push("lost writes to " + count(client.lost_files) + " files");
         return [{ wide: client.client }, client.address ?? "–", client.key ?? "–", client.silent_seconds + " s ago", { number: now ? count(now.requests_per_second) : "0" },
           { number: now ? bytes(now.bytes_per_second) : "–" }, { number: count(client.directories) }, { number: count(client.locks) }, { wide: problems.join("; ") }];
-      }), "Nobody uses the cell now.")];
+      }), "No clients are connected.")];
   },
 
   async events() {
     const found = await ask("events");
-    return [make("h1", {}, "What happened in the last week"),
-      table(["when", "what"], found.events.reverse().map((event) => [time(event.time), { wide: event.text }]), "Nothing.")];
+    return [make("h1", {}, "Events of the last week"),
+      table(["time", "event"], found.events.reverse().map((event) => [time(event.time), { wide: event.text }]), "No events.")];
   },
 
   async files(path) {
@@ -232,28 +232,28 @@ const pages = {
     if (own.kind === "directory") {
       const listed = (await ask("list", path)).entries;
       const shown = listed.slice(0, 2000);
-      return [head, table(["name", { number: "size" }, "changed"], shown.map((entry) => [
+      return [head, table(["name", { number: "size" }, "modified"], shown.map((entry) => [
         { wide: link(entry.name + (entry.kind === "directory" ? "/" : ""), below(entry.name)) },
         { number: entry.kind === "file" ? bytes(entry.size) : entry.kind }, time(entry.modified)]), "The directory is empty."),
-        listed.length > shown.length ? make("p", { class: "faint" }, "These are the first ones of more.") : null];
+        listed.length > shown.length ? make("p", { class: "faint" }, "Only the first 2,000 entries are shown.") : null];
     }
     const explained = own.kind === "file" && own.chunks > 0 ? await ask("explain", path) : { sets: [] };
     return [head, make("div", { class: "cards" }, card("Size", bytes(own.size)),
-      card("Copies", own.fewest_copies === null ? "–" : own.fewest_copies + " of " + own.goal), card("Chunks", count(own.chunks))),
+      card("Replicas", own.fewest_copies === null ? "–" : own.fewest_copies + " of " + own.goal), card("Chunks", count(own.chunks))),
       explained.sets.map((set) => [make("h2", {}, "Set " + set.id),
-        table(["chunk server", "copy", "why here"], set.members.map((member) => [member.chunkserver + (member.primary ? " (primary)" : ""), member.state,
-          { wide: (set.here_because.find((reason) => reason.id === member.id) || {}).reason || "" }]), "no copy"),
-        make("p", { class: "faint" }, "under way: " + set.under_way)])];
+        table(["chunk server", "replica", "placement"], set.members.map((member) => [member.chunkserver + (member.primary ? " (primary)" : ""), member.state,
+          { wide: (set.here_because.find((reason) => reason.id === member.id) || {}).reason || "" }]), "No replicas."),
+        make("p", { class: "faint" }, "in progress: " + set.under_way)])];
   },
 };
 
-const failure = (text) => [make("h1", {}, "That did not work"), make("pre", { class: "bad" }, text)];
+const failure = (text) => [make("h1", {}, "The request failed"), make("pre", { class: "bad" }, text)];
 
 function lock() {
-  const field = make("input", { "aria-label": "key", autocomplete: "off" });
-  return [make("h1", {}, "Who may look?"),
-    make("p", {}, "Run ", make("code", {}, "martlet web"), " where the cell's key is, and open the address that it prints; or paste its last part here."),
-    field, make("p", {}, make("button", { click: () => { sessionStorage.setItem("key", field.value.replace(/^.*#/, "").trim()); show(); } }, "Look"))];
+  const field = make("input", { "aria-label": "token", autocomplete: "off" });
+  return [make("h1", {}, "Token required"),
+    make("p", {}, "Run ", make("code", {}, "martlet web"), " on a host that has the cell key. Open a URL that it prints, or paste the token at its end here."),
+    field, make("p", {}, make("button", { click: () => { sessionStorage.setItem("key", field.value.replace(/^.*#/, "").trim()); show(); } }, "Open"))];
 }
 
 async function show(isAgain = false) {
@@ -283,7 +283,7 @@ async function draw(mine, isAgain) {
       state.textContent = "";
       return main.replaceChildren(...lock());
     }
-    state.textContent = "no answer since then";
+    state.textContent = "no answer; the data is out of date";
     if (isAgain) return;
     content = failure(error.message);
   }
@@ -297,7 +297,7 @@ window.addEventListener("hashchange", () => {
   takeKey();
   show();
 });
-// Who looks at files or events wants to read them: only what changes by itself is asked again.
+// Files and events are not refreshed, so that they stay in place while somebody reads them.
 setInterval(() => {
   const isMoving = !/^#\/(files|events)/.test(location.hash) && main.querySelector("input") === null;
   if (!document.hidden && isMoving && open === 0) show(true);

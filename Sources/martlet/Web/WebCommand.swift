@@ -9,10 +9,10 @@ import Wire
 
 struct WebCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "web", abstract: "Print the addresses at which a browser shows the cell.",
+        commandName: "web", abstract: "Print the URLs of the cell's status page.",
         discussion: """
-            Every master has the page, which changes nothing. The last part of the address is the \
-            key to look: who has it sees names of files, and can't read or change them.
+            Every master serves the read-only status page. Each URL ends in a token. The token \
+            gives access to file names, but does not allow reading or changing files.
             """)
 
     @OptionGroup var cell: CellOptions

@@ -68,19 +68,24 @@ final class WebPages: Sendable {
         _ name: Substring, _ request: WebRequest, _ reply: @escaping @Sendable (WebReply) -> Void
     ) {
         guard isAllowed(request.authorization) else {
-            return reply(WebReply(status: 401, "open the address that `martlet web` prints"))
+            return reply(
+                WebReply(
+                    status: 401, "missing or invalid token: open a URL that `martlet web` prints"))
         }
         guard let query = WebQuery(rawValue: String(name)) else { return reply(.notFound) }
         var subject = ""
         if query.takesSubject {
             let text = request.target.dropFirst(request.path.count + 1).decoded
             guard let text, !text.isEmpty, !text.hasPrefix("-"), !text.contains("\0")
-            else { return reply(WebReply(status: 400, "a path or a name is missing")) }
+            else {
+                return reply(WebReply(status: 400, "the request needs a valid path or server name"))
+            }
             subject = text
         }
         guard open.add(1, ordering: .relaxed).oldValue < Self.bound else {
             open.subtract(1, ordering: .relaxed)
-            return reply(WebReply(status: 503, "too many look at this master just now"))
+            return reply(
+                WebReply(status: 503, "this master has too many pending queries; retry later"))
         }
         queue.add(
             Job(query: query, subject: subject) { answer in
@@ -98,7 +103,7 @@ final class WebPages: Sendable {
                 return WebReply(status: 502, "martlet: \(error.message)".printable + "\n")
             }
         }
-        return WebReply(status: 504, "this took too long, or is too much")
+        return WebReply(status: 504, "the query exceeded the time or size limit")
     }
 
     /// Compares in constant time.
