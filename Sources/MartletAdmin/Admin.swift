@@ -87,8 +87,8 @@ package struct Admin: Sendable {
         try ifSupported(what) { () throws(FileError) in try fileSystem.query(query, cancellation) }
     }
 
-    package func picture() throws(MartletError) -> CellPicture {
-        CellPicture(
+    package func overview() throws(MartletError) -> CellOverview {
+        CellOverview(
             status: try status(),
             sets: try request("map") { () throws(FileError) in try fileSystem.map(cancellation) },
             operations: try operations(), facts: try facts() ?? CellFacts(),
@@ -122,7 +122,7 @@ extension [ServerStatus] {
     package var names: String { map(\.name).joined(separator: ", ") }
 }
 
-/// Carries an operation out; a refusal ends the command and says why.
+/// Performs an operation. A refusal is an error that gives the reason.
 package func carryOut(
     _ operation: Operation, _ what: String, _ fileSystem: FileSystem
 ) throws(MartletError) {

@@ -20,7 +20,7 @@ package struct MetadataBackup {
 
     /// Returns the log slot that the dump contains.
     package func write(_ admin: Admin) throws(MartletError) -> Slot {
-        // Two later snapshots may replace the one that is being read.
+        // Two newer checkpoints may replace the one that is being read.
         for _ in 0..<4 {
             var mark: SnapshotMark?
             do throws(FileError) {
@@ -40,7 +40,7 @@ package struct MetadataBackup {
         )
     }
 
-    /// False if what came is not what it should be.
+    /// Returns false if a part does not match its checksum.
     private static func copy(
         _ mark: SnapshotMark, of admin: Admin, to output: DumpOutput
     ) throws(FileError) -> Bool {
@@ -97,7 +97,7 @@ package struct DumpReport: PlainReport {
     }
 }
 
-/// A file that appears when it is whole.
+/// An output file that appears atomically when it is complete.
 private final class DumpOutput {
     private let path: String
     private let temporary: String
@@ -115,7 +115,7 @@ private final class DumpOutput {
             throw MartletError(
                 .refusedAsUnsafe, "\(path) is not a regular file, so a dump cannot replace it")
         }
-        // A symbolic link stays one.
+        // Replace the target of a symbolic link, not the link.
         let path = LocalFile.absolute(path)
         self.path = path
         isReplacing = replacing
@@ -128,7 +128,7 @@ private final class DumpOutput {
         unlink(temporary)
     }
 
-    /// From the start, whatever there is.
+    /// Discards everything written so far.
     func begin() {
         if ftruncate(file, 0) != 0 || lseek(file, 0, SEEK_SET) != 0 { note(errno) }
     }
@@ -142,7 +142,7 @@ private final class DumpOutput {
     func finish() throws(MartletError) {
         if fsync(file) != 0 { note(errno) }
         guard code == 0 else { throw MartletError(errno: code, temporary) }
-        // A link fails where the file came up meanwhile.
+        // `link` fails if the file was created in the meantime.
         let isThere =
             isReplacing ? rename(temporary, path) == 0 : link(temporary, path) == 0
         guard isThere else { throw MartletError(errno: errno, path) }

@@ -66,7 +66,7 @@ package struct MetadataRestore {
             throw error
         }
         for place in places {
-            // Where a service keeps it, it is the service's, whoever made it.
+            // A directory below a service's state directory must belong to the service's user.
             try LocalFile.giveToOwner(ofFolderAbove: place.folder)
             guard rename(place.temporary, place.disk) == 0 else {
                 throw MartletError(errno: errno, place.disk)
@@ -75,7 +75,7 @@ package struct MetadataRestore {
         }
     }
 
-    /// A cell has one set of masters.
+    /// Fails if a master answers: a cell must not have two independent groups of masters.
     private static func checkNobodyAnswers(_ target: CellTarget) throws(MartletError) {
         let options = ClientOptions(label: "martlet meta load", deadline: .seconds(2))
         do throws(MartletError) {
@@ -106,7 +106,7 @@ package struct MetadataRestore {
             throw MartletError(.failed, "\(place.temporary): \(error)")
         }
     }
-    /// Takes away what a load that did not end has left.
+    /// Removes the remains of an interrupted restore.
     private static func clear(_ place: Place) throws(MartletError) {
         guard LocalFile.exists(place.temporary) else { return }
         try LocalFile.removeTree(Array(place.temporary.utf8))
@@ -123,17 +123,18 @@ package struct MetadataRestore {
         if let refusal { throw MartletError(.refusedAsUnsafe, "meta adopt: \(refusal)") }
         let end = Clock.now + limit
         while true {
-            let picture = try admin.picture()
-            let held = picture.sets.filter { $0.held != nil }
+            let overview = try admin.overview()
+            let held = overview.sets.filter { $0.held != nil }
             guard let first = held.first, let reason = first.held else {
-                return "\(picture.sets.count) replica sets were adopted\n"
+                return "\(overview.sets.count) replica sets were adopted\n"
                     + "next: martlet fsck lists the files whose data was deleted after the dump"
             }
             guard Clock.now < end else {
                 throw MartletError(
                     .partlyDone,
-                    "\(held.count) of \(picture.sets.count) sets are still offline; set "
-                        + "\(first.id): \(picture.text(reason)). They come online when their disks "
+                    "\(held.count) of \(overview.sets.count) sets are still offline; set "
+                        + "\(first.id): \(overview.text(reason)). They come online when their "
+                        + "disks "
                         + "report; if a disk is lost, run martlet meta adopt --without-missing"
                 )
             }

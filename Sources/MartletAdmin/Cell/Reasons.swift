@@ -1,13 +1,12 @@
-// Reasons in words, with the names of servers: the one place where they are made, for `explain`,
-// `health`, `fsck`, `rebalance` and all commands that wait.
+// The texts for the reasons why tasks wait and why disks are unsuitable, shared by all reports.
 
 import Base
 import Client
 import Placement
 import Wire
 
-extension CellPicture {
-    /// What a copy waits for.
+extension CellOverview {
+    /// Completes the phrase "waiting for …".
     func text(_ reason: WaitReason) -> String {
         switch reason {
         case .held(let reason): text(reason)
@@ -52,7 +51,7 @@ extension CellPicture {
         }
     }
 
-    /// Why a set of a loaded state does not go on.
+    /// Why a restored set is still offline.
     func text(_ reason: HoldReason) -> String {
         switch reason {
         case .notOrdered: "martlet meta adopt has not been run"
@@ -64,7 +63,7 @@ extension CellPicture {
         }
     }
 
-    /// What keeps a disk from being a member.
+    /// Why a disk is not a member of a set.
     func text(_ absence: Absence) -> String {
         switch absence {
         case .obstacle(let obstacle): obstacle.text
@@ -79,7 +78,7 @@ extension CellPicture {
         }
     }
 
-    /// What the first of these sets that waits is waiting for.
+    /// What the first waiting set is waiting for.
     func blocker(of sets: [SetStatus]) -> String? {
         sets.lazy.compactMap { $0.task?.waits }.first.map(text)
     }

@@ -1,17 +1,17 @@
-// How long it takes until every set has all its copies: what copies still wait for, and the bytes
-// that are to be copied, at the rate at which the leader sees copies grow.
+// Estimates the time until every set is fully replicated, from the remaining repair delay, the
+// bytes to copy, and the copy rate that the leader observes.
 
 import Base
 import MartletKit
 import Wire
 
 struct Redundancy {
-    /// Sets with too few copies.
+    /// The number of under-replicated sets.
     var lacking: UInt64
     var bytes: UInt64
-    /// Bytes a second, all copying together; 0: nothing is being copied.
+    /// The total copy rate in bytes per second; 0 if nothing is being copied.
     var rate: UInt64
-    /// For so many seconds copies wait for disks that may come back with what they have.
+    /// The seconds for which repairs still wait for missing disks to return.
     var wait: Int
 
     init(_ status: CellStatus, _ operations: CellOperations) {
@@ -21,14 +21,14 @@ struct Redundancy {
         wait = Int(operations.repairWait)
     }
 
-    /// About how long copying takes. A rate below 2 MiB a second is that of copies with next to
-    /// nothing in them, and says nothing of others: they are reckoned at 32.
+    /// Estimates the copy time. A rate below 2 MiB/s comes from nearly empty replicas and says
+    /// nothing about others, so 32 MiB/s is assumed then.
     static func seconds(toCopy bytes: UInt64, _ rate: UInt64) -> Int {
         let usual = rate < 2 << 20 ? 32 << 20 : rate
         return Int(bytes / usual) + (bytes % usual == 0 ? 0 : 1)
     }
 
-    /// About how many seconds it takes; nil: nobody knows.
+    /// The estimated seconds until full redundancy; nil if unknown.
     var seconds: Int? {
         if lacking == 0 { return 0 }
         return wait == 0 && rate == 0 ? nil : wait + Self.seconds(toCopy: bytes, rate)
@@ -55,7 +55,7 @@ struct Redundancy {
 }
 
 extension CellOperations {
-    /// A plan that somebody may have forgotten.
+    /// The line of `status` and `health` that mentions a paused plan.
     var pausedPlan: String? {
         guard let plan = rebalance, plan.state == .paused else { return nil }
         let left = plan.moves.count { $0.state == .waiting }

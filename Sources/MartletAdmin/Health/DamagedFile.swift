@@ -1,29 +1,28 @@
-// Damage that nothing has repaired, by file and offset: its inode is looked up by a walk through
-// the names of the cell, as far as `names` goes.
+// Unrepaired damage, by file and offset. Paths are found by a bounded walk of the tree.
 
 import Base
 import Client
 import MartletKit
 import Wire
 
-/// See the head of this file.
+/// One damaged block on one disk.
 struct DamagedFile {
-    /// Names that are looked at.
+    /// The maximum number of directory entries that the search for paths reads.
     private static let names = 1_000_000
 
     var place: DamagedPlace
     var disk: DiskID
     var server: String
-    /// The set that its chunk is in; nil: the map of the cell is older than the chunk.
+    /// The set of the chunk; nil if the chunk is newer than the overview.
     var set: SetID?
-    /// No member that is up can give the block: reading it is an error.
+    /// No running member has the block, so reading it fails.
     var isLost = false
-    /// Members that are down, and may have it.
+    /// The members that are down and may have the block.
     var absent: [DiskID] = []
-    /// Nil: it was not found, or has no name any more.
+    /// Nil if the file was not found or has been unlinked.
     var path: String?
 
-    /// The block, whichever server it was found on.
+    /// Identifies the block, regardless of the server that reported it.
     var text: String {
         let file = path ?? "inode \(place.chunk.inode)"
         return "\(file), \(Limits.block) bytes from \(place.offset)"
@@ -37,17 +36,17 @@ struct DamagedFile {
         ])
     }
 
-    /// What servers say is damaged now. What other copies repair is so for a moment only.
+    /// The damage that the servers report now. Repairable damage is listed only briefly.
     static func all(
-        _ picture: CellPicture, _ admin: Admin, withPaths: Bool = true
+        _ overview: CellOverview, _ admin: Admin, withPaths: Bool = true
     ) throws(MartletError) -> [DamagedFile] {
         var found: [DamagedFile] = []
-        for server in picture.servers {
+        for server in overview.servers {
             for disk in server.disks {
                 for place in disk.scrub.places {
                     let damage = DamagedFile(
-                        place: place, disk: disk.disk, server: picture.name(of: server))
-                    if let judged = try damage.judged(picture, admin) { found.append(judged) }
+                        place: place, disk: disk.disk, server: overview.name(of: server))
+                    if let judged = try damage.judged(overview, admin) { found.append(judged) }
                 }
             }
         }
@@ -71,7 +70,7 @@ struct DamagedFile {
                         }
                     }
                 } catch {
-                    // It may have been removed meanwhile.
+                    // The directory may have been removed in the meantime.
                     if error != .notFound && error != .stale { throw error }
                 }
             }
@@ -80,10 +79,10 @@ struct DamagedFile {
         return found
     }
 
-    /// With its set, and whether another copy has the block; nil: the file is gone, and its
-    /// damage goes with it.
+    /// Adds the set, and whether another replica has the block. Returns nil if the file no longer
+    /// exists.
     private func judged(
-        _ picture: CellPicture, _ admin: Admin
+        _ overview: CellOverview, _ admin: Admin
     ) throws(MartletError) -> DamagedFile? {
         let end = (UInt64(place.chunk.index) + 1) * UInt64(Limits.chunk)
         let chunks = try admin.request("health") { () throws(FileError) -> [LayoutChunk]? in
@@ -98,20 +97,20 @@ struct DamagedFile {
         guard let chunk = chunks?.first(where: { $0.chunk == place.chunk }) else { return nil }
         var judged = self
         judged.set = chunk.set
-        guard let set = picture.sets.first(where: { $0.id == chunk.set }) else { return judged }
+        guard let set = overview.sets.first(where: { $0.id == chunk.set }) else { return judged }
         let members = set.configuration.members
-        judged.absent = members.filter { picture.server(of: $0)?.isUp != true }
+        judged.absent = members.filter { overview.server(of: $0)?.isUp != true }
         judged.isLost = !members.contains { member in
             guard !judged.absent.contains(member) else { return false }
-            return picture.mayHave(place, member, of: set)
+            return overview.mayHave(place, member, of: set)
         }
         return judged
     }
 }
 
-extension CellPicture {
-    /// Whether a disk that is up may have a block that is damaged elsewhere: it has no damage in
-    /// the set, or said where all of its damage is, and that is in other places.
+extension CellOverview {
+    /// Whether a running disk may have a block that is damaged elsewhere: it has no damage in the
+    /// set, or it listed all of its damage and the block is not in the list.
     fileprivate func mayHave(_ place: DamagedPlace, _ disk: DiskID, of set: SetStatus) -> Bool {
         guard set.copies.first(where: { $0.disk == disk })?.hasRot == true else { return true }
         let scrub = server(of: disk)?.disks.first { $0.disk == disk }?.scrub

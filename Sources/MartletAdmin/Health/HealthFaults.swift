@@ -33,7 +33,7 @@ struct HealthFault {
     var text: String
 }
 
-extension CellPicture {
+extension CellOverview {
     /// The instances of a diagnostic finding; empty for other codes.
     func faults(_ code: HealthFinding.Code) -> [HealthFault] {
         switch code {

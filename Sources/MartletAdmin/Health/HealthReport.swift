@@ -14,7 +14,7 @@ package struct HealthReport: PlainReport {
         case warning, critical, unknown
     }
 
-    /// A finding in words.
+    /// A finding with its texts.
     private struct Line {
         var code: HealthFinding.Code
         var severity: HealthFinding.Severity
@@ -47,29 +47,29 @@ package struct HealthReport: PlainReport {
 
     /// Without `withPaths`, damaged files are named by inode, which avoids a walk of the tree.
     package init(_ admin: Admin, withPaths: Bool) throws(MartletError) {
-        let picture = try admin.picture()
-        let files = try DamagedFile.all(picture, admin, withPaths: withPaths)
+        let overview = try admin.overview()
+        let files = try DamagedFile.all(overview, admin, withPaths: withPaths)
         self.init(
-            picture, files, try DamagedByRestore(admin),
-            Self.shortMasters(picture.status, admin.target))
+            overview, files, try RestoreDamage(admin),
+            Self.shortMasters(overview.status, admin.target))
     }
 
     /// Judges a cell without damaged records.
-    package init(_ picture: CellPicture, restore: DamagedByRestore = DamagedByRestore()) {
-        self.init(picture, [], restore, [])
+    package init(_ overview: CellOverview, restore: RestoreDamage = RestoreDamage()) {
+        self.init(overview, [], restore, [])
     }
 
     private init(
-        _ picture: CellPicture, _ files: [DamagedFile], _ restore: DamagedByRestore,
+        _ overview: CellOverview, _ files: [DamagedFile], _ restore: RestoreDamage,
         _ shortMasters: [MasterID]
     ) {
-        let words = HealthWords(picture: picture, files: files, restore: restore)
-        var facts = picture.healthFacts
+        let words = HealthText(overview: overview, files: files, restore: restore)
+        var facts = overview.healthFacts
         facts.shortMasters = shortMasters
         let lost = files.filter(\.isLost)
         facts.lostBlocks = Set(lost.map(\.place)).count + restore.count
         facts.lostOn = Array(Set(lost.map(\.disk)))
-        let mutes = picture.facts.muted.filter { $0.until > picture.facts.time }
+        let mutes = overview.facts.muted.filter { $0.until > overview.facts.time }
         let findings = CellHealth.findings(facts)
         let affected: [HealthFinding.Code: [JSON]] = [
             .dataLost: lost.map(\.json) + restore.lost.map(\.json),
@@ -87,13 +87,14 @@ package struct HealthReport: PlainReport {
         level = isCritical ? .critical : lines.isEmpty ? .ok : .warning
         self.lines = lines
         muted = mutes.map(\.code)
-        redundancy = Redundancy(picture.status, picture.operations)
-        notes = [picture.operations.pausedPlan, picture.restingServers, restore.note].compactMap {
+        redundancy = Redundancy(overview.status, overview.operations)
+        notes = [overview.operations.pausedPlan, overview.maintenanceNote, restore.note].compactMap
+        {
             $0
         }
         notes += mutes.map { mute in
             let isFound = findings.contains { $0.code.rawValue == mute.code }
-            let left = Amounts.duration(UInt64((mute.until - picture.facts.time).wholeSeconds))
+            let left = Amounts.duration(UInt64((mute.until - overview.facts.time).wholeSeconds))
             return "muted         \(mute.code) for \(left) more"
                 + (isFound ? ": currently present" : ": currently absent")
         }
@@ -110,13 +111,13 @@ package struct HealthReport: PlainReport {
         lines = [
             Line(
                 code: .noQuorum, severity: .critical, cause: error.message,
-                next: "start the masters that do not answer: " + HealthWords.startCommand("master")
+                next: "start the masters that do not answer: " + HealthText.startCommand("master")
                     + "; if they are running, check the firewalls and routes",
                 subjects: [])
         ]
     }
 
-    /// Masters whose disk has no room for two more segments of their log: only they can say so.
+    /// The masters without space for two more log segments. Only each master knows its own space.
     private static func shortMasters(_ status: CellStatus, _ target: CellTarget) -> [MasterID] {
         let up = status.masters.filter(\.isUp)
         let free = inParallel(up, threads: up.count) { master in
@@ -153,7 +154,7 @@ package struct HealthReport: PlainReport {
         } + [Measure(.health, level == .unknown ? 1 : 0, MeasureLabel("code", "UNKNOWN"))]
     }
 
-    /// Codes as they are written on a command line.
+    /// Validates a health code from the command line.
     package static func code(_ text: String) throws(MartletError) -> String {
         let codes = HealthFinding.Code.allCases.map(\.rawValue)
         guard codes.contains(text) else {
@@ -165,8 +166,8 @@ package struct HealthReport: PlainReport {
     }
 }
 
-extension CellPicture {
-    /// What health is judged by.
+extension CellOverview {
+    /// The input of the health rules.
     var healthFacts: HealthFacts {
         let patience = HealthFacts.patience
         var facts = HealthFacts(
@@ -196,13 +197,14 @@ extension CellPicture {
         facts.justIdle = sets.filter {
             !$0.isServing && ($0.idle < patience || $0.chunks == 0 && hasAlternative)
         }.map(\.id)
-        facts.mastersInMaintenance = status.masters.filter { rest(of: $0) != nil }.map(\.id)
+        facts.mastersInMaintenance = status.masters.filter { maintenanceLeft(of: $0) != nil }.map(
+            \.id)
         facts.diagnosed = diagnostics.findings
-        let away = status.servers.filter { !$0.isUp && rest(of: $0) != nil }
+        let away = status.servers.filter { !$0.isUp && maintenanceLeft(of: $0) != nil }
         facts.resting = away.map(\.id)
-        let waits = away.compactMap { rest(of: $0) }
+        let waits = away.compactMap { maintenanceLeft(of: $0) }
         facts.restingSets = sets.filter { set in
-            // The leader waits with another copy until the maintenance is over.
+            // The leader delays the repair until the maintenance ends.
             guard case .absent(let seconds)? = set.task?.waits else { return false }
             return waits.contains { max($0, UInt64(seconds)) - min($0, UInt64(seconds)) <= 3 }
         }.map(\.id)

@@ -4,29 +4,29 @@ package import Base
 package import MartletKit
 import Wire
 
-/// Who of a set is left, when what its other members have is not waited for.
+/// The members that remain in a set if the data on its absent members is given up.
 package struct LossPlan {
     private let set: SetStatus
-    /// Ascending.
+    /// In ascending order.
     let members: [DiskID]
     let primary: DiskID
     /// Members that are down.
     let absent: [DiskID]
-    /// No member is there: this copy left the set in the epoch after that.
+    /// If no member is available: the last epoch of the stray replica that is used instead.
     let former: Epoch?
 
-    package init(set number: UInt64, _ picture: CellPicture) throws(MartletError) {
-        guard let set = picture.sets.first(where: { $0.id.rawValue == number }) else {
+    package init(set number: UInt64, _ overview: CellOverview) throws(MartletError) {
+        guard let set = overview.sets.first(where: { $0.id.rawValue == number }) else {
             throw MartletError(.notFound, "there is no set \(number) (martlet fsck)")
         }
-        try self.init(set, picture)
+        try self.init(set, overview)
     }
 
-    private init(_ set: SetStatus, _ picture: CellPicture) throws(MartletError) {
+    private init(_ set: SetStatus, _ overview: CellOverview) throws(MartletError) {
         self.set = set
         let configuration = set.configuration
         let usable = set.copies.filter { copy in
-            guard let server = picture.server(of: copy.disk), server.isUp else { return false }
+            guard let server = overview.server(of: copy.disk), server.isUp else { return false }
             return server.disks.contains { $0.disk == copy.disk && !$0.hasFailed }
         }
         var there = usable.filter { configuration.members.contains($0.disk) }
@@ -35,7 +35,8 @@ package struct LossPlan {
         if !isFormer, let sound = there.first(where: { !$0.hasRot }) {
             throw MartletError(
                 .refusedAsUnsafe,
-                "the replica of set \(set.id) on \(picture.name(of: sound.disk)) is intact, so the "
+                "the replica of set \(set.id) on \(overview.name(of: sound.disk)) is intact, so "
+                    + "the "
                     + "set recovers automatically (martlet explain \(set.id))"
             )
         }
@@ -58,12 +59,13 @@ package struct LossPlan {
         }
     }
 
-    /// What helps a set of which every copy that is there is damaged; nil for others.
-    static func advice(for set: SetStatus, _ picture: CellPicture) -> String? {
-        guard let plan = try? LossPlan(set, picture) else { return nil }
+    /// The remedy for a set without an intact available replica; nil for other sets.
+    static func advice(for set: SetStatus, _ overview: CellOverview) -> String? {
+        guard let plan = try? LossPlan(set, overview) else { return nil }
         if plan.former != nil {
             return
-                "a stray replica is on \(picture.name(of: plan.primary)): start the servers of the "
+                "a stray replica is on \(overview.name(of: plan.primary)): start the servers of "
+                + "the "
                 + "members or, if they are lost, run martlet set accept-loss \(set.id)"
         }
         return
@@ -76,9 +78,9 @@ package struct LossPlan {
         .acceptLoss(set.id, set.configuration.epoch, members: members, primary: primary)
     }
 
-    package func text(_ picture: CellPicture) -> String {
+    package func text(_ overview: CellOverview) -> String {
         func names(_ disks: [DiskID]) -> String {
-            disks.map { picture.name(of: $0) }.joined(separator: ", ")
+            disks.map { overview.name(of: $0) }.joined(separator: ", ")
         }
         var lines: [String]
         if let former {

@@ -8,7 +8,7 @@ package struct ScrubSummary: PlainReport {
     private let disks: [(ServerStatus, DiskReport)]
 
     package init(_ status: CellStatus) {
-        disks = CellPicture.sorted(status.servers).flatMap { server in
+        disks = CellOverview.sorted(status.servers).flatMap { server in
             server.disks.map { (server, $0) }
         }
     }
@@ -26,7 +26,7 @@ package struct ScrubSummary: PlainReport {
         return min(100, Double(progress.verified) * 100 / Double(max(1, disk.stored)))
     }
 
-    /// Everything was written or verified after this; nil: nobody knows when.
+    /// All data was written or verified after this time; nil if unknown.
     private var oldest: Timestamp? {
         let times = disks.map(\.1.scrub.progress.since)
         return times.contains(.zero) ? nil : times.min()

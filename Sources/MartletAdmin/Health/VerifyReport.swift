@@ -6,7 +6,7 @@ package import MartletKit
 import Wire
 
 package struct VerifyReport: Report {
-    /// A copy that is not as it should be.
+    /// A replica of a block that is damaged, unreadable or different.
     private struct Problem {
         var path: String
         var offset: UInt64
@@ -17,7 +17,7 @@ package struct VerifyReport: Report {
     }
 
     private let admin: Admin
-    private let picture: CellPicture
+    private let overview: CellOverview
     private var files: UInt64 = 0
     private var blocks: UInt64 = 0
     private var copies: UInt64 = 0
@@ -31,8 +31,8 @@ package struct VerifyReport: Report {
 
     package init(_ paths: [RemotePath], _ admin: Admin) throws(MartletError) {
         self.admin = admin
-        picture = try admin.picture()
-        let restore = try DamagedByRestore(admin, all: true)
+        overview = try admin.overview()
+        let restore = try RestoreDamage(admin, all: true)
         for loss in restore.lost { lost[loss.inode] = loss }
         if let progress = restore.progress { Warnings.report(progress) }
         for path in paths {
@@ -84,15 +84,15 @@ package struct VerifyReport: Report {
             try admin.fileSystem.verify(open) { block in
                 blocks += 1
                 copies += UInt64(block.copies.count)
-                if !block.areAlike { found += Self.problems(block, path, picture) }
+                if !block.areAlike { found += Self.problems(block, path, overview) }
             }
         }
         if !found.isEmpty { problems.append(found) }
     }
 
-    /// What is wrong with the copies of a block; where nothing but their content differs, that.
+    /// The problems of the replicas of one block.
     private static func problems(
-        _ block: BlockCopies, _ path: String, _ picture: CellPicture
+        _ block: BlockCopies, _ path: String, _ overview: CellOverview
     ) -> [Problem] {
         let sound = block.copies.filter { if case .sound = $0.content { true } else { false } }
         let differ = Set(sound.map(\.content)).count > 1
@@ -107,7 +107,7 @@ package struct VerifyReport: Report {
             }
             return Problem(
                 path: path, offset: block.offset, set: block.set,
-                disk: picture.name(of: copy.disk), what: what)
+                disk: overview.name(of: copy.disk), what: what)
         }
     }
 

@@ -47,13 +47,13 @@ package struct PlanFile {
         "digest \(digest(lines).bytes.hexadecimal)"
     }
 
-    /// The whole file.
+    /// The contents of the file.
     package var text: String {
         let lines = lines
         return (lines + [Self.lastLine(of: lines)]).joined(separator: "\n") + "\n"
     }
 
-    /// The plan's name in the cell: from its digest, so that it is the same for the same plan.
+    /// The plan's ID. It is derived from the digest, so equal plans have equal IDs.
     var id: UInt64 {
         let bytes = Self.digest(lines).bytes
         return max(1, bytes.prefix(8).reduce(0) { $0 << 8 | UInt64($1) })
@@ -63,7 +63,7 @@ package struct PlanFile {
     private static let bound = 1 << 20
     private static let kind = "plan (create one with martlet rebalance plan -o FILE)"
 
-    /// Refuses to replace what is there, as `meta dump` does, unless it is an older plan.
+    /// Fails if the path exists, unless it holds an earlier plan.
     package static func checkReplaceable(_ path: String, isForced: Bool) throws(MartletError) {
         guard !isForced, LocalFile.exists(path) else { return }
         let first = try? TextFile(reading: path, bound: bound).lines.first?.content
@@ -131,10 +131,10 @@ extension PlanFile: JSONConvertible {
 
     /// Plans the moves that even out the disks.
     package static func make(
-        _ picture: CellPicture, threshold: Double = usualThreshold, maxBytes: UInt64 = .max
+        _ overview: CellOverview, threshold: Double = usualThreshold, maxBytes: UInt64 = .max
     ) -> PlanFile {
         var planner = RebalancePlanner(
-            view: picture.view, sets: picture.movableSets, threshold: Int(threshold * 10_000),
+            view: overview.view, sets: overview.movableSets, threshold: Int(threshold * 10_000),
             maxBytes: maxBytes)
         let before = Self.percent(planner.scoreBefore)
         let entries = planner.run().map { planned in
@@ -144,15 +144,15 @@ extension PlanFile: JSONConvertible {
             }
             return PlanFile.Entry(
                 move: planned.move, score: Self.percent(planned.score),
-                reason: "\(picture.name(of: from)) is \(full[0]) % full, "
-                    + "\(picture.name(of: to)) \(full[1]) %")
+                reason: "\(overview.name(of: from)) is \(full[0]) % full, "
+                    + "\(overview.name(of: to)) \(full[1]) %")
         }
-        return PlanFile(cell: picture.status.cell, scoreBefore: before, entries: entries)
+        return PlanFile(cell: overview.status.cell, scoreBefore: before, entries: entries)
     }
     private static func percent(_ millionths: Int) -> Double { Double(millionths) / 10_000 }
 
-    /// For people.
-    package func table(_ picture: CellPicture?) -> String {
+    /// The moves as a table. Without an overview, disks are shown by ID.
+    package func table(_ overview: CellOverview?) -> String {
         guard !entries.isEmpty else {
             return "nothing to move: unevenness \(Amounts.decimal(scoreBefore, places: 2)) %"
         }
@@ -160,8 +160,8 @@ extension PlanFile: JSONConvertible {
         for entry in entries {
             let move = entry.move
             rows.append([
-                "\(move.set)", picture?.name(of: move.from) ?? "\(move.from)",
-                picture?.name(of: move.to) ?? "\(move.to)", Amounts.human(move.bytes),
+                "\(move.set)", overview?.name(of: move.from) ?? "\(move.from)",
+                overview?.name(of: move.to) ?? "\(move.to)", Amounts.human(move.bytes),
                 Amounts.decimal(entry.score, places: 2), entry.reason,
             ])
         }
@@ -177,10 +177,9 @@ extension PlanFile: JSONConvertible {
             Unevenness is the standard deviation of disk usage; SCORE is its value after each move.
             """
     }
-    /// What the time in a plan is reckoned with.
+    /// The copy rate, in bytes per second, that the time estimate assumes.
     private static var assumedRate: UInt64 { 64 << 20 }
 
-    /// For programs.
     package var json: JSON {
         let moves = entries.map { entry in
             JSON([

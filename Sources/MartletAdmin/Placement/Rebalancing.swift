@@ -16,12 +16,12 @@ package struct Rebalancing {
     /// Starts a plan. `name` identifies it in errors; a rate of 0 is unlimited.
     package init(
         starting plan: PlanFile, called name: String, bytesPerSecond: UInt64,
-        _ picture: CellPicture, _ admin: Admin
+        _ overview: CellOverview, _ admin: Admin
     ) throws(MartletError) {
-        guard picture.status.cell == plan.cell else {
+        guard overview.status.cell == plan.cell else {
             throw MartletError(
                 .refusedAsUnsafe,
-                "\(name) is a plan for cell \(plan.cell), but this is cell \(picture.status.cell)")
+                "\(name) is a plan for cell \(plan.cell), but this is cell \(overview.status.cell)")
         }
         self.admin = admin
         id = plan.id
@@ -31,7 +31,7 @@ package struct Rebalancing {
     }
 
     package mutating func progress() throws(MartletError) -> TaskProgress {
-        let now = try admin.picture()
+        let now = try admin.overview()
         guard let plan = now.operations.rebalance, plan.id == id else {
             throw MartletError(.failed, "the plan was replaced by another one")
         }
@@ -67,13 +67,13 @@ package struct Rebalancing {
 }
 
 package struct RebalanceReport: PlainReport {
-    private let picture: CellPicture
+    private let overview: CellOverview
 
-    package init(_ picture: CellPicture) { self.picture = picture }
+    package init(_ overview: CellOverview) { self.overview = overview }
 
     package var text: String {
-        let automatic = "\nautomatic balancing: " + picture.balancing
-        guard let plan = picture.operations.rebalance else {
+        let automatic = "\nautomatic balancing: " + overview.balancing
+        guard let plan = overview.operations.rebalance else {
             return "no plan has been applied" + automatic
         }
         return describe(plan) + (plan.state.isOpen ? "" : automatic)
@@ -82,18 +82,18 @@ package struct RebalanceReport: PlainReport {
     private func describe(_ plan: Rebalance) -> String {
         var rows = [["SET", "FROM", "TO", "BYTES", "STATE"]]
         for move in plan.moves where move.state == .waiting {
-            let task = picture.sets.first { $0.id == move.set }?.task
+            let task = overview.sets.first { $0.id == move.set }?.task
             let isFilling = task.map { $0.kind == .move && $0.waits == nil } ?? false
-            let reason = (task?.waits).map { " for " + picture.text($0) } ?? ""
+            let reason = (task?.waits).map { " for " + overview.text($0) } ?? ""
             let state = isFilling ? "copying, \(task?.percent ?? 0) %" : "waiting" + reason
             rows.append([
-                "\(move.set)", picture.name(of: move.from),
-                picture.name(of: isFilling ? task?.to ?? move.to : move.to),
+                "\(move.set)", overview.name(of: move.from),
+                overview.name(of: isFilling ? task?.to ?? move.to : move.to),
                 Amounts.human(move.bytes), state,
             ])
         }
         let rate = plan.bytesPerSecond
-        let abandoned = picture.abandonedMoves(of: plan)
+        let abandoned = overview.abandonedMoves(of: plan)
         let head =
             "plan \(plan.id): \(plan.state), \(plan.count(.done)) of \(plan.moves.count) moves "
             + "done, \(plan.count(.skipped) - abandoned) redirected or unnecessary, "
@@ -104,20 +104,22 @@ package struct RebalanceReport: PlainReport {
 
     package var json: JSON {
         // Every copy that is running or queued, whether or not a plan started it.
-        let tasks = picture.sets.compactMap { set in
+        let tasks = overview.sets.compactMap { set in
             set.task.map {
-                JSON(["set": set.id.rawValue, "percent": $0.percent, "text": picture.task(of: set)])
+                JSON([
+                    "set": set.id.rawValue, "percent": $0.percent, "text": overview.task(of: set),
+                ])
             }
         }
-        let activity = JSON(["under_way": tasks, "automatic": picture.balancing])
-        guard let plan = picture.operations.rebalance else {
+        let activity = JSON(["under_way": tasks, "automatic": overview.balancing])
+        guard let plan = overview.operations.rebalance else {
             return JSON(["schema": 1, "plan": JSON.null]) + activity
         }
         return JSON([
             "schema": 1, "plan": "\(plan.id)", "state": "\(plan.state)",
             "bytes_per_second": plan.bytesPerSecond, "moves": plan.moves.count,
             "done": plan.count(.done), "skipped": plan.count(.skipped),
-            "abandoned": picture.abandonedMoves(of: plan),
+            "abandoned": overview.abandonedMoves(of: plan),
         ]) + activity
     }
 }
@@ -126,8 +128,8 @@ extension Rebalance {
     fileprivate func count(_ state: ReplicaMove.State) -> Int { moves.count { $0.state == state } }
 }
 
-extension CellPicture {
-    /// Sets that are whole and that nothing else happens to may be moved.
+extension CellOverview {
+    /// The sets that a plan may move: serving, undamaged, and without a task.
     var movableSets: [MovableSet] {
         sets.filter { set in
             set.isServing && !set.isFrozen && set.task == nil && !set.copies.contains { $0.hasRot }

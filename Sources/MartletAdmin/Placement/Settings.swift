@@ -52,33 +52,33 @@ package enum SettingName: String, CaseIterable, Sendable {
 }
 
 package struct SettingsReport: PlainReport {
-    private let picture: CellPicture
+    private let overview: CellOverview
     /// Limits the text to the value of one setting.
     private let name: SettingName?
 
-    package init(_ picture: CellPicture, only name: SettingName? = nil) {
-        self.picture = picture
+    package init(_ overview: CellOverview, only name: SettingName? = nil) {
+        self.overview = overview
         self.name = name
     }
 
     /// Nil if the leader runs an older release, which does not report its policy.
     private var policy: CellPolicy? {
-        picture.diagnostics.policy.isSeeded ? picture.diagnostics.policy : nil
+        overview.diagnostics.policy.isSeeded ? overview.diagnostics.policy : nil
     }
     private var delay: UInt64 {
         let initial = policy?.initialRepairDelay ?? Limits.repairDelay
-        return UInt64(picture.facts.settings.repairDelay ?? initial.wholeSeconds)
+        return UInt64(overview.facts.settings.repairDelay ?? initial.wholeSeconds)
     }
     private var trashHours: UInt64? { policy.map { UInt64($0.trashTime.wholeSeconds / 3_600) } }
-    private var balance: UInt8 { picture.facts.settings.balance ?? Limits.balancePercent }
-    private var goal: UInt8 { picture.status.goal }
-    private var pending: Int { picture.sets.count { $0.configuration.members.count != Int(goal) } }
+    private var balance: UInt8 { overview.facts.settings.balance ?? Limits.balancePercent }
+    private var goal: UInt8 { overview.status.goal }
+    private var pending: Int { overview.sets.count { $0.configuration.members.count != Int(goal) } }
 
     package var text: String {
         let progress =
-            " (\(picture.sets.count - pending) of \(picture.sets.count) sets have reached it)"
+            " (\(overview.sets.count - pending) of \(overview.sets.count) sets have reached it)"
         let values: [(SettingName, String)] = [
-            (.journal, picture.operations.usesJournals ? "on" : "off"),
+            (.journal, overview.operations.usesJournals ? "on" : "off"),
             (.repairDelay, Amounts.duration(delay)),
             (.balance, balance == 0 ? "off" : "\(balance) %"),
             (.goal, "\(goal)" + (pending > 0 && name == nil ? progress : "")),
@@ -89,7 +89,7 @@ package struct SettingsReport: PlainReport {
 
     package var json: JSON {
         JSON([
-            "schema": 1, "journal": picture.operations.usesJournals, "repair_delay": delay,
+            "schema": 1, "journal": overview.operations.usesJournals, "repair_delay": delay,
             "balance": balance, "goal": goal, "sets_not_at_goal": pending,
             "trash_hours": trashHours,
         ])
@@ -114,7 +114,7 @@ package struct GoalChange {
     package init(following goal: UInt8, _ admin: Admin) throws(MartletError) {
         self.admin = admin
         self.goal = goal
-        let view = try admin.picture().view
+        let view = try admin.overview().view
         servers = Set(view.servers.filter { $0.isUp && !$0.isDraining }.map(\.id.unit)).count
         guard servers < goal else { return }
         Warnings.report(
@@ -123,16 +123,16 @@ package struct GoalChange {
     }
 
     package func progress() throws(MartletError) -> TaskProgress {
-        let picture = try admin.picture()
-        guard picture.status.goal == goal else {
-            throw MartletError(.failed, "the goal was changed to \(picture.status.goal)")
+        let overview = try admin.overview()
+        guard overview.status.goal == goal else {
+            throw MartletError(.failed, "the goal was changed to \(overview.status.goal)")
         }
         let wanted = min(servers, Int(goal))...Int(goal)
-        let pending = picture.sets.filter { !wanted.contains($0.configuration.members.count) }
+        let pending = overview.sets.filter { !wanted.contains($0.configuration.members.count) }
         return TaskProgress(
-            done: picture.sets.count - pending.count, mark: picture.copied,
-            total: picture.sets.count, unit: "sets", blocker: picture.blocker(of: pending),
+            done: overview.sets.count - pending.count, mark: overview.copied,
+            total: overview.sets.count, unit: "sets", blocker: overview.blocker(of: pending),
             left: TaskProgress.left(
-                bytes: picture.operations.repairBytes, picture.operations.copyRate))
+                bytes: overview.operations.repairBytes, overview.operations.copyRate))
     }
 }

@@ -11,12 +11,12 @@ package struct StrayCleanup {
 
     package init(starting admin: Admin) throws(MartletError) {
         self.admin = admin
-        total = Self.copies(try admin.picture()).count
+        total = Self.copies(try admin.overview()).count
         try admin.perform(.emptyTrash, "trash empty")
     }
 
     package func progress() throws(MartletError) -> TaskProgress {
-        let left = Self.copies(try admin.picture())
+        let left = Self.copies(try admin.overview())
         return TaskProgress(
             done: total - min(total, left.count), mark: left.reduce(0) { $0 + $1.stored },
             total: total, unit: "replicas",
@@ -25,12 +25,13 @@ package struct StrayCleanup {
             left: nil)
     }
 
-    /// Former copies with content on servers that are up; others are emptied when they come back.
-    private static func copies(_ picture: CellPicture) -> [CopyStatus] {
-        picture.sets.flatMap { set in
+    /// The non-empty stray replicas on running servers. Others are deleted when their server
+    /// returns.
+    private static func copies(_ overview: CellOverview) -> [CopyStatus] {
+        overview.sets.flatMap { set in
             set.copies.filter { copy in
                 !set.configuration.members.contains(copy.disk) && copy.disk != set.task?.to
-                    && copy.stored > 0 && picture.server(of: copy.disk)?.isUp == true
+                    && copy.stored > 0 && overview.server(of: copy.disk)?.isUp == true
             }
         }
     }

@@ -17,42 +17,42 @@ package struct ExplainReport: Report {
         }
     }
     private enum Content {
-        case file(FilePlaces, [SetExplanation])
+        case file(FileLocations, [SetExplanation])
         case set(SetExplanation)
         case servers([ServerExplanation])
     }
 
-    /// Sets of a file that are explained one by one.
+    /// The maximum number of sets that are explained for one file.
     private static let setsPerFile = 8
 
     private let content: Content
 
     package init(_ subject: Subject, _ admin: Admin) throws(MartletError) {
-        let picture = try admin.picture()
+        let overview = try admin.overview()
         switch subject {
-        case .path(let path): self.init(try FilePlaces(path, admin, picture))
-        case .name(let name): try self.init(name, picture)
+        case .path(let path): self.init(try FileLocations(path, admin, overview))
+        case .name(let name): try self.init(name, overview)
         }
     }
 
-    private init(_ file: FilePlaces) {
-        let sets = file.sets.prefix(Self.setsPerFile).map { SetExplanation($0.set, file.picture) }
+    private init(_ file: FileLocations) {
+        let sets = file.sets.prefix(Self.setsPerFile).map { SetExplanation($0.set, file.overview) }
         content = .file(file, sets)
     }
 
-    package init(_ name: String, _ picture: CellPicture) throws(MartletError) {
+    package init(_ name: String, _ overview: CellOverview) throws(MartletError) {
         if let number = UInt64(name) {
-            if let set = picture.sets.first(where: { $0.id.rawValue == number }) {
-                content = .set(SetExplanation(set, picture))
+            if let set = overview.sets.first(where: { $0.id.rawValue == number }) {
+                content = .set(SetExplanation(set, overview))
                 return
             }
-            guard picture.status.servers.contains(where: { "\($0.id)" == name }) else {
+            guard overview.status.servers.contains(where: { "\($0.id)" == name }) else {
                 throw MartletError(
                     .notFound, "there is no set \(name) (martlet explain SERVER lists sets)")
             }
         }
         content = .servers(
-            try picture.servers(named: [name]).map { ServerExplanation($0, picture) })
+            try overview.servers(named: [name]).map { ServerExplanation($0, overview) })
     }
 
     package func text(_ show: NameStyle) -> String {
@@ -65,7 +65,7 @@ package struct ExplainReport: Report {
                 text += "\n  no chunks: it is stored as metadata on a majority of the masters"
             }
             for (set, chunks) in zip(sets, file.sets.map(\.chunks)) {
-                text += "\n\nchunks \(FilePlaces.ranges(chunks)): " + set.text
+                text += "\n\nchunks \(FileLocations.ranges(chunks)): " + set.text
             }
             if file.sets.count > sets.count {
                 text +=
@@ -86,17 +86,17 @@ package struct ExplainReport: Report {
     }
 }
 
-/// Why a set is where it is.
+/// The reasons for the placement of one replica set.
 private struct SetExplanation {
     let set: SetStatus
-    let picture: CellPicture
+    let overview: CellOverview
     private let places: PlaceExplanation
 
-    init(_ set: SetStatus, _ picture: CellPicture) {
+    init(_ set: SetStatus, _ overview: CellOverview) {
         self.set = set
-        self.picture = picture
+        self.overview = overview
         places = PlaceExplanation(
-            members: set.configuration.members, goal: Int(picture.status.goal), in: picture.view)
+            members: set.configuration.members, goal: Int(overview.status.goal), in: overview.view)
     }
 
     private func reason(_ member: MemberPlace) -> String {
@@ -105,9 +105,9 @@ private struct SetExplanation {
             case (.otherRack, _): "no other replica in this rack"
             case (.otherHost, _): "no other replica on this host"
             case (.otherServer, let near?):
-                "a different server on the same host as \(picture.name(of: near))"
+                "a different server on the same host as \(overview.name(of: near))"
             case (.otherDisk, let near?):
-                "a different disk of the same server as \(picture.name(of: near))"
+                "a different disk of the same server as \(overview.name(of: near))"
             default: nil
             }
         let use = "\(member.usedPercent) % used"
@@ -115,15 +115,15 @@ private struct SetExplanation {
         return [far, use, now].compactMap { $0 }.joined(separator: ", ")
     }
 
-    /// Why there is no other copy, or what is done about it.
+    /// The task that is in progress for the set, or why there is none.
     private var doing: String {
-        if let task = picture.task(of: set) {
-            guard set.task?.waits?.isBlocked != true, picture.stall(of: set) == nil,
-                let seconds = picture.seconds(of: set)
+        if let task = overview.task(of: set) {
+            guard set.task?.waits?.isBlocked != true, overview.stall(of: set) == nil,
+                let seconds = overview.seconds(of: set)
             else { return task }
             return task + ", about \(seconds) s without other copies running"
         }
-        let goal = Int(picture.status.goal)
+        let goal = Int(overview.status.goal)
         let members = set.configuration.members.count
         if members < goal { return "the leader is about to start a repair" }
         if members > goal {
@@ -136,25 +136,25 @@ private struct SetExplanation {
 
     var text: String {
         let configuration = set.configuration
-        var rows = [CellPicture.memberHead + ["WHY HERE"]]
-        for row in picture.memberRows(set) {
+        var rows = [CellOverview.memberHead + ["WHY HERE"]]
+        for row in overview.memberRows(set) {
             let member = places.members.first { "\($0.disk)" == row[2] }
             rows.append(row + [member.map(reason) ?? "-"])
         }
         var lines = [
             "set \(set.id), epoch \(configuration.epoch): \(configuration.members.count) of "
-                + "\(picture.status.goal) replicas; \(picture.service(of: set))",
+                + "\(overview.status.goal) replicas; \(overview.service(of: set))",
             "  \(set.chunks) chunks, \(Amounts.human(set.stored)) stored per replica", "",
             table(rows), "",
         ]
         if !places.others.isEmpty {
             lines.append("not on:")
             lines += places.others.map {
-                "  \(picture.name(of: $0.disk)): \(picture.text($0.absence))"
+                "  \(overview.name(of: $0.disk)): \(overview.text($0.absence))"
             }
         }
         lines.append("in progress: " + doing)
-        if let advice = LossPlan.advice(for: set, picture) { lines.append(advice) }
+        if let advice = LossPlan.advice(for: set, overview) { lines.append(advice) }
         return lines.joined(separator: "\n")
     }
 
@@ -162,7 +162,7 @@ private struct SetExplanation {
         let reasons = places.members.map { member in
             JSON([
                 "id": "\(member.disk)",
-                "chunkserver": picture.name(of: member.disk),
+                "chunkserver": overview.name(of: member.disk),
                 "reason": reason(member),
                 "used_percent": member.usedPercent,
             ])
@@ -170,11 +170,11 @@ private struct SetExplanation {
         let others = places.others.map { other in
             JSON([
                 "id": "\(other.disk)",
-                "chunkserver": picture.name(of: other.disk),
-                "reason": picture.text(other.absence),
+                "chunkserver": overview.name(of: other.disk),
+                "reason": overview.text(other.absence),
             ])
         }
-        return picture.json(set)
+        return overview.json(set)
             + JSON([
                 "here_because": reasons, "not_on": others,
                 "under_way": doing,
@@ -182,54 +182,54 @@ private struct SetExplanation {
     }
 }
 
-/// What a chunk server, or one disk of several, has and waits for.
+/// The state and the pending tasks of a chunk server, or of one of its disks.
 private struct ServerExplanation {
     let server: ServerStatus
-    let picture: CellPicture
+    let overview: CellOverview
     private let sets: [SetStatus]
     private let obstacles: [(disk: DiskReport, obstacle: String?)]
 
-    init(_ server: ServerStatus, _ picture: CellPicture) {
+    init(_ server: ServerStatus, _ overview: CellOverview) {
         self.server = server
-        self.picture = picture
-        sets = picture.sets(on: server)
-        let view = picture.view
+        self.overview = overview
+        sets = overview.sets(on: server)
+        let view = overview.view
         let isolation = view.isIsolated(server.id) ? "has no link to another chunk server" : nil
         obstacles = server.disks.map { ($0, view.obstacle($0.disk)?.text ?? isolation) }
     }
 
     private var primaries: Int {
-        sets.count { picture.server(of: $0.configuration.primary)?.id == server.id }
+        sets.count { overview.server(of: $0.configuration.primary)?.id == server.id }
     }
-    /// Sets with a copy here, or one that comes here, for which something is under way.
+    /// The sets that have a task and a present or future replica on this server.
     private var waiting: [SetStatus] {
-        picture.sets.filter { set in
+        overview.sets.filter { set in
             guard let task = set.task else { return false }
             let here = set.configuration.members + [task.to].compactMap { $0 }
-            return here.contains { picture.server(of: $0)?.id == server.id }
+            return here.contains { overview.server(of: $0)?.id == server.id }
         }
     }
     private var draining: [SetStatus] { sets.filter { $0.task?.kind == .drain } }
 
-    /// How far a drain is and what stops it; nil: the server is not drained.
+    /// The progress of the drain and what blocks it; nil if the server is not being drained.
     private var drain: String? {
-        guard picture.isDraining(server) else { return nil }
+        guard overview.isDraining(server) else { return nil }
         guard !sets.isEmpty else {
             return "drained: no replicas are left; run martlet chunkserver remove "
-                + picture.handle(of: server)
+                + overview.handle(of: server)
         }
         let bytes = sets.reduce(0) { $0 + $1.stored }
-        let left = Redundancy.seconds(toCopy: bytes, picture.operations.copyRate)
+        let left = Redundancy.seconds(toCopy: bytes, overview.operations.copyRate)
         let blocked = draining.compactMap { $0.task?.waits }.filter(\.isBlocked)
         var text = "draining: \(sets.count) sets are left, \(Amounts.human(bytes)) to copy"
         text += ", about \(left) s"
         if let first = blocked.first {
-            text += "; \(blocked.count) of them are waiting for \(picture.text(first))"
+            text += "; \(blocked.count) of them are waiting for \(overview.text(first))"
         }
         return text
     }
 
-    private var isUnreachable: Bool { picture.repair.unreachable.contains(server.id) }
+    private var isUnreachable: Bool { overview.repair.unreachable.contains(server.id) }
 
     private var state: String {
         if server.isRefused {
@@ -239,11 +239,11 @@ private struct ServerExplanation {
         }
         if isUnreachable { return "up, but no other chunk server can reach its address" }
         if server.isUp { return "up" }
-        let unit = picture.servers.filter { $0.id.unit == server.id.unit && $0.isUp }
+        let unit = overview.servers.filter { $0.id.unit == server.id.unit && $0.isUp }
         if server.disks.contains(where: \.hasFailed) || !unit.isEmpty {
             return "down: its disk has failed or was removed"
         }
-        return "down: " + CellPicture.silence(of: server)
+        return "down: " + CellOverview.silence(of: server)
     }
 
     var text: String {
@@ -258,14 +258,14 @@ private struct ServerExplanation {
                 "  disk \(disk.disk): \(Amounts.human(disk.used)) of "
                     + "\(Amounts.human(disk.capacity)) used, \(data)")
         }
-        lines += picture.brokenLinks(of: server).map { "  " + $0 }
-        let trash = picture.trash(on: server)
+        lines += overview.brokenLinks(of: server).map { "  " + $0 }
+        let trash = overview.strayBytes(on: server)
         if trash > 0 {
             lines.append(
                 "  \(Amounts.human(trash)) in stray replicas; martlet trash empty deletes them")
         }
         for disk in server.lost {
-            let sets = picture.copies(on: [disk])
+            let sets = overview.copies(on: [disk])
             lines.append(
                 "  disk \(disk): missing; it is forgotten when it has left its last set (\(sets) "
                     + "remain)"
@@ -274,7 +274,7 @@ private struct ServerExplanation {
         if let drain { lines.append("  " + drain) }
         if !waiting.isEmpty {
             lines.append("  in progress:")
-            lines += waiting.prefix(16).map { "    set \($0.id): \(picture.task(of: $0) ?? "")" }
+            lines += waiting.prefix(16).map { "    set \($0.id): \(overview.task(of: $0) ?? "")" }
             if waiting.count > 16 { lines.append("    and \(waiting.count - 16) more sets") }
         }
         return lines.joined(separator: "\n")
@@ -289,15 +289,15 @@ private struct ServerExplanation {
                 "obstacle": obstacle,
             ])
         }
-        let tasks = waiting.map { picture.json($0) }
+        let tasks = waiting.map { overview.json($0) }
         return JSON([
             "id": "\(server.id)", "name": server.name,
             "rack": server.rack, "address": server.address.network,
             "up": server.isUp, "state": state, "disks": disks,
-            "trash": picture.trash(on: server),
+            "trash": overview.strayBytes(on: server),
             "lost_disks": server.lost.map { "\($0)" },
             "sets": sets.map { $0.id.rawValue },
-            "broken_links": picture.brokenLinks(of: server),
+            "broken_links": overview.brokenLinks(of: server),
             "primaries": primaries,
             "drain": drain, "under_way": tasks,
         ])

@@ -8,7 +8,7 @@ import Wire
 package struct SessionReport: Report {
     private struct Row {
         var client: ClientView
-        /// Nil if the leader is of an older release.
+        /// Nil if the leader runs an older release.
         var detail: ClientDetail?
         var unreachable: [String]
 
@@ -52,12 +52,12 @@ package struct SessionReport: Report {
             $1
         }
         let needsNames = details.values.contains { !$0.unreachable.isEmpty }
-        let picture = needsNames ? try admin.picture() : nil
+        let overview = needsNames ? try admin.overview() : nil
         rows = clients.map { client in
             let detail = details[client.session]
             return Row(
                 client: client, detail: detail,
-                unreachable: detail?.unreachable.compactMap { picture?.name(of: $0) } ?? [])
+                unreachable: detail?.unreachable.compactMap { overview?.name(of: $0) } ?? [])
         }
     }
 

@@ -6,20 +6,20 @@ package import MartletKit
 import Wire
 
 package struct StatusReport: PlainReport {
-    private let picture: CellPicture
+    private let overview: CellOverview
     /// Masters that the cell removed but that are still running.
     private let removed: [String]
 
-    private var status: CellStatus { picture.status }
-    private var redundancy: Redundancy { Redundancy(status, picture.operations) }
+    private var status: CellStatus { overview.status }
+    private var redundancy: Redundancy { Redundancy(status, overview.operations) }
 
     package init(_ admin: Admin) throws(MartletError) {
-        let picture = try admin.picture()
-        self.init(picture, removed: MasterAnswers.removed(admin.target, picture.status).map(\.name))
+        let overview = try admin.overview()
+        self.init(overview, removed: MasterProbe.removed(admin.target, overview.status).map(\.name))
     }
 
-    package init(_ picture: CellPicture, removed: [String] = []) {
-        self.picture = picture
+    package init(_ overview: CellOverview, removed: [String] = []) {
+        self.overview = overview
         self.removed = removed
     }
 
@@ -47,21 +47,21 @@ package struct StatusReport: PlainReport {
         var servers = [
             ["CHUNK SERVER", "ADDRESS", "STATE", "USED", "CAPACITY", "STORED", "TRASH"]
         ]
-        for server in CellPicture.sorted(status.servers) {
+        for server in CellOverview.sorted(status.servers) {
             let failed = server.disks.contains(where: \.hasFailed)
-            // Of one that is down since before this master led, nobody knows.
+            // The usage is unknown if the server has been down since before this leader's election.
             let used = server.disks.reduce(0) { $0 + $1.used }
             servers.append([
-                picture.name(of: server), server.address.network,
+                overview.name(of: server), server.address.network,
                 !server.isUp ? "down" : failed ? "disk failed" : "up",
                 used == 0 && !server.isUp ? "-" : Amounts.human(used),
                 Amounts.human(server.disks.reduce(0) { $0 + $1.capacity }),
                 Amounts.human(server.disks.reduce(0) { $0 + $1.stored }),
-                Amounts.human(picture.trash(on: server)),
+                Amounts.human(overview.strayBytes(on: server)),
             ])
         }
         let ratio = self.ratio.map { Amounts.decimal($0, places: 2) } ?? "-"
-        var notes = [picture.operations.pausedPlan, picture.restingServers].compactMap { $0 }
+        var notes = [overview.operations.pausedPlan, overview.maintenanceNote].compactMap { $0 }
         notes += removed.map {
             "\($0) was removed from the cell but is still running: stop it, and remove it from the "
                 + "list of masters"
@@ -78,9 +78,9 @@ package struct StatusReport: PlainReport {
             redundancy    \(redundancy.text)
             content       \(status.files) files, \(status.directories) directories, \
             \(Amounts.human(status.fileBytes))
-            data          \(Amounts.human(picture.content)) compressed, ratio \(ratio); on disks \
+            data          \(Amounts.human(overview.content)) compressed, ratio \(ratio); on disks \
             \(Amounts.human(total(\.stored))) for all replicas, including \
-            \(Amounts.human(picture.trash)) of stray replicas
+            \(Amounts.human(overview.strayBytes)) of stray replicas
             scrub         \(total(\.scrub.damaged)) damaged records, \
             \(total(\.scrub.disputed)) blocks whose replicas differ
             clients       \(status.sessions) sessions\(notes.map { "\n" + $0 }.joined())
@@ -104,7 +104,7 @@ package struct StatusReport: PlainReport {
             "round": status.round, "chosen": status.chosen.rawValue,
             "applied": status.applied.rawValue, "masters": masters,
             "removed_masters": removed,
-            "chunkservers": picture.servers.map { Self.json($0, picture.trash(on: $0)) },
+            "chunkservers": overview.servers.map { Self.json($0, overview.strayBytes(on: $0)) },
             "sets": JSON([
                 "total": sets.total, "healthy": sets.healthy,
                 "waiting": sets.waiting,
@@ -117,7 +117,7 @@ package struct StatusReport: PlainReport {
             "used": total(\.used),
             "logical": total(\.logical),
             "stored": total(\.stored),
-            "content_stored": picture.content, "trash": picture.trash,
+            "content_stored": overview.content, "trash": overview.strayBytes,
             "damaged": total(\.scrub.damaged),
             "disputed": total(\.scrub.disputed),
             "ratio": ratio,

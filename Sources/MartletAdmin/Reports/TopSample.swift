@@ -1,17 +1,17 @@
-// What `martlet top` shows: how much servers, operations and clients did between two looks.
+// The samples of `martlet top`: the load by server, operation and client.
 
 import Base
 import Client
 package import MartletKit
 import Wire
 
-/// What all servers said at a moment.
-struct TopLook {
+/// The metrics of all servers at one moment.
+struct LoadReading {
     let at = Clock.now
     let status: CellStatus
     let operations: CellOperations
     let clients: [ClientView]
-    /// Of each master, then of each chunk server; nil: it does not answer.
+    /// The metrics of each master, then of each chunk server; nil if it does not answer.
     let measures: [[Measure]?]
 
     init(_ admin: Admin, _ reader: MeasureReader) throws(MartletError) {
@@ -29,13 +29,13 @@ struct TopLook {
 }
 
 extension Distribution {
-    /// Milliseconds within which so many of 100 were done; nil: there was nothing.
+    /// A latency percentile in milliseconds; nil if there were no requests.
     func latency(_ percent: UInt64 = 99) -> Double? {
         time(ofPercent: percent).map { $0.seconds * 1_000 }
     }
 }
 
-/// What was done between two looks, in a second.
+/// The rates between two readings, per second.
 package struct TopSample: JSONConvertible {
     struct Row {
         var name: String
@@ -51,9 +51,9 @@ package struct TopSample: JSONConvertible {
     private(set) var servers: [Row] = []
     private(set) var requests: [Row] = []
     private(set) var clients: [Row] = []
-    let look: TopLook
+    let reading: LoadReading
 
-    /// Of a server that started anew meanwhile everything counts.
+    /// The change in one server's metrics. After a restart, the new values count in full.
     private struct Change {
         let old: [Measure]
         let new: [Measure]
@@ -65,7 +65,7 @@ package struct TopSample: JSONConvertible {
         private func before(_ measure: Measure) -> Measure? {
             old.first { $0.name == measure.name && $0.labels == measure.labels }
         }
-        /// By the value of a label.
+        /// The distributions of a metric, keyed by the value of a label.
         func times(_ name: MeasureName, by label: String = "") -> [(String, Distribution)] {
             new.filter { $0.name == name.rawValue }.compactMap { measure in
                 guard let times = Distribution(measure.values) else { return nil }
@@ -84,8 +84,8 @@ package struct TopSample: JSONConvertible {
         }
     }
 
-    init(from old: TopLook, to new: TopLook) {
-        look = new
+    init(from old: LoadReading, to new: LoadReading) {
+        reading = new
         let seconds = max(0.001, (new.at - old.at).seconds)
         var byOperation: [String: Row] = [:]
         var byClient: [String: Row] = [:]
@@ -158,8 +158,8 @@ package struct TopSample: JSONConvertible {
         return JSON([
             "schema": 1, "servers": servers, "operations": operations,
             "clients": list(clients) { JSON(["bytes_per_second": number($0.received)]) },
-            "repair_bytes": look.operations.repairBytes,
-            "copied_per_second": look.operations.copyRate,
+            "repair_bytes": reading.operations.repairBytes,
+            "copied_per_second": reading.operations.copyRate,
         ])
     }
 }
@@ -168,12 +168,12 @@ package struct TopSample: JSONConvertible {
 package final class TopSampler {
     private let admin: Admin
     private let reader: MeasureReader
-    private var last: TopLook
+    private var last: LoadReading
 
     package init(_ admin: Admin) throws(MartletError) {
         let reader = MeasureReader(of: admin.target)
         do throws(MartletError) {
-            last = try TopLook(admin, reader)
+            last = try LoadReading(admin, reader)
         } catch {
             reader.close()
             throw error
@@ -185,7 +185,7 @@ package final class TopSampler {
     package func close() { reader.close() }
 
     package func next() throws(MartletError) -> TopSample {
-        let now = try TopLook(admin, reader)
+        let now = try LoadReading(admin, reader)
         defer { last = now }
         return TopSample(from: last, to: now)
     }

@@ -37,7 +37,7 @@ package enum TopTable {
             value.map { Amounts.decimal($0, places: $0 < 10 ? 1 : 0) + " ms" } ?? "-"
         }
         func bytes(_ value: Double) -> String { Amounts.human(UInt64(max(0, value))) }
-        let (status, operations) = (sample.look.status, sample.look.operations)
+        let (status, operations) = (sample.reading.status, sample.reading.operations)
         let all = sample.servers.reduce(into: Distribution()) { $0.add($1.times) }
         var lines = [
             "\(status.masters.count(where: \.isUp)) of \(status.masters.count) masters, "
@@ -52,7 +52,7 @@ package enum TopTable {
                         + "\(Amounts.human(operations.copyRate))/s"),
             "",
         ]
-        /// As many rows as the screen has room for.
+        /// Appends a table, cut to `room` rows.
         func add(_ head: [String], _ rows: [[String]], _ room: Int) {
             let shown = rows.prefix(rows.count <= room ? room : room - 1)
             let more = rows.count > shown.count ? ["… \(rows.count - shown.count) more"] : []

@@ -5,44 +5,44 @@ package import MartletKit
 import Wire
 
 package struct ChunkServerReport: PlainReport {
-    private let picture: CellPicture
+    private let overview: CellOverview
 
-    package init(_ picture: CellPicture) { self.picture = picture }
+    package init(_ overview: CellOverview) { self.overview = overview }
 
     private func state(_ server: ServerStatus) -> String {
-        let isDraining = picture.isDraining(server)
+        let isDraining = overview.isDraining(server)
         if server.isRefused { return "refused" }
         if !server.isUp { return isDraining ? "down, draining" : "down" }
         if server.disks.contains(where: \.hasFailed) { return "disk failed" }
         guard isDraining else { return "up" }
-        return picture.sets(on: server).isEmpty ? "drained" : "draining"
+        return overview.sets(on: server).isEmpty ? "drained" : "draining"
     }
 
     private func remarks(_ server: ServerStatus) -> String {
-        (picture.repair.unreachable.contains(server.id) ? ", unreachable" : "")
-            + (picture.rest(of: server) == nil ? "" : ", maintenance")
+        (overview.repair.unreachable.contains(server.id) ? ", unreachable" : "")
+            + (overview.maintenanceLeft(of: server) == nil ? "" : ", maintenance")
     }
 
     package var text: String {
         var rows = [
             ["CHUNK SERVER", "ID", "RACK", "STATE", "SETS", "USED", "CAPACITY", "USE", "TRASH"]
         ]
-        for server in picture.servers {
+        for server in overview.servers {
             let used = server.disks.reduce(0) { $0 + $1.used }
             let capacity = server.disks.reduce(0) { $0 + $1.capacity }
             let percent = capacity == 0 ? 0 : Double(used) * 100 / Double(capacity)
             rows.append([
                 server.name, "\(server.id)", server.rack.isEmpty ? "-" : server.rack,
                 state(server) + remarks(server),
-                "\(picture.sets(on: server).count)",
+                "\(overview.sets(on: server).count)",
                 Amounts.human(used), Amounts.human(capacity),
                 Amounts.decimal(percent, places: 1) + " %",
-                Amounts.human(picture.trash(on: server)),
+                Amounts.human(overview.strayBytes(on: server)),
             ])
             for disk in server.lost {
                 rows.append([
                     server.name, "disk \(disk)", "-", "lost",
-                    "\(picture.copies(on: [disk]))", "-", "-", "-", "-",
+                    "\(overview.copies(on: [disk]))", "-", "-", "-", "-",
                 ])
             }
         }
@@ -50,21 +50,21 @@ package struct ChunkServerReport: PlainReport {
     }
 
     package var json: JSON {
-        let servers = picture.servers.map { server in
+        let servers = overview.servers.map { server in
             JSON([
                 "id": "\(server.id)", "name": server.name,
                 "rack": server.rack, "state": state(server),
-                "up": server.isUp, "draining": picture.isDraining(server),
-                "sets": picture.sets(on: server).count,
+                "up": server.isUp, "draining": overview.isDraining(server),
+                "sets": overview.sets(on: server).count,
                 "used": server.disks.reduce(0) { $0 + $1.used },
                 "capacity": server.disks.reduce(0) { $0 + $1.capacity },
-                "trash": picture.trash(on: server),
-                "maintenance_seconds_left": picture.rest(of: server),
-                "unreachable": picture.repair.unreachable.contains(server.id),
+                "trash": overview.strayBytes(on: server),
+                "maintenance_seconds_left": overview.maintenanceLeft(of: server),
+                "unreachable": overview.repair.unreachable.contains(server.id),
                 "lost_disks": server.lost.map { disk in
                     JSON([
                         "id": "\(disk)",
-                        "sets": picture.copies(on: [disk]),
+                        "sets": overview.copies(on: [disk]),
                     ])
                 },
             ])
@@ -82,15 +82,15 @@ package struct Drain {
     package var names: String { servers.names }
 
     package init(starting names: [String], _ admin: Admin) throws(MartletError) {
-        let picture = try admin.picture()
+        let overview = try admin.overview()
         self.admin = admin
-        servers = try picture.servers(named: names)
-        total = servers.reduce(0) { $0 + picture.sets(on: $1).count }
+        servers = try overview.servers(named: names)
+        total = servers.reduce(0) { $0 + overview.sets(on: $1).count }
         try admin.perform(on: servers) { .drain($0, isDraining: true) }
     }
 
     package func progress() throws(MartletError) -> TaskProgress {
-        let now = try admin.picture()
+        let now = try admin.overview()
         if let undone = servers.first(where: { !now.isDraining($0) }) {
             throw MartletError(.failed, "the drain of \(undone.name) was cancelled")
         }

@@ -9,27 +9,29 @@ package enum Maintenance {
     package static func start(
         _ names: [String], seconds: UInt32, isForced: Bool, _ admin: Admin
     ) throws(MartletError) -> (names: String, isSafe: Bool) {
-        let stop = try StopReport(admin) { (picture) throws(MartletError) in
-            let wanted = try MaintenanceTargets(names, in: picture).servers
+        let stop = try StopReport(admin) { (overview) throws(MartletError) in
+            let wanted = try MaintenanceTargets(names, in: overview).servers
             // Servers that are already in maintenance may be down at the same time.
-            return picture.servers.filter { wanted.contains($0) || picture.rest(of: $0) != nil }
+            return overview.servers.filter {
+                wanted.contains($0) || overview.maintenanceLeft(of: $0) != nil
+            }
         }
-        var targets = try MaintenanceTargets(names, in: stop.picture)
-        let problem = stop.problem ?? targets.quorumProblem(in: stop.picture)
+        var targets = try MaintenanceTargets(names, in: stop.overview)
+        let problem = stop.problem ?? targets.quorumProblem(in: stop.overview)
         if let problem, !isForced { throw MartletError(.refusedAsUnsafe, problem) }
-        targets.restrict(toFormat: stop.picture.facts.format)
+        targets.restrict(toFormat: stop.overview.facts.format)
         try admin.perform(targets.operation(seconds: seconds), targets.names)
         return (targets.names, problem == nil)
     }
 
     /// Ends the maintenance of the named servers, or of all. Returns their names, or nil for none.
     package static func end(_ names: [String], _ admin: Admin) throws(MartletError) -> String? {
-        let picture = try admin.picture()
+        let overview = try admin.overview()
         var targets =
             names.isEmpty
-            ? MaintenanceTargets(current: picture) : try MaintenanceTargets(names, in: picture)
+            ? MaintenanceTargets(current: overview) : try MaintenanceTargets(names, in: overview)
         guard !targets.isEmpty else { return nil }
-        targets.restrict(toFormat: picture.facts.format)
+        targets.restrict(toFormat: overview.facts.format)
         try admin.perform(targets.operation(seconds: 0), targets.names)
         return targets.names
     }
@@ -39,8 +41,8 @@ package struct MaintenanceReport: PlainReport {
     private let servers: [MaintenanceRow]
     private let masters: [MaintenanceRow]
 
-    package init(_ picture: CellPicture) {
-        (servers, masters) = (picture.serverMaintenance, picture.masterMaintenance)
+    package init(_ overview: CellOverview) {
+        (servers, masters) = (overview.serverMaintenance, overview.masterMaintenance)
     }
 
     package var text: String {
@@ -73,11 +75,11 @@ private struct MaintenanceRow {
     }
 }
 
-extension CellPicture {
+extension CellOverview {
 
     fileprivate var serverMaintenance: [MaintenanceRow] {
         servers.compactMap { server in
-            rest(of: server).map {
+            maintenanceLeft(of: server).map {
                 MaintenanceRow(
                     id: "\(server.id)", name: server.name, shownName: name(of: server),
                     isUp: server.isUp, secondsLeft: $0)
@@ -86,7 +88,7 @@ extension CellPicture {
     }
     fileprivate var masterMaintenance: [MaintenanceRow] {
         status.masters.compactMap { master in
-            rest(of: master).map {
+            maintenanceLeft(of: master).map {
                 MaintenanceRow(
                     id: "\(master.id)", name: master.name, shownName: master.name,
                     isUp: master.isUp, secondsLeft: $0)
@@ -94,7 +96,7 @@ extension CellPicture {
         }
     }
     /// The line of `status` and `health` that lists everything in maintenance.
-    var restingServers: String? {
+    var maintenanceNote: String? {
         let names = (serverMaintenance + masterMaintenance).map {
             "\($0.shownName) for \(Amounts.duration($0.secondsLeft)) more"
         }

@@ -9,32 +9,32 @@ struct MaintenanceTargets {
     private(set) var masters: [MasterStatus] = []
 
     /// Each argument is a host, `master-N`, or the name or id of a chunk server.
-    init(_ arguments: [String], in picture: CellPicture) throws(MartletError) {
+    init(_ arguments: [String], in overview: CellOverview) throws(MartletError) {
         for argument in arguments {
             let host = Self.normalized(argument)
-            var found = picture.servers.filter {
+            var found = overview.servers.filter {
                 Self.host(of: $0.address.network) == host || Self.host(of: $0.name) == host
             }
             // A chunk server may have the host's name and announce its numeric address.
             let aliases = found.flatMap {
                 [Self.host(of: $0.address.network), Self.host(of: $0.name)]
             }
-            let named = picture.status.masters.filter { master in
+            let named = overview.status.masters.filter { master in
                 argument == master.name
                     || Self.host(of: master.address.network).map {
                         $0 == host || aliases.contains($0)
                     } == true
             }
-            if found.isEmpty, named.isEmpty { found = try picture.servers(named: [argument]) }
+            if found.isEmpty, named.isEmpty { found = try overview.servers(named: [argument]) }
             servers += found.filter { !servers.contains($0) }
             masters += named.filter { !masters.contains($0) }
         }
     }
 
     /// Everything that is in maintenance now.
-    init(current picture: CellPicture) {
-        servers = picture.servers.filter { picture.rest(of: $0) != nil }
-        masters = picture.status.masters.filter { picture.rest(of: $0) != nil }
+    init(current overview: CellOverview) {
+        servers = overview.servers.filter { overview.maintenanceLeft(of: $0) != nil }
+        masters = overview.status.masters.filter { overview.maintenanceLeft(of: $0) != nil }
     }
 
     var isEmpty: Bool { servers.isEmpty && masters.isEmpty }
@@ -56,10 +56,11 @@ struct MaintenanceTargets {
     }
 
     /// Why the masters would lose their quorum without the targets; nil if they keep it.
-    func quorumProblem(in picture: CellPicture) -> String? {
-        let voters = picture.status.masters.filter(\.isVoter)
+    func quorumProblem(in overview: CellOverview) -> String? {
+        let voters = overview.status.masters.filter(\.isVoter)
         let left = voters.count { voter in
-            voter.isUp && !voter.hasRot && !voter.isStranger && picture.rest(of: voter) == nil
+            voter.isUp && !voter.hasRot && !voter.isStranger
+                && overview.maintenanceLeft(of: voter) == nil
                 && !masters.contains { $0.id == voter.id }
         }
         let needed = voters.count / 2 + 1

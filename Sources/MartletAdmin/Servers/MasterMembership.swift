@@ -23,7 +23,7 @@ package struct MasterMembership {
     private func master(_ id: MasterID) throws(MartletError) -> MasterStatus? {
         try status().masters.first { $0.id == id }
     }
-    /// Fails where there is no such master.
+    /// Fails unless the master is a member.
     package func check(_ id: MasterID) throws(MartletError) {
         guard try master(id) != nil else {
             throw MartletError(
@@ -68,7 +68,7 @@ package struct MasterMembership {
         throws(MartletError)
     {
         if let refusal = try order(.add(id, address, replacing: old)),
-            // An order whose answer got lost was sent twice.
+            // A retried request is refused, although the first attempt succeeded.
             try master(id)?.address.network != address.network
         {
             throw fail(refusal)
@@ -99,14 +99,14 @@ package struct MasterMembership {
     /// Removes a master and waits until it has no vote.
     package func remove(_ id: MasterID) throws(MartletError) {
         try check(id)
-        // An order whose answer got lost was sent twice: then it is gone already.
+        // A retried request finds the master already removed.
         if let refusal = try order(.remove(id)), refusal.cause != .unknownMaster {
             throw fail(refusal)
         }
         while try master(id) != nil { try pause("master \(id) was not removed in time") }
     }
 
-    /// Lets another lead; who does.
+    /// Transfers the leadership and returns the new leader.
     package func transfer(_ id: MasterID?) throws(MartletError) -> MasterID {
         let before = try status().masters.first(where: \.isLeader)?.id
         if let id { try check(id) }

@@ -47,7 +47,7 @@ package struct MasterReport: PlainReport {
 }
 
 extension MasterStatus {
-    /// In one word.
+    /// The value of the STATE column.
     var state: String {
         if isLeader { return "leader" }
         if !isUp { return "down" }
@@ -55,7 +55,7 @@ extension MasterStatus {
         if isStranger { return "other disk" }
         return isVoter ? "up" : "joins"
     }
-    /// Slots that it lacks.
+    /// The number of chosen log entries that the master has not applied.
     func lag(behind chosen: Slot) -> UInt64 {
         chosen > self.chosen ? chosen.rawValue - self.chosen.rawValue : 0
     }

@@ -7,30 +7,30 @@ import Placement
 package import Wire
 
 package struct StopReport: JSONConvertible {
-    let picture: CellPicture
+    let overview: CellOverview
     package let servers: [ServerStatus]
     /// The sets whose reads or writes would block.
     private let problems: [StopProblem]
 
-    package init(_ picture: CellPicture, stopping servers: [ServerStatus]) {
-        self.picture = picture
+    package init(_ overview: CellOverview, stopping servers: [ServerStatus]) {
+        self.overview = overview
         self.servers = servers
         problems = StopCheck.problems(
             stopping: Set(servers.flatMap(\.disks).map(\.disk)),
-            sets: picture.sets.map(\.configuration), isSound: picture.isSound)
+            sets: overview.sets.map(\.configuration), isSound: overview.isSound)
     }
 
     /// Retries for two seconds, because a new leader has not yet heard from every server.
     package init(
-        _ admin: Admin, stopping servers: (CellPicture) throws(MartletError) -> [ServerStatus]
+        _ admin: Admin, stopping servers: (CellOverview) throws(MartletError) -> [ServerStatus]
     ) throws(MartletError) {
         let end = Clock.now + .seconds(2)
-        var picture = try admin.picture()
-        var report = StopReport(picture, stopping: try servers(picture))
+        var overview = try admin.overview()
+        var report = StopReport(overview, stopping: try servers(overview))
         while !report.problems.isEmpty, Clock.now < end {
             usleep(200_000)
-            picture = try admin.picture()
-            report = StopReport(picture, stopping: try servers(picture))
+            overview = try admin.overview()
+            report = StopReport(overview, stopping: try servers(overview))
         }
         self = report
     }
@@ -52,8 +52,8 @@ package struct StopReport: JSONConvertible {
     }
 }
 
-extension CellPicture {
-    /// Up, in the present epoch, without damage.
+extension CellOverview {
+    /// Whether a replica is up, at the current epoch, and undamaged.
     fileprivate func isSound(_ set: SetID, _ disk: DiskID) -> Bool {
         guard server(of: disk)?.isUp == true, let state = sets.first(where: { $0.id == set }),
             let copy = state.copies.first(where: { $0.disk == disk })

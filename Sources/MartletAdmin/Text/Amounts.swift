@@ -1,4 +1,4 @@
-// Sizes, rates and times as people read and write them.
+// Parsing and formatting of sizes, rates and times.
 
 package import Base
 import Glibc
@@ -8,7 +8,8 @@ package enum Amounts {
     /// Reads `4096`, `16MiB`, `1.5G` (binary) or `16MB` (decimal); nil for anything else.
     package static func bytes(_ text: String) -> Int? { try? ByteSize(text).bytes }
 
-    /// Reads the value of an option; what is no size, or too small, says why and what to type.
+    /// Parses the value of a size option. The error for an invalid or too small size names the
+    /// option.
     package static func size(
         _ text: String, of option: String, atLeast least: Int = 0
     ) throws(MartletError) -> Int {
@@ -41,7 +42,7 @@ package enum Amounts {
         return unit == "B" ? "\(bytes) B" : "\(decimal(value, places: 1)) \(unit)"
     }
 
-    /// A number with so many decimal places, rounded.
+    /// Rounds a number to `places` decimal places.
     package static func decimal(_ value: Double, places: Int) -> String {
         let factor = (0..<places).reduce(1.0) { product, _ in product * 10 }
         let scaled = Int64((value * factor).rounded())
@@ -75,7 +76,7 @@ package enum Amounts {
         return parts.isEmpty ? "0 s" : parts.map { "\($0.0) \($0.1)" }.joined(separator: " ")
     }
 
-    /// `2026-11-27 14:02:11`, as the clocks here show it.
+    /// Local time: `2026-11-27 14:02:11`.
     package static func local(_ time: Timestamp) -> String {
         var seconds = time_t(time.nanoseconds / 1_000_000_000)
         var parts = tm()

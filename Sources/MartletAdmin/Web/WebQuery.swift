@@ -77,12 +77,14 @@ package struct WebBackend: Sendable {
         switch query {
         case .health: return try HealthReport(admin, withPaths: true)
         case .status: return try StatusReport(admin)
-        case .rebalance: return RebalanceReport(try admin.picture())
+        case .rebalance: return RebalanceReport(try admin.overview())
         case .clients: return try SessionReport(admin)
         case .events: return try EventReport(admin, seconds: 7 * 86_400)
         case .list: return try DirectoryListing(try RemotePath(subject), limit: listingLimit, admin)
         case .info:
-            return InfoReport([try FilePlaces(try RemotePath(subject), admin, try admin.picture())])
+            return InfoReport([
+                try FileLocations(try RemotePath(subject), admin, try admin.overview())
+            ])
         case .explain: return try ExplainReport(try ExplainReport.Subject(subject), admin)
         case .top:
             let sampler = try TopSampler(admin)

@@ -15,7 +15,7 @@ struct ChunkServerList: ParsableCommand {
     var json = false
 
     mutating func run() throws {
-        try cell.show("chunkserver list", asJSON: json) { ChunkServerReport(try $0.picture()) }
+        try cell.show("chunkserver list", asJSON: json) { ChunkServerReport(try $0.overview()) }
     }
 
 }
@@ -56,8 +56,8 @@ struct ChunkServerUndrain: ParsableCommand {
     mutating func run() throws {
         let admin = try cell.admin("chunkserver undrain")
         defer { admin.close() }
-        let picture = try admin.picture()
-        try admin.perform(on: try picture.servers(named: servers)) {
+        let overview = try admin.overview()
+        try admin.perform(on: try overview.servers(named: servers)) {
             .drain($0, isDraining: false)
         }
     }
@@ -84,16 +84,16 @@ struct ChunkServerRemove: ParsableCommand {
         try folder?.lock()
         let admin = try cell.admin("chunkserver remove")
         defer { admin.close() }
-        let picture = try admin.picture()
-        // What was removed before, and is in cell.json still.
-        let leftOver = Self.members(of: folder, without: picture).map(\.name)
-        let wanted = try picture.servers(named: servers.filter { !leftOver.contains($0) })
+        let overview = try admin.overview()
+        // Servers that were removed earlier but are still listed in cell.json.
+        let leftOver = Self.members(of: folder, without: overview).map(\.name)
+        let wanted = try overview.servers(named: servers.filter { !leftOver.contains($0) })
         if !wanted.isEmpty {
             try admin.perform(on: wanted, isForced: force) { .removeServer($0) }
             print("removed: \(wanted.names)")
         }
         guard let folder else { return }
-        let now = try admin.picture()
+        let now = try admin.overview()
         let gone = Set(wanted.map(\.id.unit))
         for member in Self.members(of: folder, without: now) {
             let isGone = folder.server(in: member).map { gone.contains($0.unit) } ?? false
@@ -105,11 +105,11 @@ struct ChunkServerRemove: ParsableCommand {
         }
     }
 
-    /// Members of a cell's folder that the masters do not know, though they ran.
+    /// The members of a local cell that have run but that the masters no longer know.
     private static func members(
-        of folder: CellFolder?, without picture: CellPicture
+        of folder: CellFolder?, without overview: CellOverview
     ) -> [Member] {
-        let known = Set(picture.servers.map(\.id.unit))
+        let known = Set(overview.servers.map(\.id.unit))
         let members = (try? folder?.description())?.chunkServers ?? []
         return members.filter { member in
             folder?.server(in: member).map { !known.contains($0.unit) } ?? false
@@ -132,8 +132,8 @@ struct ChunkServerCanStop: ParsableCommand {
     mutating func run() throws {
         let admin = try cell.admin("chunkserver can-stop")
         defer { admin.close() }
-        let report = try StopReport(admin) { (picture) throws(MartletError) in
-            try picture.servers(named: servers)
+        let report = try StopReport(admin) { (overview) throws(MartletError) in
+            try overview.servers(named: servers)
         }
         if json { print(report.json.encoded(indented: true)) }
         if let problem = report.problem { throw MartletError(.refusedAsUnsafe, "no: " + problem) }

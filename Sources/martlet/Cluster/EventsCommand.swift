@@ -1,4 +1,4 @@
-// `martlet events`: what happened in the cell, as the masters' log has it.
+// `martlet events`.
 
 import ArgumentParser
 import Base

@@ -1,5 +1,4 @@
-// `martlet explain PATH|SET|SERVER`: where things are, why there and not elsewhere, and what they
-// wait for. It changes nothing.
+// `martlet explain PATH|SET|SERVER`.
 
 import ArgumentParser
 import MartletAdmin

@@ -1,4 +1,4 @@
-// `martlet fsck`: what the masters say of the copies of all sets against what chunk servers have.
+// `martlet fsck`.
 
 import ArgumentParser
 import Glibc

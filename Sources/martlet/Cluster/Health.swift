@@ -1,5 +1,4 @@
-// `martlet health`: what an operator should know, with codes that do not change, the cause, and the
-// command to run next. Ends as monitoring plugins do.
+// `martlet health [mute|unmute]`. The exit codes are those of monitoring plugins.
 
 import ArgumentParser
 import Base

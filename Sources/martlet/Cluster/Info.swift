@@ -1,4 +1,4 @@
-// `martlet info PATH`: what an object is and where its bytes are.
+// `martlet info PATH`.
 
 import ArgumentParser
 import MartletAdmin
@@ -19,10 +19,10 @@ struct Info: ParsableCommand {
         let paths = try paths.map { (text) throws(MartletError) in try RemotePath(text) }
         let admin = try cell.admin("info")
         defer { admin.close() }
-        let picture = try admin.picture()
-        var files: [FilePlaces] = []
+        let overview = try admin.overview()
+        var files: [FileLocations] = []
         for path in paths {
-            let file = try FilePlaces(path, admin, picture)
+            let file = try FileLocations(path, admin, overview)
             if !json { print((files.isEmpty ? "" : "\n") + file.text(\.shown)) }
             files.append(file)
         }

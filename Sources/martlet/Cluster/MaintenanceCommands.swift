@@ -75,6 +75,6 @@ struct MaintenanceStatus: ParsableCommand {
     var json = false
 
     mutating func run() throws {
-        try cell.show("maintenance status", asJSON: json) { MaintenanceReport(try $0.picture()) }
+        try cell.show("maintenance status", asJSON: json) { MaintenanceReport(try $0.overview()) }
     }
 }

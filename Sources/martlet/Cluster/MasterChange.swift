@@ -1,5 +1,4 @@
-// Carries out a change of the masters and waits for it; where the cell is a folder made by `up`,
-// its processes and cell.json follow.
+// Changes the masters of a cell. In a local cell, also updates the processes and cell.json.
 
 import Base
 import Client
@@ -38,7 +37,7 @@ struct MasterChange {
         return !status.masters.contains { $0.id == id }
     }
 
-    /// Adds a master and waits for its vote, unless it is not to.
+    /// Adds a master. Unless detached, waits until it votes.
     func add(
         _ new: String?, replacing old: MasterID?, _ wait: WaitOptions
     ) throws(MartletError) -> MasterID {
@@ -105,7 +104,7 @@ struct MasterChange {
             + max(
                 description.masters.map(\.id).max() ?? 0,
                 Int(try masters.status().masters.map(\.id.rawValue).max() ?? 0))
-        // The folder of one that was removed is not used again, nor its id.
+        // The directory and the ID of a removed master are not reused.
         while LocalFile.exists(folder.folder(of: "master-\(id)")) { id += 1 }
         let member = Member(
             id: id, name: "master-\(id)", address: ports.next(), hasJoined: true)
@@ -123,7 +122,7 @@ struct MasterChange {
         }
     }
 
-    /// Ends the process of a master that is none any more, and drops it from cell.json.
+    /// Stops the process of a removed master, and drops it from cell.json.
     func forget(_ id: MasterID) throws(MartletError) {
         guard let folder else { return }
         var description = try folder.description()

@@ -1,7 +1,7 @@
-// `martlet master list|add|remove|replace|transfer`: who the masters are (M17).
+// `martlet master list|add|remove|replace|transfer` (M17).
 //
-// Invariant: a new master counts only when the leader took the order; where that is refused, what
-// was started for it here is gone again.
+// Invariant: a new master is recorded only after the leader has accepted it. If the leader refuses,
+// the process that was started for it is stopped.
 
 import ArgumentParser
 import Base
@@ -23,7 +23,7 @@ struct MasterList: ParsableCommand {
 
 }
 
-/// Where a new master runs; the same words for `add` and `replace`.
+/// The help that `add` and `replace` share.
 private let newcomer: ArgumentHelp = """
     ID=HOST:PORT of a running master that was started with --join on an empty directory. In a cell \
     created by `martlet up`, omit it to start a new master on this host.

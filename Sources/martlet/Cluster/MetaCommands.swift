@@ -1,5 +1,4 @@
-// `martlet meta dump|verify|load|adopt`: the masters' state as a file, and a cell from it
-// (docs/decisions/0014).
+// `martlet meta dump|verify|load|adopt`: metadata backup and restore (docs/decisions/0014).
 
 import ArgumentParser
 import Base

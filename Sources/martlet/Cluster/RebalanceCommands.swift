@@ -45,9 +45,9 @@ struct RebalancePlan: ParsableCommand {
         }
         let admin = try cell.admin("rebalance plan")
         defer { admin.close() }
-        let picture = try admin.picture()
-        let plan = PlanFile.make(picture, threshold: threshold, maxBytes: bound ?? .max)
-        print(json ? plan.json.encoded(indented: true) : plan.table(picture))
+        let overview = try admin.overview()
+        let plan = PlanFile.make(overview, threshold: threshold, maxBytes: bound ?? .max)
+        print(json ? plan.json.encoded(indented: true) : plan.table(overview))
         if let output {
             try LocalFile.write(Array(plan.text.utf8), to: output)
             write(
@@ -99,12 +99,12 @@ struct RebalanceApply: ParsableCommand {
         if let written, written.isEmpty { return print("the plan has no moves") }
         let admin = try cell.admin("rebalance apply")
         defer { admin.close() }
-        let picture = try admin.picture()
-        let plan = written ?? PlanFile.make(picture)
-        if file == nil { print(plan.table(picture)) }
+        let overview = try admin.overview()
+        let plan = written ?? PlanFile.make(overview)
+        if file == nil { print(plan.table(overview)) }
         guard !plan.isEmpty else { return }
         var run = try Rebalancing(
-            starting: plan, called: file ?? "the plan", bytesPerSecond: rate ?? 0, picture, admin)
+            starting: plan, called: file ?? "the plan", bytesPerSecond: rate ?? 0, overview, admin)
         let command = "martlet rebalance status"
         guard !wait.detach else { return print("started: \(command) shows the progress") }
         try Waiting.until(wait, "rebalance apply", shownBy: command) { () throws(MartletError) in
@@ -126,7 +126,7 @@ struct RebalanceStatus: ParsableCommand {
     var json = false
 
     mutating func run() throws {
-        try cell.show("rebalance status", asJSON: json) { RebalanceReport(try $0.picture()) }
+        try cell.show("rebalance status", asJSON: json) { RebalanceReport(try $0.overview()) }
     }
 
 }

@@ -43,7 +43,7 @@ struct ScrubPause: ParsableCommand {
     }
 }
 
-/// Orders it of every server that is named, or of all.
+/// Starts or pauses the scrub on the named servers, or on all.
 private func orderScrub(
     _ servers: [String], isPaused: Bool, _ what: String, _ cell: CellOptions
 ) throws {
@@ -52,8 +52,8 @@ private func orderScrub(
     guard !servers.isEmpty else {
         return try admin.perform(.scrub(nil, isPaused: isPaused), what)
     }
-    let picture = try admin.picture()
-    let wanted = try picture.servers(named: servers)
+    let overview = try admin.overview()
+    let wanted = try overview.servers(named: servers)
     try admin.perform(
         .together(wanted.map { .scrub($0.id, isPaused: isPaused) }, isForced: false), what)
 }

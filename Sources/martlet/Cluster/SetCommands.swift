@@ -1,5 +1,4 @@
-// `martlet set accept-loss`: the operator's word that what is damaged on all that is left of a set
-// is lost (decision 0020).
+// `martlet set accept-loss` (decision 0020).
 
 import ArgumentParser
 import MartletAdmin
@@ -33,9 +32,9 @@ struct SetAcceptLoss: ParsableCommand {
     mutating func run() throws {
         let admin = try cell.admin("set accept-loss")
         defer { admin.close() }
-        let picture = try admin.picture()
-        let plan = try LossPlan(set: set, picture)
-        print(plan.text(picture))
+        let overview = try admin.overview()
+        let plan = try LossPlan(set: set, overview)
+        print(plan.text(overview))
         guard yes else {
             throw MartletError(
                 .refusedAsUnsafe, "nothing was changed; add --yes to apply the change")

@@ -1,4 +1,4 @@
-// `martlet top`: who does what now, on a terminal or as a stream of JSON.
+// `martlet top`: the current load, on a terminal or as a stream of JSON.
 
 import ArgumentParser
 import Base
@@ -72,7 +72,7 @@ struct TopCommand: ParsableCommand {
 
 }
 
-/// The terminal, for as long as the command has it.
+/// The terminal in raw mode, on its alternate screen.
 private final class Screen {
     private var before = termios()
 
@@ -96,7 +96,7 @@ private final class Screen {
         return (Int(size.ws_col), Int(size.ws_row))
     }
 
-    /// The next key; nil: none came in time.
+    /// The next key press; nil if there is none before `end`.
     func key(until end: Instant) -> Character? {
         while Clock.now < end {
             var byte: UInt8 = 0

@@ -1,5 +1,4 @@
-// `martlet trash empty`: former copies, which are kept for a while in case they are needed, give
-// their space back now (C14).
+// `martlet trash empty`: deletes stray replicas (C14).
 
 import ArgumentParser
 import MartletAdmin

@@ -1,4 +1,4 @@
-// `martlet verify`: reads every copy of every block of files, and compares them.
+// `martlet verify`.
 
 import ArgumentParser
 import MartletAdmin

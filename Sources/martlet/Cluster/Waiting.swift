@@ -1,6 +1,5 @@
-// Commands that wait for the cell to carry something out: a bar on a terminal, and on standard
-// error a line whenever what it waits for changes. None waits for ever: where nothing moves it
-// ends, and says what goes on.
+// Waiting for a background operation. A terminal gets a progress bar; otherwise a line goes to
+// standard error whenever the blocker changes. The wait ends if there is no progress for too long.
 
 import ArgumentParser
 import Base
@@ -24,8 +23,8 @@ struct WaitOptions: ParsableArguments {
 
 enum Waiting {
 
-    /// Asks about once a second until it is done, fails, or nothing moves for too long. `what` is
-    /// under way then, and `command` shows how far.
+    /// Polls `step` until the operation finishes, fails or stalls. The error for a stall names the
+    /// operation `what` and the `command` that shows its progress.
     static func until(
         _ options: WaitOptions, _ what: String, shownBy command: String,
         _ step: () throws(MartletError) -> TaskProgress

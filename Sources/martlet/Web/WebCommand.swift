@@ -1,4 +1,4 @@
-// `martlet web`: where a browser sees the cell.
+// `martlet web`: the URLs of the status page.
 
 import ArgumentParser
 import Base

@@ -39,7 +39,7 @@ final class WebPages: Sendable {
         }.detach()
     }
 
-    /// On the event loop.
+    /// Runs on the event loop, so it must not block.
     func answer(_ request: WebRequest, _ reply: @escaping @Sendable (WebReply) -> Void) {
         switch request.path {
         case "/": reply(Self.page("text/html", PackageResources.index_html))

@@ -1,24 +1,24 @@
-// What commands for operators look at: servers, sets with their copies, and what is under way.
+// The state that the reports are built from: servers, replica sets and running tasks.
 
 package import Base
 package import MartletKit
 import Placement
 package import Wire
 
-/// A cell at a moment, as the leader told it.
-package struct CellPicture {
+/// The leader's view of a cell. Its parts come from consecutive queries.
+package struct CellOverview {
     let status: CellStatus
-    /// Ascending.
+    /// In ascending order.
     let sets: [SetStatus]
     let operations: CellOperations
     let facts: CellFacts
-    /// Empty if the leader is of an older release.
+    /// Empty if the leader runs an older release.
     let diagnostics: CellDiagnostics
     private let indices: [ServerID: Int]
     private let homes: [DiskID: Int]
-    /// Of disks that their server has no more.
+    /// The index of the last server of each lost disk.
     private let formerHomes: [DiskID: Int]
-    /// Stored bytes of copies that are no members, and not being made.
+    /// The stored bytes of stray replicas: those that are neither members nor being filled.
     private let strays: [ServerID: UInt64]
 
     package init(
@@ -40,7 +40,7 @@ package struct CellPicture {
         self.homes = homes
         self.formerHomes = formerHomes
         var strays: [ServerID: UInt64] = [:]
-        // While a set lacks copies, one that left it is no trash: it may be what comes back.
+        // A former member of an under-replicated set may rejoin it, so it is not a stray.
         for set in sets where set.configuration.members.count >= Int(status.goal) {
             for copy in set.copies
             where !set.configuration.members.contains(copy.disk) && copy.disk != set.task?.to {
@@ -58,7 +58,7 @@ package struct CellPicture {
     func server(_ id: ServerID) -> ServerStatus? { indices[id].map { status.servers[$0] } }
     func name(of id: ServerID) -> String { server(id).map { name(of: $0) } ?? "server \(id)" }
 
-    /// By name, `chunkserver-2` before `chunkserver-10`.
+    /// Sorts by name, with `chunkserver-2` before `chunkserver-10`.
     static func sorted(_ servers: [ServerStatus]) -> [ServerStatus] {
         servers.sorted { ($0.name.count, $0.name) < ($1.name.count, $1.name) }
     }
@@ -66,7 +66,7 @@ package struct CellPicture {
     /// The server that has a disk.
     func server(of disk: DiskID) -> ServerStatus? { homes[disk].map { status.servers[$0] } }
 
-    /// The servers that these names and ids mean, each once: NAME is all disks of a server, NAME/2
+    /// Resolves names and IDs, without duplicates. NAME selects all disks of a server, and NAME/2
     /// one of them.
     package func servers(named texts: [String]) throws(MartletError) -> [ServerStatus] {
         var found: [ServerStatus] = []
@@ -92,7 +92,7 @@ package struct CellPicture {
         )
     }
 
-    /// A disk in words: its server's name, and its own number where the server has several.
+    /// The name of a disk's server, with the disk's ID if the server has several disks.
     func name(of disk: DiskID) -> String {
         guard let server = server(of: disk) else {
             let former = formerHomes[disk].map { " (lost, formerly on \(status.servers[$0].name))" }
@@ -103,24 +103,23 @@ package struct CellPicture {
     private func isDouble(_ server: ServerStatus) -> Bool {
         status.servers.contains { $0.name == server.name && $0.id != server.id }
     }
-    /// A server in words; with its id where another has the same name.
+    /// The name of a server, with its ID if the name is ambiguous.
     func name(of server: ServerStatus) -> String {
         isDouble(server) ? "\(server.name) (\(server.id))" : server.name
     }
-    /// What commands take for it.
+    /// The argument that selects the server on a command line.
     func handle(of server: ServerStatus) -> String {
         isDouble(server) ? "\(server.id)" : server.name
     }
-    /// For how long a server is down.
+    /// Describes how long a server has been down.
     static func silence(of server: ServerStatus) -> String {
         "no report for \(server.silence) s" + (server.isSilentLonger ? " or longer" : "")
     }
 
-    /// Stored bytes of former copies: sets have left them, and they are kept for a while, or until
-    /// there is time to empty them.
-    func trash(on server: ServerStatus) -> UInt64 { strays[server.id] ?? 0 }
-    var trash: UInt64 { strays.values.reduce(0, +) }
-    /// Stored bytes of one copy of everything.
+    /// The stored bytes of the stray replicas on a server.
+    func strayBytes(on server: ServerStatus) -> UInt64 { strays[server.id] ?? 0 }
+    var strayBytes: UInt64 { strays.values.reduce(0, +) }
+    /// The stored bytes of one replica of all data.
     var content: UInt64 { sets.reduce(0) { $0 + $1.stored } }
 
     func isDraining(_ server: ServerStatus) -> Bool {
@@ -139,7 +138,7 @@ package struct CellPicture {
         sets.count { $0.configuration.members.contains(where: disks.contains) }
     }
 
-    /// For the rules of placement: disks with their use, and every set.
+    /// The input of the placement rules: every disk with its usage, and every set.
     var view: ClusterView {
         var view = ClusterView(
             servers: status.servers.map { server in
@@ -169,10 +168,10 @@ package struct CellPicture {
     }
 
     /// The seconds left of a server's maintenance; nil if it is not in maintenance.
-    func rest(of server: ServerStatus) -> UInt64? {
+    func maintenanceLeft(of server: ServerStatus) -> UInt64? {
         secondsLeft(facts.resting.first { $0.server == server.id }?.until)
     }
-    func rest(of master: MasterStatus) -> UInt64? {
+    func maintenanceLeft(of master: MasterStatus) -> UInt64? {
         secondsLeft(diagnostics.policy.maintenance.first { $0.master == master.id }?.until)
     }
     private func secondsLeft(_ end: Timestamp?) -> UInt64? {

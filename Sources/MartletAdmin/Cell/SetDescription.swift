@@ -1,16 +1,15 @@
-// One set in words and in JSON: its members, whether their copies are current, what it waits for.
-// What `info` and `explain` show.
+// Describes one replica set for `info` and `explain`: its members, their state, and its task.
 
 import Base
 import Client
 import MartletKit
 import Wire
 
-extension CellPicture {
-    /// How a member's copy is.
+extension CellOverview {
+    /// The state of a member's replica.
     enum CopyState: Equatable {
         case current
-        /// It has not got its last records yet.
+        /// The replica lacks this many of the primary's records.
         case behind(UInt64)
         case older(Epoch)
         case damaged, absent, down
@@ -37,7 +36,7 @@ extension CellPicture {
         return copy.prepared.rawValue < last ? .behind(last - copy.prepared.rawValue) : .current
     }
 
-    /// What is done about a set, and what that waits for; nil: nothing is.
+    /// Describes the set's task and what it is waiting for; nil if there is none.
     func task(of set: SetStatus) -> String? {
         guard let task = set.task else { return nil }
         let from = task.from.map { name(of: $0) } ?? "a disk"
@@ -61,12 +60,12 @@ extension CellPicture {
         repair.stalledCopies.first { $0.set == set.id }
     }
 
-    /// Changes with all that is copied anywhere.
+    /// A value that changes whenever any copy makes progress.
     var copied: UInt64 {
         sets.reduce(0) { $0 + ($1.task.map { 1 + UInt64($0.percent) } ?? 0) }
     }
 
-    /// Seconds until a set's task is done, were it alone; nil: it has none.
+    /// The seconds that the set's task needs if no other copy runs; nil if there is none.
     func seconds(of set: SetStatus) -> Int? {
         guard let task = set.task else { return nil }
         let left = set.stored - set.stored / 100 * UInt64(min(100, task.percent))
@@ -75,7 +74,7 @@ extension CellPicture {
         return wait + Redundancy.seconds(toCopy: left, operations.copyRate)
     }
 
-    /// Whether it can be read and written, in a few words.
+    /// Describes whether the set can be read and written.
     func service(of set: SetStatus) -> String {
         if let reason = set.held { return "offline after a metadata restore: \(text(reason))" }
         if set.isFrozen { return "frozen: a disk has a newer epoch than the masters" }
@@ -114,7 +113,7 @@ extension CellPicture {
         [set.configuration.primary] + set.configuration.backups
     }
 
-    /// A set with its members, for programs.
+    /// A set with its members.
     func json(_ set: SetStatus) -> JSON {
         let members = ordered(set).map { disk in
             let server = server(of: disk)

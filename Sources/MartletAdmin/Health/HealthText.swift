@@ -1,26 +1,26 @@
-// What `martlet health` finds, in words: the cause, and the command to run next.
+// The text of each health finding: its cause and its remedy.
 
 import Base
 import Placement
 import Wire
 
-struct HealthWords {
-    let picture: CellPicture
+struct HealthText {
+    let overview: CellOverview
     let files: [DamagedFile]
-    let restore: DamagedByRestore
+    let restore: RestoreDamage
 
     func subjects(_ finding: HealthFinding) -> [String] {
         var names = finding.masters.map { "master \($0)" }
-        names += finding.servers.map { picture.name(of: $0) }
-        names += finding.disks.map { picture.name(of: $0) }
+        names += finding.servers.map { overview.name(of: $0) }
+        names += finding.disks.map { overview.name(of: $0) }
         names += finding.sets.map { "set \($0)" }
         var seen: Set<String> = []
         return names
-            + picture.faults(finding.code).flatMap(\.subjects).filter { seen.insert($0).inserted }
+            + overview.faults(finding.code).flatMap(\.subjects).filter { seen.insert($0).inserted }
     }
-    private func server(_ id: ServerID?) -> ServerStatus? { id.flatMap { picture.server($0) } }
-    private func set(_ id: SetID?) -> SetStatus? { picture.sets.first { $0.id == id } }
-    private func service(of id: SetID?) -> String { set(id).map(picture.service) ?? "" }
+    private func server(_ id: ServerID?) -> ServerStatus? { id.flatMap { overview.server($0) } }
+    private func set(_ id: SetID?) -> SetStatus? { overview.sets.first { $0.id == id } }
+    private func service(of id: SetID?) -> String { set(id).map(overview.service) ?? "" }
 
     // MARK: Causes
 
@@ -29,9 +29,9 @@ struct HealthWords {
         switch finding.code {
         case .noQuorum: return "fewer than a majority of the masters answer"
         case .masterDown:
-            let up = picture.status.masters.count(where: \.isUp)
-            let needed = picture.status.masters.count(where: \.isVoter) / 2 + 1
-            return "\(who) down: \(up) of \(picture.status.masters.count) masters are up, "
+            let up = overview.status.masters.count(where: \.isUp)
+            let needed = overview.status.masters.count(where: \.isVoter) / 2 + 1
+            return "\(who) down: \(up) of \(overview.status.masters.count) masters are up, "
                 + "\(needed) are needed"
         case .masterDamaged:
             return
@@ -43,15 +43,15 @@ struct HealthWords {
         case .serverDown:
             return abridged(
                 finding.servers.map { id in
-                    picture.name(of: id)
-                        + (server(id).map { ": " + CellPicture.silence(of: $0) } ?? "")
+                    overview.name(of: id)
+                        + (server(id).map { ": " + CellOverview.silence(of: $0) } ?? "")
                 })
         case .serverRefused:
             return "\(who): its disk is outdated or a clone, so the masters do not use it"
         case .diskFailed: return "the disk of \(who) has failed and is no longer used"
         case .diskLost:
             return "\(who): missing, and its server now has a different disk; "
-                + "\(picture.copies(on: finding.disks)) sets still list it as a member"
+                + "\(overview.copies(on: finding.disks)) sets still list it as a member"
         case .diskWorn:
             return
                 "\(finding.count) records on \(who) were found damaged, and the limit is "
@@ -64,19 +64,19 @@ struct HealthWords {
         case .tooFewPlaces:
             return
                 "only \(finding.count) servers accept new data, so it gets fewer than "
-                + "\(picture.status.goal) replicas"
+                + "\(overview.status.goal) replicas"
         default: return causeInSets(finding, who)
         }
     }
 
-    /// Of what is about sets and their content.
+    /// The causes of findings about replica sets and their content.
     private func causeInSets(_ finding: HealthFinding, _ who: String) -> String {
         let first = set(finding.sets.first)
         switch finding.code {
         case .setsHeld:
             return
                 "the metadata was restored from a dump, and \(who) cannot be read or written yet: "
-                + (first?.held.map(picture.text) ?? "")
+                + (first?.held.map(overview.text) ?? "")
         case .mastersLostState:
             return
                 "disks have newer state of \(who) than the masters, which have lost metadata; "
@@ -87,14 +87,14 @@ struct HealthWords {
             return "\(who): writes are blocked; set \(first?.id.description ?? ""): "
                 + service(of: first?.id)
         case .setUnderReplicated:
-            return "\(who): fewer than \(picture.status.goal) replicas; "
-                + Redundancy(picture.status, picture.operations).text
+            return "\(who): fewer than \(overview.status.goal) replicas; "
+                + Redundancy(overview.status, overview.operations).text
         case .copyIncomplete: return "a member of \(who) has a missing or outdated replica"
         case .copiesMisplaced:
             return
                 "replicas of \(who) share a server, host or rack although another one is available"
         case .copyingBlocked:
-            let reason = first?.task?.waits.map(picture.text) ?? service(of: first?.id)
+            let reason = first?.task?.waits.map(overview.text) ?? service(of: first?.id)
             return "\(who): waiting for \(reason)"
         case .dataLost:
             return losses(
@@ -105,7 +105,7 @@ struct HealthWords {
             return
                 "\(finding.count) blocks on \(who) differ between replicas, and the correct "
                 + "version is unknown"
-        default: return abridged(picture.faults(finding.code).map(\.text), separator: "; ")
+        default: return abridged(overview.faults(finding.code).map(\.text), separator: "; ")
         }
     }
 
@@ -115,7 +115,7 @@ struct HealthWords {
         return lostBlocks.isEmpty ? byRestore : byDamage + "; " + byRestore
     }
 
-    /// Each once, whatever servers tell of it.
+    /// The lost blocks, each listed once even if several servers report it.
     private var lostBlocks: [String] {
         var seen: Set<DamagedPlace> = []
         return files.filter { $0.isLost && seen.insert($0.place).inserted }.map(\.text)
@@ -124,12 +124,12 @@ struct HealthWords {
     // MARK: What to do
 
     func next(_ finding: HealthFinding) -> String {
-        let disk = finding.disks.first.map { picture.name(of: $0) } ?? ""
+        let disk = finding.disks.first.map { overview.name(of: $0) } ?? ""
         let set = finding.sets.first?.description ?? ""
         switch finding.code {
         case .noQuorum, .masterDown:
             return "start the master: " + Self.startCommand("master")
-                + "; if it is running, check its link to \(picture.leaderText)"
+                + "; if it is running, check its link to \(overview.leaderText)"
         case .masterDamaged:
             return
                 "the master should vote again within seconds; if it does not, run martlet master "
@@ -143,7 +143,7 @@ struct HealthWords {
         case .setUnavailable:
             return "martlet explain \(set), then start a server that has a replica"
         case .setNotServing:
-            let way = self.set(finding.sets.first).flatMap { LossPlan.advice(for: $0, picture) }
+            let way = self.set(finding.sets.first).flatMap { LossPlan.advice(for: $0, overview) }
             return way ?? "martlet explain \(set)"
         case .noPlace, .tooFewPlaces, .diskFull:
             return "add a chunk server, or run martlet chunkserver undrain NAME"
@@ -162,7 +162,7 @@ struct HealthWords {
         case .diskWorn:
             return "replace \(disk): martlet chunkserver list shows the progress of the drain"
         case .diskFailed:
-            let handle = server(finding.servers.first).map(picture.handle) ?? ""
+            let handle = server(finding.servers.first).map(overview.handle) ?? ""
             return "replace the disk with an empty one and start the server again; martlet "
                 + "explain \(handle)"
         case .diskNearlyFull:
@@ -178,7 +178,8 @@ struct HealthWords {
         case .linkBroken, .clientCannotReach:
             return "check the firewalls and routes between these hosts"
         case .copyStalled:
-            return "martlet explain \(picture.repair.stalledCopies.first?.set.description ?? "SET")"
+            return
+                "martlet explain \(overview.repair.stalledCopies.first?.set.description ?? "SET")"
         case .planStalled: return "martlet rebalance status; martlet rebalance cancel ends the plan"
         case .clientLostWrites:
             return "rewrite the files listed in the mount's log; a remount clears this warning"
@@ -193,23 +194,23 @@ struct HealthWords {
         "systemctl start martlet-\(service) on the host (martlet up DIR for a local cell)"
     }
 
-    /// `remove` is offered only of a server that nothing needs.
+    /// Suggests `remove` only for a server that no set needs.
     private func nextForDown(_ servers: [ServerID]) -> String {
         let start = "start the server: " + Self.startCommand("chunkserver")
         let free = servers.compactMap { server($0) }.first {
-            $0.neededBy == nil && picture.sets(on: $0).isEmpty
+            $0.neededBy == nil && overview.sets(on: $0).isEmpty
         }
         guard let free else {
             return start + "; after the repair delay, its replicas are rebuilt on other servers"
         }
         return start
             + "; its replicas have been rebuilt, so if it will not return, run martlet chunkserver "
-            + "remove \(picture.handle(of: free))"
+            + "remove \(overview.handle(of: free))"
     }
 
     private var nextForLost: String {
         let lost = files.filter(\.isLost)
-        let absent = Set(lost.flatMap(\.absent)).sorted().map { picture.name(of: $0) }
+        let absent = Set(lost.flatMap(\.absent)).sorted().map { overview.name(of: $0) }
         let start =
             absent.isEmpty ? "" : "start \(abridged(absent)), which may hold the data; otherwise "
         let sets = Set(lost.compactMap(\.set)).sorted().map(\.description)

@@ -6,9 +6,9 @@ package import MartletKit
 import Wire
 
 package struct InfoReport: Report {
-    private let files: [FilePlaces]
+    private let files: [FileLocations]
 
-    package init(_ files: [FilePlaces]) { self.files = files }
+    package init(_ files: [FileLocations]) { self.files = files }
 
     package func text(_ show: NameStyle) -> String {
         files.map { $0.text(show) }.joined(separator: "\n\n")
@@ -18,21 +18,21 @@ package struct InfoReport: Report {
     }
 }
 
-/// A file's chunks by their sets.
-package struct FilePlaces {
+/// The chunks of a file, grouped by replica set.
+package struct FileLocations {
     let path: String
     let attributes: Attributes
-    let picture: CellPicture
-    /// Indices of its chunks that have a place, by set; sets ascending.
+    let overview: CellOverview
+    /// The indices of the allocated chunks in each set, in ascending order of sets.
     let sets: [(set: SetStatus, chunks: [UInt32])]
-    /// Chunks whose set the map of the cell did not have: it is newer than the map.
+    /// Chunks in sets that were created after the overview was read.
     let unknown: [UInt32]
 
     package init(
-        _ path: RemotePath, _ admin: Admin, _ picture: CellPicture
+        _ path: RemotePath, _ admin: Admin, _ overview: CellOverview
     ) throws(MartletError) {
         self.path = path.text
-        self.picture = picture
+        self.overview = overview
         let found = try path.resolve(in: admin.fileSystem, followLast: path.meansDirectory)
         attributes = found
         var chunks: [LayoutChunk] = []
@@ -43,7 +43,7 @@ package struct FilePlaces {
         }
         var places: [SetID: [UInt32]] = [:]
         for chunk in chunks { places[chunk.set, default: []].append(chunk.chunk.index) }
-        sets = picture.sets.compactMap { set in places[set.id].map { (set, $0) } }
+        sets = overview.sets.compactMap { set in places[set.id].map { (set, $0) } }
         let known = Set(sets.map(\.set.id))
         unknown = chunks.filter { !known.contains($0.set) }.map(\.chunk.index)
     }
@@ -52,16 +52,16 @@ package struct FilePlaces {
     private var allChunks: UInt64 {
         (attributes.size + UInt64(Limits.chunk) - 1) / UInt64(Limits.chunk)
     }
-    /// The fewest copies of any chunk that are there and current; nil: it has no chunks.
+    /// The smallest number of current replicas of any chunk; nil if the file has no chunks.
     var fewestCopies: Int? {
         sets.map { set, _ in
-            set.configuration.members.count { picture.state(of: $0, in: set) == .current }
+            set.configuration.members.count { overview.state(of: $0, in: set) == .current }
         }.min()
     }
-    /// Stored bytes of one copy, by how well the disks that it is on compress.
+    /// The stored bytes of one replica, estimated from the compression ratio of its disks.
     private var storedEstimate: UInt64? {
         let disks = Set(sets.flatMap(\.set.configuration.members))
-        let reports = picture.status.servers.flatMap(\.disks).filter { disks.contains($0.disk) }
+        let reports = overview.status.servers.flatMap(\.disks).filter { disks.contains($0.disk) }
         let stored = reports.reduce(0) { $0 + $1.stored }
         let logical = reports.reduce(0) { $0 + $1.logical }
         guard logical > 0 else { return nil }
@@ -69,7 +69,7 @@ package struct FilePlaces {
     }
 
     func head(_ show: NameStyle) -> String {
-        let goal = picture.status.goal
+        let goal = overview.status.goal
         var lines = [
             show(path),
             "  \(attributes.kind), inode \(attributes.inode), size \(attributes.size) "
@@ -94,9 +94,9 @@ package struct FilePlaces {
 
     package func text(_ show: NameStyle) -> String {
         guard !sets.isEmpty else { return head(show) }
-        var rows = [["SET", "CHUNKS", "EPOCH"] + CellPicture.memberHead]
+        var rows = [["SET", "CHUNKS", "EPOCH"] + CellOverview.memberHead]
         for (set, chunks) in sets {
-            for (index, row) in picture.memberRows(set).enumerated() {
+            for (index, row) in overview.memberRows(set).enumerated() {
                 let first = ["\(set.id)", Self.ranges(chunks), "\(set.configuration.epoch)"]
                 rows.append((index == 0 ? first : ["", "", ""]) + row)
             }
@@ -105,14 +105,14 @@ package struct FilePlaces {
     }
 
     fileprivate var setsJSON: [JSON] {
-        sets.map { set, chunks in picture.json(set) + JSON(["file_chunks": chunks]) }
+        sets.map { set, chunks in overview.json(set) + JSON(["file_chunks": chunks]) }
     }
 
     func json(sets: [JSON]) -> JSON {
         JSON([
             "id": attributes.inode.rawValue, "path": path,
             "kind": "\(attributes.kind)", "size": attributes.size,
-            "goal": picture.status.goal,
+            "goal": overview.status.goal,
             "chunks": chunkCount,
             "fewest_copies": fewestCopies,
             "stored_estimate": storedEstimate,
@@ -120,7 +120,7 @@ package struct FilePlaces {
         ])
     }
 
-    /// `0-3, 7`, the first few of them.
+    /// Formats the first four ranges of ascending numbers: `0-3, 7`.
     package static func ranges(_ numbers: [UInt32]) -> String {
         var ranges: [ClosedRange<UInt32>] = []
         for number in numbers {

@@ -1,5 +1,4 @@
-// Which masters are there, asked one by one: what an operator needs to know just when no majority
-// of them answers, and of each what only it can say.
+// Queries each master separately, to diagnose a cell that has no quorum.
 
 import Base
 package import Client
@@ -8,14 +7,14 @@ import Placement
 import Transport
 import Wire
 
-/// What every master of a cell says, whether it leads or not.
-struct MasterAnswers {
+/// The replies of all masters of a cell, whether they lead or not.
+struct MasterProbe {
     struct Answer {
         var master: MasterTarget
         var result: Result<MastersView, ClientError>
 
         var view: MastersView? { try? result.get() }
-        /// Its id if it is known, and its address.
+        /// The master's ID, if known, and its address.
         var name: String {
             let id = view?.id ?? master.id
             return (id.map { "master \($0)" } ?? "a master") + " at \(master.address.network)"
@@ -32,7 +31,7 @@ struct MasterAnswers {
     }
     let answers: [Answer]
 
-    /// Asks all at once: as long as the slowest one takes, some seconds at the most.
+    /// Queries the masters in parallel. Takes a few seconds at most.
     private static func ask(_ masters: [MasterTarget], _ target: CellTarget) -> [Answer] {
         inParallel(masters, threads: masters.count) { master in
             do throws(ClientError) {
@@ -44,7 +43,7 @@ struct MasterAnswers {
 
     init(_ target: CellTarget) {
         let told = Self.ask(target.masters, target)
-        // Those that were not named, as the latest word of one that was says.
+        // Also query members that only the newest reported membership names.
         let latest = told.compactMap(\.view).max { $0.membership.number < $1.membership.number }
         let others = (latest?.membership.members ?? []).filter { member in
             !told.contains {
@@ -56,7 +55,7 @@ struct MasterAnswers {
             told + Self.ask(others.map { MasterTarget(id: $0.id, address: $0.address) }, target)
     }
 
-    /// Masters that somebody still names, and that run, although the cell removed them.
+    /// The configured masters that are still running although the cell removed them.
     static func removed(_ target: CellTarget, _ status: CellStatus) -> [Answer] {
         let strange = target.masters.filter { told in
             !status.masters.contains {
@@ -69,7 +68,7 @@ struct MasterAnswers {
     }
 
     var up: [MastersView] { answers.compactMap(\.view) }
-    /// None of those that answer has anything in its log: the cell has not begun.
+    /// Whether every master that answers has an empty log, so the cell has not started yet.
     private var isNew: Bool { !up.isEmpty && up.allSatisfy { $0.end == .none } }
     private var voters: Int {
         up.max { $0.membership.number < $1.membership.number }?.membership.voters.count
@@ -84,7 +83,7 @@ struct MasterAnswers {
         return answers.first { $0.master.id == id || $0.master.address.network == address }
     }
 
-    /// What is missing, in one line.
+    /// The number of masters that answer and the number needed.
     var summary: String {
         let count = "\(up.count) of \(answers.count) masters answer"
         if isNew { return count + "; a new cell starts when all of them are up" }
@@ -97,11 +96,11 @@ struct MasterAnswers {
 }
 
 extension MartletError {
-    /// No connection to a cell; where nobody leads it, with a line for each master.
+    /// The error for a failed connection. Without a leader, it lists the state of each master.
     package init(_ error: ClientError, of target: CellTarget) {
         self.init(error)
         guard status == .unreachable else { return }
-        let masters = MasterAnswers(target)
+        let masters = MasterProbe(target)
         if let leader = masters.unreachableLeader {
             let cause = "this host cannot reach the leader at \(leader.master.address.network)"
             let remedy = "repair the link, or run martlet master transfer on another host"

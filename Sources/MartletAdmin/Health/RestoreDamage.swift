@@ -5,7 +5,7 @@ import Glibc
 import MartletKit
 package import Wire
 
-package struct DamagedByRestore {
+package struct RestoreDamage {
     /// Files that certainly lost data; the first ones, unless all were requested.
     private(set) var lost: [RestoreLoss] = []
     /// Files whose holes may once have held data.
