@@ -36,8 +36,7 @@ package struct MetadataBackup {
         throw MartletError(
             .failed,
             "the masters replaced each metadata checkpoint before it could be read: nothing was "
-                + "written; retry when the load is lower"
-        )
+                + "written; retry when the load is lower")
     }
 
     /// Returns false if a part does not match its checksum.
@@ -86,12 +85,10 @@ package struct DumpReport: PlainReport {
 
     package var json: JSON {
         JSON([
-            "schema": 1, "cell": "\(dump.header.cell)",
-            "slot": dump.header.mark.slot.rawValue,
+            "schema": 1, "cell": "\(dump.header.cell)", "slot": dump.header.mark.slot.rawValue,
             "root": "\(dump.header.mark.root)", "time": time,
-            "written": Amounts.time(dump.header.written),
-            "files": dump.files, "directories": dump.directories,
-            "bytes": dump.bytes, "sets": dump.sets,
+            "written": Amounts.time(dump.header.written), "files": dump.files,
+            "directories": dump.directories, "bytes": dump.bytes, "sets": dump.sets,
             "masters": dump.masterIDs.map { $0.rawValue },
         ])
     }

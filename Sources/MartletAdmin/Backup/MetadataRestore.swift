@@ -52,8 +52,7 @@ package struct MetadataRestore {
             throw MartletError(
                 .refusedAsUnsafe,
                 "\(place.disk) already contains a master: nothing was changed; move it away if it "
-                    + "is unusable, or choose another directory"
-            )
+                    + "is unusable, or choose another directory")
         }
         try Self.checkNobodyAnswers(target)
         do throws(DumpFault) { try dump.startOver() } catch {
@@ -87,8 +86,7 @@ package struct MetadataRestore {
         throw MartletError(
             .refusedAsUnsafe,
             "a master of the cell is still running: nothing was changed; stop every master that "
-                + "was not restored from this dump"
-        )
+                + "was not restored from this dump")
     }
 
     private static func make(
@@ -135,8 +133,7 @@ package struct MetadataRestore {
                     "\(held.count) of \(overview.sets.count) sets are still offline; set "
                         + "\(first.id): \(overview.text(reason)). They come online when their "
                         + "disks "
-                        + "report; if a disk is lost, run martlet meta adopt --without-missing"
-                )
+                        + "report; if a disk is lost, run martlet meta adopt --without-missing")
             }
             usleep(200_000)
         }

@@ -87,8 +87,7 @@ package struct CellOverview {
             .notFound,
             found.isEmpty
                 ? "there is no chunk server '\(text)'; the cell has: \(names)"
-                : "several chunk servers are named '\(text)': use the ID "
-                    + "(martlet chunkserver list)"
+                : "several chunk servers are named '\(text)': use the ID (martlet chunkserver list)"
         )
     }
 

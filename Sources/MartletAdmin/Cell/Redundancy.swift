@@ -46,10 +46,8 @@ struct Redundancy {
 
     var json: JSON {
         JSON([
-            "sets_lacking": lacking, "bytes_to_copy": bytes,
-            "bytes_per_second": rate,
-            "seconds_waiting": wait,
-            "seconds": seconds,
+            "sets_lacking": lacking, "bytes_to_copy": bytes, "bytes_per_second": rate,
+            "seconds_waiting": wait, "seconds": seconds,
         ])
     }
 }

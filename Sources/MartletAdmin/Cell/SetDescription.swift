@@ -121,35 +121,25 @@ extension CellOverview {
             let state = state(of: disk, in: set)
             return JSON([
                 "id": "\(disk)", "chunkserver": name(of: disk),
-                "address": server?.address.network ?? "",
-                "host": server?.address.machine ?? "",
-                "rack": server?.rack ?? "",
-                "primary": disk == set.configuration.primary,
-                "up": server?.isUp ?? false, "current": state == .current,
-                "state": state.text,
+                "address": server?.address.network ?? "", "host": server?.address.machine ?? "",
+                "rack": server?.rack ?? "", "primary": disk == set.configuration.primary,
+                "up": server?.isUp ?? false, "current": state == .current, "state": state.text,
                 "epoch": copy.map { $0.epoch.rawValue },
-                "record": copy.map { $0.prepared.rawValue },
-                "stored": copy.map { $0.stored },
+                "record": copy.map { $0.prepared.rawValue }, "stored": copy.map { $0.stored },
             ])
         }
         return JSON([
-            "id": set.id.rawValue,
-            "epoch": set.configuration.epoch.rawValue,
-            "goal": status.goal, "serving": set.isServing,
-            "state": service(of: set), "full": set.isFull,
-            "chunks": set.chunks, "stored": set.stored,
-            "members": members, "task": taskJSON(set),
+            "id": set.id.rawValue, "epoch": set.configuration.epoch.rawValue, "goal": status.goal,
+            "serving": set.isServing, "state": service(of: set), "full": set.isFull,
+            "chunks": set.chunks, "stored": set.stored, "members": members, "task": taskJSON(set),
         ])
     }
     private func taskJSON(_ set: SetStatus) -> JSON {
         guard let task = set.task else { return .null }
         return JSON([
-            "kind": "\(task.kind)",
-            "from": task.from.map { name(of: $0) },
-            "to": task.to.map { name(of: $0) },
-            "percent": task.percent,
-            "waits_for": task.waits.map { text($0) },
-            "seconds": seconds(of: set),
+            "kind": "\(task.kind)", "from": task.from.map { name(of: $0) },
+            "to": task.to.map { name(of: $0) }, "percent": task.percent,
+            "waits_for": task.waits.map { text($0) }, "seconds": seconds(of: set),
         ])
     }
 }

@@ -29,10 +29,9 @@ struct DamagedFile {
     }
     var json: JSON {
         JSON([
-            "id": "\(place.chunk.inode)/\(place.offset)",
-            "path": path, "offset": place.offset,
-            "length": Limits.block, "chunkserver": server,
-            "set": set.map { $0.rawValue }, "lost": isLost,
+            "id": "\(place.chunk.inode)/\(place.offset)", "path": path, "offset": place.offset,
+            "length": Limits.block, "chunkserver": server, "set": set.map { $0.rawValue },
+            "lost": isLost,
         ])
     }
 

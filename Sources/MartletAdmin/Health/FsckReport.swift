@@ -134,20 +134,15 @@ package struct FsckReport: Report {
         let all = found + left.filter { !found.contains($0) }
         let list = all.map { finding in
             JSON([
-                "id": "\(finding.set)/\(finding.kind.rawValue)",
-                "set": finding.set.rawValue,
-                "finding": finding.kind.rawValue,
-                "disk": finding.disk.map { "\($0)" },
+                "id": "\(finding.set)/\(finding.kind.rawValue)", "set": finding.set.rawValue,
+                "finding": finding.kind.rawValue, "disk": finding.disk.map { "\($0)" },
                 "chunkserver": finding.disk.map { overview.name(of: $0) },
-                "text": Self.words(finding, overview),
-                "corrected": !left.contains(finding),
+                "text": Self.words(finding, overview), "corrected": !left.contains(finding),
             ])
         }
         return JSON([
-            "schema": 1, "sets": overview.sets.count,
-            "clean": isClean,
-            "trash": Self.trash(overview),
-            "findings": list,
+            "schema": 1, "sets": overview.sets.count, "clean": isClean,
+            "trash": Self.trash(overview), "findings": list,
             "files": (restore.lost + restore.suspect).map(\.json),
             "unchecked_files": restore.unchecked,
         ])

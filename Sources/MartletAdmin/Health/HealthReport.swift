@@ -28,10 +28,8 @@ package struct HealthReport: PlainReport {
         }
         var json: JSON {
             JSON([
-                "id": code.rawValue, "severity": severity.rawValue,
-                "cause": cause, "next": next,
-                "subjects": subjects,
-                "files": files,
+                "id": code.rawValue, "severity": severity.rawValue, "cause": cause, "next": next,
+                "subjects": subjects, "files": files,
             ])
         }
     }

@@ -148,8 +148,7 @@ struct HealthText {
         case .noPlace, .tooFewPlaces, .diskFull:
             return "add a chunk server, or run martlet chunkserver undrain NAME"
         case .writesFail:
-            return "martlet trash empty; add a chunk server, then run martlet rebalance "
-                + "plan"
+            return "martlet trash empty; add a chunk server, then run martlet rebalance plan"
         case .serverDown: return nextForDown(finding.servers)
         case .serverRefused:
             return

@@ -36,9 +36,7 @@ package struct LossPlan {
             throw MartletError(
                 .refusedAsUnsafe,
                 "the replica of set \(set.id) on \(overview.name(of: sound.disk)) is intact, so "
-                    + "the "
-                    + "set recovers automatically (martlet explain \(set.id))"
-            )
+                    + "the set recovers automatically (martlet explain \(set.id))")
         }
         let best = there.max {
             ($0.epoch, $0.prepared, $0.disk == configuration.primary ? 1 : 0)
@@ -65,13 +63,11 @@ package struct LossPlan {
         if plan.former != nil {
             return
                 "a stray replica is on \(overview.name(of: plan.primary)): start the servers of "
-                + "the "
-                + "members or, if they are lost, run martlet set accept-loss \(set.id)"
+                + "the members or, if they are lost, run martlet set accept-loss \(set.id)"
         }
         return
             "no intact replica is available: start the set's other servers or, if they are lost, "
-            + "run martlet set "
-            + "accept-loss \(set.id)"
+            + "run martlet set accept-loss \(set.id)"
     }
 
     package var operation: Operation {
@@ -94,15 +90,13 @@ package struct LossPlan {
         if !absent.isEmpty {
             lines.append(
                 "removed from the set: \(names(absent)); data that only they hold is lost even if "
-                    + "they return"
-            )
+                    + "they return")
         }
         lines.append(
             "lost: the blocks that are damaged on "
                 + (members.count == 1 ? "that replica" : "all of these replicas")
                 + "; if the position of a damaged record is unknown, its blocks may read as older "
-                + "data (martlet verify lists the affected files, and the servers log each record)"
-        )
+                + "data (martlet verify lists the affected files, and the servers log each record)")
         return lines.joined(separator: "\n")
     }
 }

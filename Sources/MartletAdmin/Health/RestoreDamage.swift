@@ -83,10 +83,8 @@ extension RestoreLoss {
     /// Has the fields of `DamagedFile.json`.
     var json: JSON {
         JSON([
-            "id": "\(inode)/\(offset)",
-            "path": path.isEmpty ? nil : path.name, "offset": offset,
-            "length": length, "chunkserver": "",
-            "set": set.rawValue, "lost": isCertain,
+            "id": "\(inode)/\(offset)", "path": path.isEmpty ? nil : path.name, "offset": offset,
+            "length": length, "chunkserver": "", "set": set.rawValue, "lost": isCertain,
         ])
     }
 }

@@ -66,26 +66,21 @@ package struct ScrubSummary: PlainReport {
             let progress = disk.scrub.progress
             return JSON([
                 "id": "\(disk.disk)", "chunkserver": server.name,
-                "state": state(server, disk.scrub),
-                "percent": percent(disk),
+                "state": state(server, disk.scrub), "percent": percent(disk),
                 "verified": progress.verified, "stored": disk.stored,
-                "bytes_per_second": disk.scrub.bytesPerSecond,
-                "passes": progress.passes, "began": time(progress.began),
-                "verified_since": time(progress.since),
-                "run": progress.order.run,
-                "found": progress.found, "met": progress.met,
-                "repaired": progress.repaired,
-                "damaged": disk.scrub.damaged,
-                "differed": progress.differed,
-                "disputed": disk.scrub.disputed,
+                "bytes_per_second": disk.scrub.bytesPerSecond, "passes": progress.passes,
+                "began": time(progress.began), "verified_since": time(progress.since),
+                "run": progress.order.run, "found": progress.found, "met": progress.met,
+                "repaired": progress.repaired, "damaged": disk.scrub.damaged,
+                "differed": progress.differed, "disputed": disk.scrub.disputed,
             ])
         }
         return JSON([
             "schema": 1, "verified_since": time(oldest ?? .zero),
             "found": sum(\.scrub.progress.found), "met": sum(\.scrub.progress.met),
-            "repaired": sum(\.scrub.progress.repaired),
-            "damaged": sum(\.scrub.damaged), "differed": sum(\.scrub.progress.differed),
-            "disputed": sum(\.scrub.disputed), "disks": list,
+            "repaired": sum(\.scrub.progress.repaired), "damaged": sum(\.scrub.damaged),
+            "differed": sum(\.scrub.progress.differed), "disputed": sum(\.scrub.disputed),
+            "disks": list,
         ])
     }
 }

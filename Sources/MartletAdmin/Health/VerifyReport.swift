@@ -135,15 +135,12 @@ package struct VerifyReport: Report {
     package var json: JSON {
         let list = problems.joined().map { problem in
             JSON([
-                "id": problem.path, "offset": problem.offset,
-                "set": problem.set.rawValue, "chunkserver": problem.disk,
-                "problem": problem.what,
+                "id": problem.path, "offset": problem.offset, "set": problem.set.rawValue,
+                "chunkserver": problem.disk, "problem": problem.what,
             ])
         }
         return JSON([
-            "schema": 1, "files": files,
-            "blocks": blocks, "copies": copies,
-            "problems": list,
+            "schema": 1, "files": files, "blocks": blocks, "copies": copies, "problems": list,
         ])
     }
 }

@@ -183,17 +183,14 @@ extension PlanFile: JSONConvertible {
     package var json: JSON {
         let moves = entries.map { entry in
             JSON([
-                "set": entry.move.set.rawValue,
-                "epoch": entry.move.epoch.rawValue,
-                "from": "\(entry.move.from)", "to": "\(entry.move.to)",
-                "bytes": entry.move.bytes, "score": entry.score,
-                "reason": entry.reason,
+                "set": entry.move.set.rawValue, "epoch": entry.move.epoch.rawValue,
+                "from": "\(entry.move.from)", "to": "\(entry.move.to)", "bytes": entry.move.bytes,
+                "score": entry.score, "reason": entry.reason,
             ])
         }
         return JSON([
-            "schema": 1, "cell": "\(cell)", "plan": "\(id)",
-            "score_before": scoreBefore, "score_after": scoreAfter,
-            "moves": moves,
+            "schema": 1, "cell": "\(cell)", "plan": "\(id)", "score_before": scoreBefore,
+            "score_after": scoreAfter, "moves": moves,
         ])
     }
 }

@@ -43,9 +43,8 @@ extension Attributes {
     package func json(name: String, target: String?) -> JSON {
         let fields = JSON([
             "id": inode.rawValue, "name": name, "kind": "\(kind)",
-            "mode": "0" + String(mode, radix: 8),
-            "links": links, "user": user, "group": group, "size": size,
-            "accessed": Amounts.time(accessed), "modified": Amounts.time(modified),
+            "mode": "0" + String(mode, radix: 8), "links": links, "user": user, "group": group,
+            "size": size, "accessed": Amounts.time(accessed), "modified": Amounts.time(modified),
             "changed": Amounts.time(changed),
         ])
         return target == nil ? fields : fields + JSON(["target": target])

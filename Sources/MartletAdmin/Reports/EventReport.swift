@@ -98,9 +98,8 @@ extension CellEvent {
     }
     fileprivate var json: JSON {
         JSON([
-            "number": number, "time": Amounts.time(time),
-            "kind": "\(kind)", "subject": "\(subject)",
-            "name": name, "count": count, "text": text { $0 },
+            "number": number, "time": Amounts.time(time), "kind": "\(kind)",
+            "subject": "\(subject)", "name": name, "count": count, "text": text { $0 },
         ])
     }
 }

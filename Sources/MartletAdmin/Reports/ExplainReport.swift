@@ -161,23 +161,19 @@ private struct SetExplanation {
     var json: JSON {
         let reasons = places.members.map { member in
             JSON([
-                "id": "\(member.disk)",
-                "chunkserver": overview.name(of: member.disk),
-                "reason": reason(member),
-                "used_percent": member.usedPercent,
+                "id": "\(member.disk)", "chunkserver": overview.name(of: member.disk),
+                "reason": reason(member), "used_percent": member.usedPercent,
             ])
         }
         let others = places.others.map { other in
             JSON([
-                "id": "\(other.disk)",
-                "chunkserver": overview.name(of: other.disk),
+                "id": "\(other.disk)", "chunkserver": overview.name(of: other.disk),
                 "reason": overview.text(other.absence),
             ])
         }
         return overview.json(set)
             + JSON([
-                "here_because": reasons, "not_on": others,
-                "under_way": doing,
+                "here_because": reasons, "not_on": others, "under_way": doing,
             ])
     }
 }
@@ -268,8 +264,7 @@ private struct ServerExplanation {
             let sets = overview.copies(on: [disk])
             lines.append(
                 "  disk \(disk): missing; it is forgotten when it has left its last set (\(sets) "
-                    + "remain)"
-            )
+                    + "remain)")
         }
         if let drain { lines.append("  " + drain) }
         if !waiting.isEmpty {
@@ -283,23 +278,17 @@ private struct ServerExplanation {
     var json: JSON {
         let disks = obstacles.map { disk, obstacle in
             JSON([
-                "id": "\(disk.disk)", "used": disk.used,
-                "capacity": disk.capacity, "failed": disk.hasFailed,
-                "takes_new_data": obstacle == nil,
-                "obstacle": obstacle,
+                "id": "\(disk.disk)", "used": disk.used, "capacity": disk.capacity,
+                "failed": disk.hasFailed, "takes_new_data": obstacle == nil, "obstacle": obstacle,
             ])
         }
         let tasks = waiting.map { overview.json($0) }
         return JSON([
-            "id": "\(server.id)", "name": server.name,
-            "rack": server.rack, "address": server.address.network,
-            "up": server.isUp, "state": state, "disks": disks,
-            "trash": overview.strayBytes(on: server),
-            "lost_disks": server.lost.map { "\($0)" },
-            "sets": sets.map { $0.id.rawValue },
-            "broken_links": overview.brokenLinks(of: server),
-            "primaries": primaries,
-            "drain": drain, "under_way": tasks,
+            "id": "\(server.id)", "name": server.name, "rack": server.rack,
+            "address": server.address.network, "up": server.isUp, "state": state, "disks": disks,
+            "trash": overview.strayBytes(on: server), "lost_disks": server.lost.map { "\($0)" },
+            "sets": sets.map { $0.id.rawValue }, "broken_links": overview.brokenLinks(of: server),
+            "primaries": primaries, "drain": drain, "under_way": tasks,
         ])
     }
 }

@@ -82,8 +82,7 @@ package struct FileLocations {
         if let stored = storedEstimate {
             lines.append(
                 "  about \(Amounts.human(stored)) stored per replica, estimated from the disks' "
-                    + "compression ratio"
-            )
+                    + "compression ratio")
         }
         if !unknown.isEmpty {
             lines.append(
@@ -110,13 +109,9 @@ package struct FileLocations {
 
     func json(sets: [JSON]) -> JSON {
         JSON([
-            "id": attributes.inode.rawValue, "path": path,
-            "kind": "\(attributes.kind)", "size": attributes.size,
-            "goal": overview.status.goal,
-            "chunks": chunkCount,
-            "fewest_copies": fewestCopies,
-            "stored_estimate": storedEstimate,
-            "sets": sets,
+            "id": attributes.inode.rawValue, "path": path, "kind": "\(attributes.kind)",
+            "size": attributes.size, "goal": overview.status.goal, "chunks": chunkCount,
+            "fewest_copies": fewestCopies, "stored_estimate": storedEstimate, "sets": sets,
         ])
     }
 

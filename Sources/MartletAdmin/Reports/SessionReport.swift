@@ -30,15 +30,10 @@ package struct SessionReport: Report {
         }
         var json: JSON {
             JSON([
-                "id": "\(client.session)", "client": client.label,
-                "silent_seconds": client.silence,
-                "directories": client.directories,
-                "locks": client.locks,
-                "unsent_changes": client.backlog.unsent,
-                "lost_changes": client.backlog.lost,
-                "lost_files": detail?.lostFiles ?? 0,
-                "key": key,
-                "address": address,
+                "id": "\(client.session)", "client": client.label, "silent_seconds": client.silence,
+                "directories": client.directories, "locks": client.locks,
+                "unsent_changes": client.backlog.unsent, "lost_changes": client.backlog.lost,
+                "lost_files": detail?.lostFiles ?? 0, "key": key, "address": address,
                 "unreachable": unreachable,
             ])
         }

@@ -97,56 +97,40 @@ package struct StatusReport: PlainReport {
         let leader = status.masters.first(where: \.isLeader)
         let sets = status.sets
         return JSON([
-            "schema": 1, "cell": "\(status.cell)",
-            "goal": status.goal,
-            "leader": leader.map { $0.id.rawValue },
-            "configuration": status.configuration,
+            "schema": 1, "cell": "\(status.cell)", "goal": status.goal,
+            "leader": leader.map { $0.id.rawValue }, "configuration": status.configuration,
             "round": status.round, "chosen": status.chosen.rawValue,
-            "applied": status.applied.rawValue, "masters": masters,
-            "removed_masters": removed,
+            "applied": status.applied.rawValue, "masters": masters, "removed_masters": removed,
             "chunkservers": overview.servers.map { Self.json($0, overview.strayBytes(on: $0)) },
             "sets": JSON([
-                "total": sets.total, "healthy": sets.healthy,
-                "waiting": sets.waiting,
+                "total": sets.total, "healthy": sets.healthy, "waiting": sets.waiting,
                 "under_replicated": sets.underReplicated,
             ]),
-            "redundancy": redundancy.json,
-            "files": status.files, "directories": status.directories,
+            "redundancy": redundancy.json, "files": status.files, "directories": status.directories,
             "sessions": status.sessions, "file_bytes": status.fileBytes,
-            "capacity": total(\.capacity),
-            "used": total(\.used),
-            "logical": total(\.logical),
-            "stored": total(\.stored),
-            "content_stored": overview.content, "trash": overview.strayBytes,
-            "damaged": total(\.scrub.damaged),
-            "disputed": total(\.scrub.disputed),
-            "ratio": ratio,
+            "capacity": total(\.capacity), "used": total(\.used), "logical": total(\.logical),
+            "stored": total(\.stored), "content_stored": overview.content,
+            "trash": overview.strayBytes, "damaged": total(\.scrub.damaged),
+            "disputed": total(\.scrub.disputed), "ratio": ratio,
         ])
     }
 
     private static func json(_ server: ServerStatus, _ trash: UInt64) -> JSON {
         let disks = server.disks.map { disk in
             JSON([
-                "id": "\(disk.disk)",
-                "incarnation": disk.incarnation.rawValue,
-                "capacity": disk.capacity, "used": disk.used,
-                "stored": disk.stored, "logical": disk.logical,
-                "recent_bytes": disk.recentBytes, "failed": disk.hasFailed,
-                "refuses_data": disk.refusesData,
-                "file_system": "\(disk.space.fileSystem)",
-                "file_system_free": disk.space.free,
-                "appended": disk.cleaning.appended,
-                "moved": disk.cleaning.moved,
-                "cleaned_segments": disk.cleaning.segments,
+                "id": "\(disk.disk)", "incarnation": disk.incarnation.rawValue,
+                "capacity": disk.capacity, "used": disk.used, "stored": disk.stored,
+                "logical": disk.logical, "recent_bytes": disk.recentBytes, "failed": disk.hasFailed,
+                "refuses_data": disk.refusesData, "file_system": "\(disk.space.fileSystem)",
+                "file_system_free": disk.space.free, "appended": disk.cleaning.appended,
+                "moved": disk.cleaning.moved, "cleaned_segments": disk.cleaning.segments,
                 "folded_blocks": disk.cleaning.folded,
             ])
         }
         return JSON([
-            "id": "\(server.id)", "name": server.name,
-            "rack": server.rack, "address": server.address.network,
-            "up": server.isUp, "silent_seconds": server.silence,
-            "trash": trash, "connections": json(server.connections),
-            "disks": disks,
+            "id": "\(server.id)", "name": server.name, "rack": server.rack,
+            "address": server.address.network, "up": server.isUp, "silent_seconds": server.silence,
+            "trash": trash, "connections": json(server.connections), "disks": disks,
         ])
     }
 

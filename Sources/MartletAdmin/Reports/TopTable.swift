@@ -42,8 +42,7 @@ package enum TopTable {
         var lines = [
             "\(status.masters.count(where: \.isUp)) of \(status.masters.count) masters, "
                 + "\(status.servers.count(where: \.isUp)) of \(status.servers.count) "
-                + "chunk servers, "
-                + "\(status.sessions) clients",
+                + "chunk servers, \(status.sessions) clients",
             "\(rate(sample.servers.reduce(0) { $0 + $1.requests })) requests/s, p99 "
                 + time(all.latency()) + "; "
                 + (operations.repairBytes == 0

@@ -52,9 +52,8 @@ package struct ChunkServerReport: PlainReport {
     package var json: JSON {
         let servers = overview.servers.map { server in
             JSON([
-                "id": "\(server.id)", "name": server.name,
-                "rack": server.rack, "state": state(server),
-                "up": server.isUp, "draining": overview.isDraining(server),
+                "id": "\(server.id)", "name": server.name, "rack": server.rack,
+                "state": state(server), "up": server.isUp, "draining": overview.isDraining(server),
                 "sets": overview.sets(on: server).count,
                 "used": server.disks.reduce(0) { $0 + $1.used },
                 "capacity": server.disks.reduce(0) { $0 + $1.capacity },
@@ -63,8 +62,7 @@ package struct ChunkServerReport: PlainReport {
                 "unreachable": overview.repair.unreachable.contains(server.id),
                 "lost_disks": server.lost.map { disk in
                     JSON([
-                        "id": "\(disk)",
-                        "sets": overview.copies(on: [disk]),
+                        "id": "\(disk)", "sets": overview.copies(on: [disk]),
                     ])
                 },
             ])

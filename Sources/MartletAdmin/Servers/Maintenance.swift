@@ -69,8 +69,7 @@ private struct MaintenanceRow {
 
     var json: JSON {
         JSON([
-            "id": id, "name": name, "up": isUp,
-            "seconds_left": secondsLeft,
+            "id": id, "name": name, "up": isUp, "seconds_left": secondsLeft,
         ])
     }
 }

@@ -37,10 +37,8 @@ package struct MasterReport: PlainReport {
     package var json: JSON {
         JSON([
             "schema": 1, "configuration": status.configuration,
-            "leader": leader.map { $0.id.rawValue },
-            "ballot": ballot,
-            "chosen": status.chosen.rawValue,
-            "applied": status.applied.rawValue,
+            "leader": leader.map { $0.id.rawValue }, "ballot": ballot,
+            "chosen": status.chosen.rawValue, "applied": status.applied.rawValue,
             "masters": status.masters.map { $0.json(chosen: status.chosen) },
         ])
     }
@@ -61,9 +59,8 @@ extension MasterStatus {
     }
     func json(chosen: Slot) -> JSON {
         JSON([
-            "id": id.rawValue, "address": address.network,
-            "state": state, "leader": isLeader, "voter": isVoter,
-            "up": isUp, "rot": hasRot, "other_disk": isStranger,
+            "id": id.rawValue, "address": address.network, "state": state, "leader": isLeader,
+            "voter": isVoter, "up": isUp, "rot": hasRot, "other_disk": isStranger,
             "durable": durable.rawValue, "applied": self.chosen.rawValue,
             "lag": lag(behind: chosen), "snapshot": snapshot.rawValue,
             "first_kept": firstKept.rawValue,

@@ -89,8 +89,7 @@ struct MetaLoad: ParsableCommand {
             "restored " + places.map { "master \($0.id)" }.joined(separator: ", ")
                 + " from slot \(restore.slot)"
                 + "\nnext: restore and start all masters, start every chunk server, and make sure "
-                + "that no old master is running; then run martlet meta adopt"
-        )
+                + "that no old master is running; then run martlet meta adopt")
     }
 
     private typealias Place = MetadataRestore.Place
@@ -121,8 +120,7 @@ struct MetaLoad: ParsableCommand {
             throw MartletError(
                 .usage,
                 "specify either --cell DIR (a directory created by `martlet up`), or --dir, --id, "
-                    + "--peers and --key for one master"
-            )
+                    + "--peers and --key for one master")
         }
         let description = try folder.description()
         try folder.lock()

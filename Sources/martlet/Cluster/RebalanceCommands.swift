@@ -53,8 +53,7 @@ struct RebalancePlan: ParsableCommand {
             write(
                 error:
                     "martlet: plan written to \(output); run it with martlet rebalance apply "
-                    + "\(output)"
-            )
+                    + "\(output)")
         }
     }
 

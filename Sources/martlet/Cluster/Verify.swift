@@ -26,8 +26,7 @@ struct Verify: ParsableCommand {
             throw MartletError(
                 .differences,
                 "replicas are damaged, different or unreadable: martlet scrub status shows "
-                    + "repairs, and martlet fsck shows missing replicas"
-            )
+                    + "repairs, and martlet fsck shows missing replicas")
         }
     }
 

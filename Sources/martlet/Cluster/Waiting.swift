@@ -45,8 +45,7 @@ enum Waiting {
                 throw MartletError(
                     .timedOut,
                     "\(what): \(now.text). No progress for \(Int(options.patience)) s. The "
-                        + "operation continues in the background: \(command) shows the progress"
-                )
+                        + "operation continues in the background: \(command) shows the progress")
             }
             usleep(500_000)
         }
