@@ -9,16 +9,21 @@ package struct StatusReport: PlainReport {
     private let overview: CellOverview
     /// Masters that the cell removed but that are still running.
     private let removed: [String]
+    private let restore: RestoreDamage
 
     private var status: CellStatus { overview.status }
     private var redundancy: Redundancy { Redundancy(status, overview.operations) }
 
     package init(_ admin: Admin) throws(MartletError) {
         let overview = try admin.overview()
-        self.init(overview, removed: MasterProbe.removed(admin.target, overview.status).map(\.name))
+        let removed = MasterProbe.removed(admin.target, overview.status).map(\.name)
+        self.init(overview, removed: removed, restore: try RestoreDamage(admin))
     }
 
-    package init(_ overview: CellOverview, removed: [String] = []) {
+    package init(
+        _ overview: CellOverview, removed: [String] = [], restore: RestoreDamage = RestoreDamage()
+    ) {
+        self.restore = restore
         self.overview = overview
         self.removed = removed
     }
@@ -34,10 +39,10 @@ package struct StatusReport: PlainReport {
 
     package var text: String {
         let sets = status.sets
-        let isWell =
+        let isHealthy =
             sets.healthy == sets.total && status.masters.allSatisfy(\.isUp)
             && status.servers.allSatisfy(\.isUp)
-            && total(\.scrub.damaged) + total(\.scrub.disputed) == 0
+            && total(\.scrub.damaged) + total(\.scrub.disputed) == 0 && restore.count == 0
         var rows = [["MASTER", "ADDRESS", "STATE", "DURABLE"]]
         for master in status.masters {
             rows.append([
@@ -62,12 +67,15 @@ package struct StatusReport: PlainReport {
         }
         let ratio = self.ratio.map { Amounts.decimal($0, places: 2) } ?? "-"
         var notes = [overview.operations.pausedPlan, overview.maintenanceNote].compactMap { $0 }
+        if restore.count > 0 {
+            notes.append("restore       files that lost data: \(restore.count) (see martlet fsck)")
+        }
         notes += removed.map {
             "\($0) was removed from the cell but is still running: stop it, and remove it from the "
                 + "list of masters"
         }
         return """
-            cell \(status.cell): \(isWell ? "healthy" : "degraded"), goal \(status.goal)
+            cell \(status.cell): \(isHealthy ? "healthy" : "degraded"), goal \(status.goal)
 
             \(table(rows))
 

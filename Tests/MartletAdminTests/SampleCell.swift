@@ -1,0 +1,68 @@
+// A small cell for reports: one master, four chunk servers, and one set on the first three.
+
+import Base
+import MartletAdmin
+import Wire
+
+struct SampleCell {
+    var down: Set<UInt64> = []
+    var members: [UInt64] = [1, 2, 3]
+    var task: TaskStatus?
+    var facts = CellFacts()
+
+    static let lostFile = RestoreLoss(
+        inode: InodeID(rawValue: 5), path: Array("/lost".utf8), set: SetID(rawValue: 7), offset: 0,
+        length: 10, isCertain: true)
+
+    private static func address(_ number: UInt64) -> PeerAddress {
+        PeerAddress(network: "host-\(number):7421", socket: "", machine: "host-\(number)")
+    }
+
+    /// Server N has disk 100 + N.
+    private func server(_ number: UInt64) -> ServerStatus {
+        let stored: UInt64 = members.contains(number) ? 1 << 30 : 0
+        let disk = DiskReport(
+            disk: DiskID(rawValue: 100 + number), incarnation: Incarnation(rawValue: 1),
+            capacity: 1 << 40, used: stored, stored: stored, logical: 2 * stored, recentBytes: 0,
+            hasFailed: false)
+        return ServerStatus(
+            id: ServerID(rawValue: 200 + number), name: "server-\(number)", rack: "",
+            address: Self.address(number), isUp: !down.contains(number), disks: [disk])
+    }
+
+    private var set: SetStatus {
+        let disks = members.map { DiskID(rawValue: 100 + $0) }
+        let epoch = Epoch(rawValue: 1)
+        let copies = disks.map {
+            CopyStatus(
+                disk: $0, epoch: epoch, prepared: RecordNumber(rawValue: 9), stored: 1 << 30,
+                chunks: 16, hasRot: false, wasMember: true)
+        }
+        return SetStatus(
+            configuration: SetConfiguration(
+                set: SetID(rawValue: 7), epoch: epoch, primary: disks[0], members: disks,
+                minMembers: 2),
+            isFull: false, isServing: true, isFrozen: false, keepsTrash: false, idle: 0, held: nil,
+            chunks: 16, copies: copies, task: task)
+    }
+
+    var overview: CellOverview {
+        let slot = Slot(rawValue: 10)
+        let master = MasterStatus(
+            id: MasterID(rawValue: 1), address: Self.address(9), isLeader: true, isUp: true,
+            hasRot: false, isVoter: true, isStranger: false, durable: slot, chosen: slot,
+            snapshot: slot, firstKept: slot)
+        let short: UInt64 = members.count < 3 ? 1 : 0
+        let status = CellStatus(
+            cell: CellID(high: 1, low: 2), goal: 3, configuration: 1, round: 1, chosen: slot,
+            applied: slot, masters: [master], servers: [1, 2, 3, 4].map(server),
+            sets: SetCounts(total: 1, healthy: 1 - short, waiting: 0, underReplicated: short),
+            files: 1, directories: 1, sessions: 0, fileBytes: 2 << 30)
+        let operations = CellOperations(
+            draining: [], rebalance: nil, unknownSets: [], repairBytes: short << 30,
+            copyRate: short << 26)
+        return CellOverview(
+            status: status, sets: [set], operations: operations, facts: facts,
+            diagnostics: CellDiagnostics())
+    }
+}

@@ -1,0 +1,23 @@
+// The summary that `martlet status` prints.
+
+import MartletAdmin
+import MartletKit
+import Testing
+
+@Test("The status is healthy unless a server is down or a restore lost files")
+func statusSummary() {
+    #expect(StatusReport(SampleCell().overview).text.contains(": healthy, goal 3"))
+    #expect(StatusReport(SampleCell(down: [4]).overview).text.contains(": degraded, goal 3"))
+    let restore = RestoreDamage(files: [SampleCell.lostFile])
+    let text = StatusReport(SampleCell().overview, restore: restore).text
+    #expect(text.contains(": degraded, goal 3") && text.contains("files that lost data: 1"))
+}
+
+@Test("The JSON of the status keeps the order of its fields")
+func statusJSON() {
+    let text = StatusReport(SampleCell().overview).json.encoded()
+    #expect(text.hasPrefix(#"{"schema": 1, "cell": "#))
+    #expect(text.contains(#""goal": 3, "leader": 1, "configuration": 1, "#))
+    #expect(text.contains(#""first_kept": 10, "connections": null}"#))
+    #expect(text.hasSuffix(#""damaged": 0, "disputed": 0, "ratio": 2.0}"#))
+}
