@@ -1,0 +1,64 @@
+// Health reports: levels, texts, mutes and metrics.
+
+import Base
+import MartletAdmin
+import MartletKit
+import Testing
+import Wire
+
+private func metric(_ code: String, _ report: HealthReport) -> UInt64? {
+    report.metrics.first { $0.label("code") == code }?.values.first
+}
+
+@Test("A complete cell has no findings")
+func healthy() {
+    let report = HealthReport(SampleCell().overview)
+    #expect(report.level == .ok && report.text.hasPrefix("MARTLET OK\nredundancy: full"))
+    #expect(report.metrics.count > 20 && report.metrics.allSatisfy { $0.values == [0] })
+}
+
+@Test("A server that is down is a warning that names the server")
+func serverDown() {
+    let report = HealthReport(SampleCell(down: [4]).overview)
+    #expect(report.level == .warning && report.text.hasPrefix("MARTLET WARNING: SERVER_DOWN\n"))
+    #expect(report.text.contains("martlet chunkserver remove server-4"))
+    #expect(report.json.encoded().contains(#""subjects": ["server-4"]"#))
+    #expect(metric("SERVER_DOWN", report) == 1 && metric("UNKNOWN", report) == 0)
+}
+
+@Test("A muted code counts again when the mute expires")
+func mutes() {
+    var cell = SampleCell(down: [4])
+    let end = Timestamp(nanoseconds: 60_000_000_000)
+    cell.facts = CellFacts(muted: [.init(code: "SERVER_DOWN", until: end)])
+    let muted = HealthReport(cell.overview)
+    #expect(muted.level == .ok && metric("SERVER_DOWN", muted) == 0)
+    #expect(muted.text.contains("SERVER_DOWN for 1 min more: currently present"))
+    cell.facts.time = end
+    #expect(HealthReport(cell.overview).level == .warning)
+}
+
+@Test("Files that a restore lost are critical")
+func lostFiles() {
+    let restore = RestoreDamage(files: [SampleCell.lostFile])
+    let report = HealthReport(SampleCell().overview, restore: restore)
+    #expect(report.level == .critical && metric("DATA_LOST", report) == 2)
+    #expect(report.text.contains("1 file of the restored dump lost data: /lost"))
+}
+
+@Test("An unreachable cell has no quorum; any other failure is unknown")
+func failures() {
+    let unreachable = HealthReport(failure: MartletError(.unreachable, "no answer"))
+    #expect(unreachable.level == .critical && metric("NO_QUORUM", unreachable) == 2)
+    #expect(unreachable.text.hasPrefix("MARTLET CRITICAL: NO_QUORUM\n"))
+    let denied = HealthReport(failure: MartletError(.denied, "wrong key"))
+    #expect(denied.text == "MARTLET UNKNOWN: wrong key")
+    #expect(denied.metrics.count == 1 && metric("UNKNOWN", denied) == 1)
+    #expect(denied.json.encoded().contains(#""exit": 3, "redundancy": null, "findings": []"#))
+}
+
+@Test("A misspelled health code is refused")
+func codes() throws {
+    #expect(try HealthReport.code("SERVER_DOWN") == "SERVER_DOWN")
+    #expect(throws: MartletError.self) { try HealthReport.code("SERVER_DWON") }
+}
