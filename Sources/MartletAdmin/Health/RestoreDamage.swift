@@ -15,11 +15,11 @@ package struct RestoreDamage {
     /// An upper bound on the files that the audit has yet to check.
     private(set) var unchecked: UInt64 = 0
 
-    /// Gives an unfinished audit two seconds, which suffice in a small cell with a new leader.
-    init(_ admin: Admin, all: Bool = false) throws(MartletError) {
+    /// With `waits`, gives an unfinished audit two seconds, enough for a small cell's new leader.
+    init(_ admin: Admin, all: Bool = false, waits: Bool = true) throws(MartletError) {
         var page = try Self.page(after: 0, admin)
         let end = Clock.now + .seconds(2)
-        while page.unchecked > 0, Clock.now < end {
+        while waits, page.unchecked > 0, Clock.now < end {
             usleep(100_000)
             page = try Self.page(after: 0, admin)
         }

@@ -17,7 +17,7 @@ package struct StatusReport: PlainReport {
     package init(_ admin: Admin) throws(MartletError) {
         let overview = try admin.overview()
         let removed = MasterProbe.removed(admin.target, overview.status).map(\.name)
-        self.init(overview, removed: removed, restore: try RestoreDamage(admin))
+        self.init(overview, removed: removed, restore: try RestoreDamage(admin, waits: false))
     }
 
     package init(
@@ -66,7 +66,8 @@ package struct StatusReport: PlainReport {
             ])
         }
         let ratio = self.ratio.map { Amounts.decimal($0, places: 2) } ?? "-"
-        var notes = [overview.operations.pausedPlan, overview.maintenanceNote].compactMap { $0 }
+        var notes = [overview.operations.pausedPlan, overview.maintenanceNote, restore.progress]
+            .compactMap { $0 }
         if restore.count > 0 {
             notes.append("restore       files that lost data: \(restore.count) (see martlet fsck)")
         }
