@@ -27,10 +27,13 @@ let arguments: Target.Dependency = .product(
 
 func library(_ name: String) -> Target { .systemLibrary(name: name, path: "Sources/\(name)") }
 
-func module(_ name: String, _ dependencies: Target.Dependency..., path: String? = nil) -> Target {
+func module(
+    _ name: String, _ dependencies: Target.Dependency..., path: String? = nil,
+    settings: [SwiftSetting] = []
+) -> Target {
     .target(
         name: name, dependencies: dependencies, path: path ?? "Sources/\(name)",
-        swiftSettings: strict)
+        swiftSettings: strict + settings)
 }
 
 func program(
@@ -94,7 +97,9 @@ let package = Package(
         module("Client", "Base", "Namespace", "Caching", "Blocks", "Wire", "Transport", log),
         module("Mount", "Base", "Wire", "Transport", "Client", "CFuse", log),
         module("MartletKit", "Base", "Wire", "Transport", "Client", log),
-        module("MartletAdmin", "Base", "MartletKit"),
+        module(
+            "MartletAdmin", "Base", "Placement", "Wire", "Transport", "Node", "Master", "Client",
+            "MartletKit", log, settings: unoptimized),
         program(
             "martlet", "MartletKit", "MartletAdmin", "Base", "Placement", "Store", "Master",
             "ChunkServer", "Client", "Mount",
@@ -139,6 +144,9 @@ let package = Package(
         tests(
             "ClientTests", "Base", "Blocks", "Client", "Transport", "Wire", nio[0], nio[1],
             settings: unoptimized),
+        tests(
+            "MartletAdminTests", "Base", "Wire", "MartletKit", "MartletAdmin", settings: unoptimized
+        ),
         tests("MountTests", "Base", "Mount"),
         tests("ChunkServerTests", "Base", "Replication", "Store", "Wire", "Node", "ChunkServer"),
         tests("ClusterTests", "Base", settings: unoptimized),

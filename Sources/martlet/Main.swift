@@ -7,6 +7,7 @@
 import ArgumentParser
 import Base
 import Glibc
+import MartletAdmin
 import MartletKit
 import Synchronization
 

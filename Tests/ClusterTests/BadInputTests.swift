@@ -47,7 +47,7 @@ import Testing
                 (["--json", "--deadline", "5", "chunkserver", "lst"], 2, "Did you mean 'list'?"),
                 (["--json", cell.path], 2, "unknown command"),
                 (["--key", file, "--cell", "127.0.0.1:1", "ls"], 1, file),
-                (["rebalance", "apply", file], 1, "is no plan"),
+                (["rebalance", "apply", file], 1, "is not a plan"),
             ]
             let before = try cell.martlet("status", "--json").output
             for (words, status, text) in cases {

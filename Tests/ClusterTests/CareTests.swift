@@ -19,10 +19,11 @@ import Testing
             }
             let begun = try cell.martlet("maintenance", "start", "chunkserver-2", "--for", "1h")
             #expect(
-                begun.output.contains("chunkserver-2: in maintenance for 1 h; reads and writes go"))
+                begun.output.contains(
+                    "chunkserver-2: in maintenance for 1 h; reads and writes continue"))
             try cell.kill("chunkserver-2")
             try eventually("its sets go on without it") {
-                try cell.martlet("events").output.contains("went on without chunkserver-2")
+                try cell.martlet("events").output.contains("dropped chunkserver-2, which was down")
             }
             // Longer than the delay before repair.
             usleep(3_000_000)
@@ -32,7 +33,7 @@ import Testing
             let unsafe = try cell.attempt([
                 "maintenance", "start", "chunkserver-1", "chunkserver-3",
             ])
-            #expect(unsafe.status == 9 && unsafe.errors.contains("sound copies"))
+            #expect(unsafe.status == 9 && unsafe.errors.contains("intact replicas"))
             let status = try cell.martlet("maintenance", "status", "--json").output
             #expect(status.contains("\"name\": \"chunkserver-2\"") && !status.contains("server-1"))
 
@@ -41,7 +42,7 @@ import Testing
             try eventually("it has its copies again") {
                 try cell.attempt(["health"]).output.contains("redundancy: full")
             }
-            #expect(try cell.martlet("events").output.contains("got a copy on chunkserver-2"))
+            #expect(try cell.martlet("events").output.contains("gained a replica on chunkserver-2"))
             try cell.kill("chunkserver-2")
             try eventually("its sets go on without it again") {
                 try !cell.attempt(["health"]).output.contains("redundancy: full")
@@ -59,7 +60,9 @@ import Testing
             try cell.martlet("health", "unmute", "SERVER_DOWN")
             #expect(try cell.attempt(["health"]).status == 1)
             let events = try cell.martlet("events", "--since", "1h").output
-            for text in ["is in maintenance", "the maintenance of chunkserver-2 is over", "leads"] {
+            for text in [
+                "is in maintenance", "the maintenance of chunkserver-2 ended", "became the leader",
+            ] {
                 #expect(events.contains(text), "\(text)")
             }
             #expect(try cell.attempt(["events", "--since", "soon"]).status == 2)

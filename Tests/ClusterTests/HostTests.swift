@@ -131,7 +131,7 @@ import Testing
                 for (name, text) in files { try writeFile("\(folder)/\(name)", save(text)) }
                 // Only a plan that was read whole gets as far as the comparison of cells.
                 let applied = try martlet("rebalance", "apply", folder + "/plan")
-                #expect(applied.errors.contains("is a plan of cell"), "\(index): \(applied)")
+                #expect(applied.errors.contains("is a plan for cell"), "\(index): \(applied)")
                 try writeFile(folder + "/token", save(try martlet("key", "token").output))
                 let joined = try martlet(
                     "join", master, "--token-file", folder + "/token", "--folder",

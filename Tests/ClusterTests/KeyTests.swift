@@ -120,7 +120,7 @@ extension Cell {
             try cell.expect(9, "has that name", ["key", "new", "team"] + new)
             try cell.expect(8, "No such file", ["key", "new", "x", "--path", "/none"] + new)
             try cell.expect(2, "letters", ["key", "new", "../x"] + new)
-            try cell.expect(2, "a time is", ["key", "new", "x", "--for", "soon"] + new)
+            try cell.expect(2, "a duration", ["key", "new", "x", "--for", "soon"] + new)
             #expect(access(new[1], F_OK) != 0)
             try cell.expect(9, "not that key's", ["key", "renew", "team", "-o", reader[1]])
             try cell.expect(8, "key list", ["key", "revoke", "none"])

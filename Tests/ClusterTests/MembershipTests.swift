@@ -17,7 +17,7 @@ import Testing
 
             try eventually("every vote has a disk") { try configuration(cell) >= 2 }
             let added = try cell.martlet("master", "add")
-            #expect(added.output.contains("master 4 has a vote"))
+            #expect(added.output.contains("master 4 is now a voter"))
             #expect(try voters(cell) == 4)
 
             // A master that lost its disk has no vote under its old name; its place is given to
@@ -31,7 +31,8 @@ import Testing
             }
             let id = String(lost.suffix(1))
             let replaced = try cell.martlet("master", "replace", id, "--detach")
-            #expect(replaced.output.contains("master 5 takes its place: martlet master list"))
+            #expect(replaced.output.contains("master 5 is replacing master"))
+            #expect(replaced.output.contains(": martlet master list"))
             try eventually("master \(id) is replaced") {
                 try voters(cell) == 4 && !list(cell).contains("\"state\": \"other disk\"")
             }
@@ -81,14 +82,14 @@ import Testing
             try refused(["transfer", "9"], 8, "there is no master 9")
             let leader = String(try cell.leader().suffix(1))
             try refused(["transfer", leader], 9, "leads already")
-            try refused(["add", "4=127.0.0.1:1"], 6, "can't be added")
+            try refused(["add", "4=127.0.0.1:1"], 6, "cannot be added")
             try refused(["add", "nonsense"], 2, "ID=HOST:PORT")
 
             // A master of another cell, and one that is no newcomer.
             let key = cell.folder + "/other.key"
             try run([Cell.program, "init", "--masters", "127.0.0.1:9999", "--key", key])
             let stranger = try newcomer(cell, 4, port: 27_461, key: key, ["--join"])
-            try refused(["add", "4=127.0.0.1:27461"], 7, "can't be added")
+            try refused(["add", "4=127.0.0.1:27461"], 7, "cannot be added")
             let founder = try newcomer(
                 cell, 5, port: 27_462, key: cell.path + "/cell.key",
                 ["--peers", "5=127.0.0.1:27462"])

@@ -43,6 +43,7 @@ extension Cell {
             try cell.martlet("mv", "/d", "/e")
             let lost = ["/e/removed", "/e/emptied", "/e/cut", "/e/sparse-cut"]
             try expectNamed(lost, cell)
+            #expect(try cell.martlet("status").output.contains("files that lost data: 4"))
             let verified = try cell.attempt(["verify"] + lost + ["/e/kept"])
             #expect(verified.status == 4 && verified.output.count { $0 == "\n" } == lost.count + 1)
             try cell.martlet("master", "transfer")
@@ -87,7 +88,7 @@ extension Cell {
             for master in masters { try run(["rm", "-r", "\(cell.path)/\(master)/disk"]) }
             try expectRefusals(cell, file)
             try cell.martlet("meta", "load", file)
-            try expectRefused(cell, ["meta", "load", file], "holds a master already")
+            try expectRefused(cell, ["meta", "load", file], "already contains a master")
             try cell.up()
             let held = try cell.attempt(["health"])
             #expect(held.status == 2 && held.output.contains("SETS_HELD"), "\(held.output)")
@@ -122,8 +123,8 @@ extension Cell {
         #expect(access(cell.mount + "/moved-20", F_OK) == 0)
         let facts = try cell.martlet("meta", "verify", file, "--json").output
         #expect(number("files", in: facts)! > 140 && number("sets", in: facts)! > 0)
-        #expect(try cell.martlet("meta", "verify", file).output.contains("is whole"))
-        try expectRefused(cell, ["meta", "dump", file], "exists already")
+        #expect(try cell.martlet("meta", "verify", file).output.contains("is valid"))
+        try expectRefused(cell, ["meta", "dump", file], "already exists")
         try cell.martlet("meta", "dump", file + "-2")
         try cell.martlet("meta", "dump", file + "-2", "--force")
         #expect(names(in: cell.folder).allSatisfy { !$0.hasSuffix(".new") })
@@ -172,7 +173,7 @@ extension Cell {
             [
                 "meta", "load", file, "--dir", folder, "--id", "1", "--peers", "1=127.0.0.1:1",
                 "--key", key,
-            ], "is of cell")
+            ], "is a dump of cell")
         #expect(access(folder, F_OK) != 0 && access(cell.path + "/master-1/disk", F_OK) != 0)
     }
 

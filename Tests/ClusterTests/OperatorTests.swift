@@ -48,9 +48,9 @@ import Testing
             let set = String(
                 outcome.output.suffix(from: subject.upperBound).prefix { $0.isNumber })
             let explained = try cell.martlet("explain", set).output
-            #expect(explained.contains("2 of 3 copies"))
+            #expect(explained.contains("2 of 3 replicas"))
             #expect(explained.contains("chunkserver-2: is on a server that is down"))
-            #expect(explained.contains("under way: another copy is made; waits for "))
+            #expect(explained.contains("in progress: adding a replica; waiting for "))
             let json = try cell.martlet("explain", set, "--json").output
             #expect(json.contains("\"kind\": \"repair\"") && json.contains("\"waits_for\": \""))
             let dead = try cell.martlet("explain", "chunkserver-2").output
@@ -60,7 +60,7 @@ import Testing
 
             try cell.up()
             try eventually("all is well again", limit: 60) { try health(cell).status == 0 }
-            #expect(try cell.martlet("explain", set).output.contains("it has its 3 copies"))
+            #expect(try cell.martlet("explain", set).output.contains("has all 3 replicas"))
         }
     }
 
@@ -127,12 +127,12 @@ import Testing
             // Random bytes do not compress.
             #expect(number("stored_estimate", in: json) ?? 0 > Double(60 << 20))
             let text = try cell.martlet("info", "/data", "/").output
-            #expect(text.contains("2 of 2 chunks have a place"))
+            #expect(text.contains("2 of 2 chunks are allocated"))
             #expect(text.contains("primary") && text.contains("backup"))
             #expect(text.contains("directory, inode 1"))
             let explained = try cell.martlet("explain", "/data").output
-            #expect(explained.contains("WHY HERE") && explained.contains("another server, on"))
-            #expect(explained.contains("is as good a place"))
+            #expect(explained.contains("WHY HERE") && explained.contains("different server on"))
+            #expect(explained.contains("is suitable, but"))
             #expect(try cell.attempt(["info", "/none"]).status == 8)
 
             // A drain with nowhere to go says what it waits for.
@@ -140,13 +140,14 @@ import Testing
             try cell.martlet("chunkserver", "drain", "chunkserver-1", "--detach")
             try eventually("explain names the blocker") {
                 let drain = try cell.martlet("explain", "chunkserver-1").output
-                return drain.contains("draining: ") && drain.contains("of them wait for a place")
+                return drain.contains("draining: ")
+                    && drain.contains("of them are waiting for a suitable disk")
             }
             let drain = try cell.attempt([
                 "chunkserver", "drain", "chunkserver-1", "--patience", "2",
             ])
-            #expect(drain.status == 124 && drain.errors.contains("Nothing moved for 2 s"))
-            #expect(drain.errors.contains("martlet chunkserver list shows how far"))
+            #expect(drain.status == 124 && drain.errors.contains("No progress for 2 s"))
+            #expect(drain.errors.contains("martlet chunkserver list shows the progress"))
             let outcome = try health(cell)
             #expect(codes(outcome).contains("COPYING_BLOCKED"), "\(outcome.output)")
             #expect(codes(outcome).contains("TOO_FEW_PLACES"))

@@ -45,10 +45,10 @@ import Testing
             let foreign = try sealed([lines[0], Substring(other)] + lines[2...])
             let before = try cell.martlet("info", "/data-0").output
             let cases: [(String, String)] = [
-                (text.replacing(" \(move[2]) ", with: " 77 "), "was altered or cut"),
-                (String(text.dropLast(20)), "was altered or cut"),
-                (lines.dropLast().joined(separator: "\n"), "was altered or cut"),
-                (foreign, "is a plan of cell"),
+                (text.replacing(" \(move[2]) ", with: " 77 "), "modified or truncated"),
+                (String(text.dropLast(20)), "modified or truncated"),
+                (lines.dropLast().joined(separator: "\n"), "modified or truncated"),
+                (foreign, "is a plan for cell"),
                 (try altered(lines, word: 1, "999999"), "set 999999"),
                 (try altered(lines, word: 4, "12345"), "set \(move[1])"),
                 (try altered(lines, word: 4, String(move[3])), "set \(move[1])"),
@@ -67,7 +67,7 @@ import Testing
             let old = try cell.attempt(["rebalance", "apply", plan])
             #expect(old.status == 9 && old.errors.contains("set "), "\(old.errors)")
             let status = try cell.martlet("rebalance", "status").output
-            #expect(status.contains("no plan was ever applied"))
+            #expect(status.contains("no plan has been applied"))
             // Without a file it is one of this moment.
             try eventually("copies can be moved") {
                 try cell.attempt(["rebalance", "apply"]).output.contains(" moves, ")

@@ -28,7 +28,7 @@ extension Cell {
             try writeFile(cell.folder + "/data", data)
             try cell.martlet("mkdir", "/tree")
             try cell.martlet("put", cell.folder + "/data", "/tree/data")
-            #expect(try cell.martlet("verify", "/").output.contains("all sound and alike"))
+            #expect(try cell.martlet("verify", "/").output.contains("all intact and identical"))
             #expect(try cell.attempt(["fsck"]).status == 0)
 
             let flipped = stride(from: 100_000, to: data.count, by: 1 << 20).reduce(0) {
@@ -48,7 +48,7 @@ extension Cell {
             #expect(verified.status == 0)
             #expect(number("copies", in: verified.output) == Double(3 * data.count / (64 << 10)))
             let status = try cell.martlet("scrub", "status").output
-            #expect(status.contains("everything at rest was written or verified after"))
+            #expect(status.contains("all stored data was written or verified after"))
 
             // A pause holds through a restart of everything.
             try cell.martlet("scrub", "pause", "chunkserver-1")
@@ -143,7 +143,7 @@ extension Cell {
             }
             #expect(try cell.martlet("explain", set).output.contains("accept-loss \(set)"))
             let plan = try cell.attempt(["set", "accept-loss", set])
-            #expect(plan.status == 9 && plan.output.contains("goes on with: chunkserver-1"))
+            #expect(plan.status == 9 && plan.output.contains("resumes from: chunkserver-1"))
             #expect(try cell.attempt(["set", "accept-loss", "999", "--yes"]).status == 8)
             #expect(try cell.attempt(["fsck"]).status == 4)
             try cell.martlet("set", "accept-loss", set, "--yes")

@@ -4,6 +4,7 @@ import ArgumentParser
 import Base
 import Client
 import Glibc
+import MartletAdmin
 import MartletKit
 import Transport
 import Wire
