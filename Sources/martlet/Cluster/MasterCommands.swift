@@ -1,103 +1,38 @@
-// `martlet master list|add|remove|replace|transfer`: who the masters are (M17).
+// `martlet master list|add|remove|replace|transfer` (M17).
 //
-// Invariant: a new master counts only when the leader took the order; where that is refused, what
-// was started for it here is gone again.
+// Invariant: a new master is recorded only after the leader has accepted it. If the leader refuses,
+// the process that was started for it is stopped.
 
 import ArgumentParser
 import Base
-import Client
 import MartletAdmin
 import MartletKit
 import Wire
 
-extension MasterStatus {
-    /// In one word.
-    var state: String {
-        if isLeader { return "leader" }
-        if !isUp { return "down" }
-        if hasRot { return "damaged" }
-        if isStranger { return "other disk" }
-        return isVoter ? "up" : "joins"
-    }
-    /// Slots that it lacks.
-    func lag(behind chosen: Slot) -> UInt64 {
-        chosen > self.chosen ? chosen.rawValue - self.chosen.rawValue : 0
-    }
-    func fields(chosen: Slot) -> [(String, JSON)] {
-        [
-            ("id", .unsigned(UInt64(id.rawValue))), ("address", .string(address.network)),
-            ("state", .string(state)), ("leader", .bool(isLeader)), ("voter", .bool(isVoter)),
-            ("up", .bool(isUp)), ("rot", .bool(hasRot)), ("other_disk", .bool(isStranger)),
-            ("durable", .unsigned(durable.rawValue)), ("applied", .unsigned(self.chosen.rawValue)),
-            ("lag", .unsigned(lag(behind: chosen))), ("snapshot", .unsigned(snapshot.rawValue)),
-            ("first_kept", .unsigned(firstKept.rawValue)),
-        ]
-    }
-}
-
 struct MasterList: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "list", abstract: "Show masters, who leads, who votes, and how far each is.")
+        commandName: "list", abstract: "List masters with their role, vote and log position.")
 
     @OptionGroup var cell: CellOptions
     @Flag(help: "Print JSON.")
     var json = false
 
     mutating func run() throws {
-        let fileSystem = try cell.connect("master list")
-        defer { fileSystem.close() }
-        let status = try attempt("master list") { () throws(FileError) in
-            try fileSystem.status()
-        }
-        print(json ? Self.json(status).encoded(indented: true) : Self.text(status))
+        try cell.show("master list", asJSON: json) { MasterReport(try $0.status("master list")) }
     }
 
-    private static func ballot(_ status: CellStatus, _ leader: MasterStatus?) -> String {
-        "\(status.configuration).\(status.round).\(leader.map { "\($0.id)" } ?? "-")"
-    }
-    private static func text(_ status: CellStatus) -> String {
-        var rows = [
-            ["MASTER", "ADDRESS", "STATE", "VOTE", "DURABLE", "APPLIED", "LAG", "SNAPSHOT"]
-        ]
-        for master in status.masters {
-            rows.append([
-                "\(master.id)", master.address.network, master.state,
-                master.isVoter && !master.isStranger ? "yes" : "no", "\(master.durable)",
-                "\(master.chosen)", "\(master.lag(behind: status.chosen))",
-                "\(master.snapshot)",
-            ])
-        }
-        let ballot = ballot(status, status.masters.first(where: \.isLeader))
-        return """
-            configuration \(status.configuration), ballot \(ballot), chosen \(status.chosen), \
-            applied \(status.applied)
-
-            \(table(rows))
-            """
-    }
-    private static func json(_ status: CellStatus) -> JSON {
-        let leader = status.masters.first(where: \.isLeader)
-        return .object([
-            ("schema", .integer(1)), ("configuration", .unsigned(UInt64(status.configuration))),
-            ("leader", leader.map { .unsigned(UInt64($0.id.rawValue)) } ?? .null),
-            ("ballot", .string(ballot(status, leader))),
-            ("chosen", .unsigned(status.chosen.rawValue)),
-            ("applied", .unsigned(status.applied.rawValue)),
-            ("masters", .array(status.masters.map { .object($0.fields(chosen: status.chosen)) })),
-        ])
-    }
 }
 
-/// Where a new master runs; the same words for `add` and `replace`.
+/// The help that `add` and `replace` share.
 private let newcomer: ArgumentHelp = """
-    ID=HOST:PORT of a master that runs there already, started with --join on an empty folder; \
-    without it one is started on this machine, where CELL is a folder made by `martlet up`.
+    ID=HOST:PORT of a running master that was started with --join on an empty directory. In a cell \
+    created by `martlet up`, omit it to start a new master on this host.
     """
 
 struct MasterAdd: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "add", abstract: "Give a new master the log, and then a vote.",
-        discussion: "Interrupting the command changes nothing: it only waits.")
+        commandName: "add", abstract: "Add a master. It becomes a voter when it has caught up.",
+        discussion: "The change continues if this command is interrupted.")
 
     @Argument(help: newcomer)
     var new: String?
@@ -110,21 +45,22 @@ struct MasterAdd: ParsableCommand {
         let id = try change.add(new, replacing: nil, wait)
         print(
             wait.detach
-                ? "master \(id) joins: martlet master list shows how far"
-                : "master \(id) has a vote")
+                ? "master \(id) is joining: martlet master list shows the progress"
+                : "master \(id) is now a voter")
     }
 }
 
 struct MasterReplace: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "replace",
-        abstract: "Give the place of a master, maybe a lost one, to a new one in one step.",
+        abstract: "Replace a running or lost master with a new one in one step.",
         discussion: """
-            Interrupting the command changes nothing: it only waits. Where the old one runs in a \
-            folder made by `martlet up`, and nobody waited, `martlet master remove` ends it then.
+            The change continues if this command is interrupted. In a cell created by `martlet \
+            up`, run `martlet master remove` to stop the old process if this command did not wait \
+            for the change.
             """)
 
-    @Argument(help: "The id of the master that goes.")
+    @Argument(help: "The ID of the master to replace.")
     var old: UInt16
     @Argument(help: newcomer)
     var new: String?
@@ -135,22 +71,23 @@ struct MasterReplace: ParsableCommand {
         let change = try MasterChange(cell, "master replace")
         defer { change.end() }
         let gone = MasterID(rawValue: old)
-        try change.check(gone)
+        try change.masters.check(gone)
         let id = try change.add(new, replacing: gone, wait)
         guard !wait.detach else {
-            return print("master \(id) takes its place: martlet master list shows how far")
+            return print(
+                "master \(id) is replacing master \(gone): martlet master list shows the progress")
         }
         try change.forget(gone)
-        print("master \(id) has the place of master \(gone)")
+        print("master \(id) has replaced master \(gone)")
     }
 }
 
 struct MasterRemove: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "remove", abstract: "Take a master's vote, or stop a new one from joining.",
-        discussion: "Its folder is not used any more and can be deleted; its id never comes back.")
+        commandName: "remove", abstract: "Remove a master, or cancel the addition of a new one.",
+        discussion: "The master's directory can be deleted afterwards. Its ID cannot be reused.")
 
-    @Argument(help: "Its id.")
+    @Argument(help: "The master's ID.")
     var id: UInt16
     @OptionGroup var cell: CellOptions
 
@@ -158,23 +95,24 @@ struct MasterRemove: ParsableCommand {
         let change = try MasterChange(cell, "master remove")
         defer { change.end() }
         let gone = MasterID(rawValue: id)
-        if !change.isLeftOver(gone) { try change.remove(gone) }
+        if !change.isLeftOver(gone) { try change.masters.remove(gone) }
         try change.forget(gone)
-        print("master \(gone) is removed")
+        print("master \(gone) was removed")
     }
 }
 
 struct MasterTransfer: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "transfer", abstract: "Let another master lead.")
+        commandName: "transfer", abstract: "Transfer the leadership to another master.")
 
-    @Argument(help: "Its id; the one that is furthest, if none is given.")
+    @Argument(help: "The ID of the new leader (default: the most up-to-date master).")
     var id: UInt16?
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
         let change = try MasterChange(cell, "master transfer")
         defer { change.end() }
-        print("master \(try change.transfer(id.map { MasterID(rawValue: $0) })) leads")
+        let leader = try change.masters.transfer(id.map { MasterID(rawValue: $0) })
+        print("master \(leader) is now the leader")
     }
 }

@@ -1,17 +1,17 @@
-// Commands that wait for the cell to carry something out: a bar on a terminal, and on standard
-// error a line whenever what it waits for changes. None waits for ever: where nothing moves it
-// ends, and says what goes on.
+// Waiting for a background operation. A terminal gets a progress bar; otherwise a line goes to
+// standard error whenever the blocker changes. The wait ends if there is no progress for too long.
 
 import ArgumentParser
 import Base
 import Glibc
+import MartletAdmin
 import MartletKit
 
 /// The options of every command that waits.
 struct WaitOptions: ParsableArguments {
-    @Flag(help: "Do not wait.")
+    @Flag(help: "Return without waiting for completion.")
     var detach = false
-    @Option(help: "Give up waiting after so many seconds in which nothing moved.")
+    @Option(help: "Stop waiting after this many seconds without progress.")
     var patience: Double = 600
 
     func validate() throws {
@@ -22,36 +22,15 @@ struct WaitOptions: ParsableArguments {
 }
 
 enum Waiting {
-    /// How far it is.
-    struct Step {
-        var done: Int
-        /// Changes while something moves, before the next one is done.
-        var mark: UInt64
-        var total: Int
-        var unit: String
-        /// Why nothing moves, if it does not.
-        var blocker: String?
-        /// About how many seconds are left; nil: nobody knows.
-        var left: Int?
-        var isDone: Bool { done >= total }
-        var text: String {
-            "\(done) of \(total) \(unit)" + (blocker.map { "; waits for \($0)" } ?? "")
-        }
-    }
 
-    /// About how long copying so many bytes takes.
-    static func left(bytes: UInt64, _ rate: UInt64) -> Int? {
-        rate == 0 ? nil : Int(bytes / rate)
-    }
-
-    /// Asks about once a second until it is done, fails, or nothing moves for too long. `what` is
-    /// under way then, and `command` shows how far.
+    /// Polls `step` until the operation finishes, fails or stalls. The error for a stall names the
+    /// operation `what` and the `command` that shows its progress.
     static func until(
         _ options: WaitOptions, _ what: String, shownBy command: String,
-        _ step: () throws(MartletError) -> Step
+        _ step: () throws(MartletError) -> TaskProgress
     ) throws(MartletError) {
         let isTerminal = isatty(2) == 1
-        var last: Step?
+        var last: TaskProgress?
         var moved = Clock.now
         while true {
             let now = try step()
@@ -65,21 +44,21 @@ enum Waiting {
             guard (Clock.now - moved).seconds < options.patience else {
                 throw MartletError(
                     .timedOut,
-                    "\(what): \(now.text). Nothing moved for \(Int(options.patience)) s: it goes "
-                        + "on without this command, and \(command) shows how far")
+                    "\(what): \(now.text). No progress for \(Int(options.patience)) s. The "
+                        + "operation continues in the background: \(command) shows the progress")
             }
             usleep(500_000)
         }
     }
 
-    private static func draw(_ step: Step) {
+    private static func draw(_ step: TaskProgress) {
         let width = 30
         let filled = step.total == 0 ? width : step.done * width / step.total
         let bar =
             String(repeating: "#", count: filled) + String(repeating: ".", count: width - filled)
         var line = "\r[\(bar)] \(step.done) of \(step.total) \(step.unit)"
         if let left = step.left, !step.isDone { line += ", about \(left) s left" }
-        if let blocker = step.blocker { line += ", waits for \(blocker.prefix(60))" }
+        if let blocker = step.blocker { line += ", waiting for \(blocker.prefix(60))" }
         line += "\u{1B}[K" + (step.isDone ? "\n" : "")
         let bytes = Array(line.utf8)
         _ = bytes.withUnsafeBytes { Glibc.write(2, $0.baseAddress, $0.count) }

@@ -1,16 +1,15 @@
-// One set in words and in JSON: its members, whether their copies are current, what it waits for.
-// What `info` and `explain` show.
+// Describes one replica set for `info` and `explain`: its members, their state, and its task.
 
 import Base
+import Client
 import MartletKit
-import Placement
 import Wire
 
-extension CellPicture {
-    /// How a member's copy is.
+extension CellOverview {
+    /// The state of a member's replica.
     enum CopyState: Equatable {
         case current
-        /// It has not got its last records yet.
+        /// The replica lacks this many of the primary's records.
         case behind(UInt64)
         case older(Epoch)
         case damaged, absent, down
@@ -19,10 +18,10 @@ extension CellPicture {
             switch self {
             case .current: "current"
             case .behind(let records): "\(records) records behind"
-            case .older(let epoch): "of the older epoch \(epoch)"
+            case .older(let epoch): "at older epoch \(epoch)"
             case .damaged: "has damaged records"
-            case .absent: "not there yet"
-            case .down: "its server is down"
+            case .absent: "not yet created"
+            case .down: "server is down"
             }
         }
     }
@@ -37,23 +36,23 @@ extension CellPicture {
         return copy.prepared.rawValue < last ? .behind(last - copy.prepared.rawValue) : .current
     }
 
-    /// What is done about a set, and what that waits for; nil: nothing is.
+    /// Describes the set's task and what it is waiting for; nil if there is none.
     func task(of set: SetStatus) -> String? {
         guard let task = set.task else { return nil }
         let from = task.from.map { name(of: $0) } ?? "a disk"
         let what =
             switch task.kind {
-            case .repair: "another copy is made"
+            case .repair: "adding a replica"
             case .drain where task.from.flatMap({ server(of: $0) }).map(isDraining) == false:
-                "the copy on \(from) leaves: a client cannot reach its server"
-            case .drain: "the copy on \(from) leaves: its server is drained"
-            case .move: "the copy on \(from) moves: a plan says so"
+                "moving the replica off \(from), which a client cannot reach"
+            case .drain: "moving the replica off \(from), which is being drained"
+            case .move: "moving the replica off \(from) for a rebalance plan"
             }
-        let to = task.to.map { ", on \(name(of: $0)), \(task.percent) % copied" } ?? ""
+        let to = task.to.map { ", target \(name(of: $0)), \(task.percent) % copied" } ?? ""
         let stalled = stall(of: set).map {
             "; no progress for \($0.seconds) s, abandoned the copy to \(name(of: $0.target))"
         }
-        return what + to + (stalled ?? "") + (task.waits.map { "; waits for " + text($0) } ?? "")
+        return what + to + (stalled ?? "") + (task.waits.map { "; waiting for " + text($0) } ?? "")
     }
 
     /// The leader's report that the set's task makes no progress.
@@ -61,12 +60,12 @@ extension CellPicture {
         repair.stalledCopies.first { $0.set == set.id }
     }
 
-    /// Changes with all that is copied anywhere.
+    /// A value that changes whenever any copy makes progress.
     var copied: UInt64 {
         sets.reduce(0) { $0 + ($1.task.map { 1 + UInt64($0.percent) } ?? 0) }
     }
 
-    /// Seconds until a set's task is done, were it alone; nil: it has none.
+    /// The seconds that the set's task needs if no other copy runs; nil if there is none.
     func seconds(of set: SetStatus) -> Int? {
         guard let task = set.task else { return nil }
         let left = set.stored - set.stored / 100 * UInt64(min(100, task.percent))
@@ -75,22 +74,24 @@ extension CellPicture {
         return wait + Redundancy.seconds(toCopy: left, operations.copyRate)
     }
 
-    /// Whether it can be read and written, in a few words.
+    /// Describes whether the set can be read and written.
     func service(of set: SetStatus) -> String {
-        if let reason = set.held { return "held, as a dump says: \(text(reason))" }
-        if set.isFrozen { return "frozen: a disk knows a later epoch than the masters" }
+        if let reason = set.held { return "offline after a metadata restore: \(text(reason))" }
+        if set.isFrozen { return "frozen: a disk has a newer epoch than the masters" }
         let backups = set.configuration.backups.compactMap { server(of: $0) }
         if let primary = server(of: set.configuration.primary),
             let link = brokenLinks(of: primary, to: backups).first
         {
             return "cannot replicate writes: \(link)"
         }
-        if set.isServing { return "serves" + (set.isFull ? ", takes no new chunks (full)" : "") }
+        if set.isServing {
+            return "serving" + (set.isFull ? ", but full: accepts no new chunks" : "")
+        }
         let living = set.configuration.members.count { server(of: $0)?.isUp ?? false }
         let needed = max(1, Int(set.configuration.minMembers))
         return living < needed
-            ? "closed to writing: \(living) members are up, \(needed) are needed"
-            : "waits for its primary, \(name(of: set.configuration.primary)), or a new epoch"
+            ? "not writable: \(living) members are up, \(needed) are needed"
+            : "waiting for its primary, \(name(of: set.configuration.primary)), or a new epoch"
     }
 
     /// A row for each member, the primary first.
@@ -112,43 +113,33 @@ extension CellPicture {
         [set.configuration.primary] + set.configuration.backups
     }
 
-    /// A set with its members, for programs.
-    func json(_ set: SetStatus) -> [(String, JSON)] {
+    /// A set with its members.
+    func json(_ set: SetStatus) -> JSON {
         let members = ordered(set).map { disk in
             let server = server(of: disk)
             let copy = set.copies.first { $0.disk == disk }
             let state = state(of: disk, in: set)
-            return JSON.object([
-                ("id", .string("\(disk)")), ("chunkserver", .string(name(of: disk))),
-                ("address", .string(server?.address.network ?? "")),
-                ("host", .string(server?.address.machine ?? "")),
-                ("rack", .string(server?.rack ?? "")),
-                ("primary", .bool(disk == set.configuration.primary)),
-                ("up", .bool(server?.isUp ?? false)), ("current", .bool(state == .current)),
-                ("state", .string(state.text)),
-                ("epoch", copy.map { .unsigned($0.epoch.rawValue) } ?? .null),
-                ("record", copy.map { .unsigned($0.prepared.rawValue) } ?? .null),
-                ("stored", copy.map { .unsigned($0.stored) } ?? .null),
+            return JSON([
+                "id": "\(disk)", "chunkserver": name(of: disk),
+                "address": server?.address.network ?? "", "host": server?.address.machine ?? "",
+                "rack": server?.rack ?? "", "primary": disk == set.configuration.primary,
+                "up": server?.isUp ?? false, "current": state == .current, "state": state.text,
+                "epoch": copy.map { $0.epoch.rawValue },
+                "record": copy.map { $0.prepared.rawValue }, "stored": copy.map { $0.stored },
             ])
         }
-        return [
-            ("id", .unsigned(set.id.rawValue)),
-            ("epoch", .unsigned(set.configuration.epoch.rawValue)),
-            ("goal", .integer(Int64(status.goal))), ("serving", .bool(set.isServing)),
-            ("state", .string(service(of: set))), ("full", .bool(set.isFull)),
-            ("chunks", .unsigned(UInt64(set.chunks))), ("stored", .unsigned(set.stored)),
-            ("members", .array(members)), ("task", taskJSON(set)),
-        ]
+        return JSON([
+            "id": set.id.rawValue, "epoch": set.configuration.epoch.rawValue, "goal": status.goal,
+            "serving": set.isServing, "state": service(of: set), "full": set.isFull,
+            "chunks": set.chunks, "stored": set.stored, "members": members, "task": taskJSON(set),
+        ])
     }
     private func taskJSON(_ set: SetStatus) -> JSON {
         guard let task = set.task else { return .null }
-        return .object([
-            ("kind", .string("\(task.kind)")),
-            ("from", task.from.map { .string(name(of: $0)) } ?? .null),
-            ("to", task.to.map { .string(name(of: $0)) } ?? .null),
-            ("percent", .integer(Int64(task.percent))),
-            ("waits_for", task.waits.map { .string(text($0)) } ?? .null),
-            ("seconds", seconds(of: set).map { .integer(Int64($0)) } ?? .null),
+        return JSON([
+            "kind": "\(task.kind)", "from": task.from.map { name(of: $0) },
+            "to": task.to.map { name(of: $0) }, "percent": task.percent,
+            "waits_for": task.waits.map { text($0) }, "seconds": seconds(of: set),
         ])
     }
 }

@@ -1,23 +1,23 @@
-// What `martlet top` shows: how much servers, operations and clients did between two looks.
+// The samples of `martlet top`: the load by server, operation and client.
 
 import Base
 import Client
-import MartletKit
+package import MartletKit
 import Wire
 
-/// What all servers said at a moment.
-struct TopLook {
+/// The metrics of all servers at one moment.
+struct LoadReading {
     let at = Clock.now
     let status: CellStatus
     let operations: CellOperations
     let clients: [ClientView]
-    /// Of each master, then of each chunk server; nil: it does not answer.
+    /// The metrics of each master, then of each chunk server; nil if it does not answer.
     let measures: [[Measure]?]
 
-    init(_ fileSystem: FileSystem, _ reader: MeasureReader) throws(MartletError) {
-        status = try attempt("top") { () throws(FileError) in try fileSystem.status() }
-        operations = try attempt("top") { () throws(FileError) in try fileSystem.operations() }
-        clients = try attempt("top") { () throws(FileError) in try fileSystem.clients() }
+    init(_ admin: Admin, _ reader: MeasureReader) throws(MartletError) {
+        status = try admin.status("top")
+        operations = try admin.operations("top")
+        clients = try admin.clients("top")
         let servers =
             status.masters.map { (address: $0.address, isUp: $0.isUp) }
             + status.servers.map { (address: $0.address, isUp: $0.isUp) }
@@ -25,17 +25,18 @@ struct TopLook {
             server.isUp ? reader.read(server.address) : nil
         }
     }
+
 }
 
 extension Distribution {
-    /// Milliseconds within which so many of 100 were done; nil: there was nothing.
+    /// A latency percentile in milliseconds; nil if there were no requests.
     func latency(_ percent: UInt64 = 99) -> Double? {
         time(ofPercent: percent).map { $0.seconds * 1_000 }
     }
 }
 
-/// What was done between two looks, in a second.
-struct TopSample {
+/// The rates between two readings, per second.
+package struct TopSample: JSONConvertible {
     struct Row {
         var name: String
         var state = ""
@@ -50,9 +51,9 @@ struct TopSample {
     private(set) var servers: [Row] = []
     private(set) var requests: [Row] = []
     private(set) var clients: [Row] = []
-    let look: TopLook
+    let reading: LoadReading
 
-    /// Of a server that started anew meanwhile everything counts.
+    /// The change in one server's metrics. After a restart, the new values count in full.
     private struct Change {
         let old: [Measure]
         let new: [Measure]
@@ -64,7 +65,7 @@ struct TopSample {
         private func before(_ measure: Measure) -> Measure? {
             old.first { $0.name == measure.name && $0.labels == measure.labels }
         }
-        /// By the value of a label.
+        /// The distributions of a metric, keyed by the value of a label.
         func times(_ name: MeasureName, by label: String = "") -> [(String, Distribution)] {
             new.filter { $0.name == name.rawValue }.compactMap { measure in
                 guard let times = Distribution(measure.values) else { return nil }
@@ -83,8 +84,8 @@ struct TopSample {
         }
     }
 
-    init(from old: TopLook, to new: TopLook) {
-        look = new
+    init(from old: LoadReading, to new: LoadReading) {
+        reading = new
         let seconds = max(0.001, (new.at - old.at).seconds)
         var byOperation: [String: Row] = [:]
         var byClient: [String: Row] = [:]
@@ -136,49 +137,56 @@ struct TopSample {
         }
     }
 
-    var json: JSON {
-        func number(_ value: Double?) -> JSON {
-            value.map { .double(($0 * 100).rounded() / 100) } ?? .null
+    package var json: JSON {
+        func number(_ value: Double?) -> Double? { value.map { ($0 * 100).rounded() / 100 } }
+        func list(_ rows: [Row], _ fields: (Row) -> JSON) -> [JSON] {
+            rows.sorted { $0.name < $1.name }.map { row in
+                JSON(["name": row.name, "requests_per_second": number(row.requests)]) + fields(row)
+            }
         }
-        func list(_ rows: [Row], _ fields: (Row) -> [(String, JSON)]) -> JSON {
-            .array(
-                rows.sorted { $0.name < $1.name }.map { row in
-                    .object(
-                        [
-                            ("name", .string(row.name)),
-                            ("requests_per_second", number(row.requests)),
-                        ]
-                            + fields(row))
-                })
+        let servers = list(servers) { row in
+            JSON([
+                "state": row.state, "used_percent": row.usedPercent,
+                "received_per_second": number(row.received), "sent_per_second": number(row.sent),
+                "p99_ms": number(row.times.latency()), "sync_p99_ms": number(row.syncs.latency()),
+                "cpu_percent": number(row.processTime),
+            ])
         }
-        return .object([
-            ("schema", .integer(1)),
-            (
-                "servers",
-                list(servers) { row in
-                    [
-                        ("state", .string(row.state)),
-                        ("used_percent", row.usedPercent.map { .integer(Int64($0)) } ?? .null),
-                        ("received_per_second", number(row.received)),
-                        ("sent_per_second", number(row.sent)),
-                        ("p99_ms", number(row.times.latency())),
-                        ("sync_p99_ms", number(row.syncs.latency())),
-                        ("cpu_percent", number(row.processTime)),
-                    ]
-                }
-            ),
-            (
-                "operations",
-                list(requests) { row in
-                    [
-                        ("p50_ms", number(row.times.latency(50))),
-                        ("p99_ms", number(row.times.latency())),
-                    ]
-                }
-            ),
-            ("clients", list(clients) { [("bytes_per_second", number($0.received))] }),
-            ("repair_bytes", .unsigned(look.operations.repairBytes)),
-            ("copied_per_second", .unsigned(look.operations.copyRate)),
+        let operations = list(requests) { row in
+            JSON(["p50_ms": number(row.times.latency(50)), "p99_ms": number(row.times.latency())])
+        }
+        return JSON([
+            "schema": 1, "servers": servers, "operations": operations,
+            "clients": list(clients) { JSON(["bytes_per_second": number($0.received)]) },
+            "repair_bytes": reading.operations.repairBytes,
+            "copied_per_second": reading.operations.copyRate,
         ])
+    }
+}
+
+/// Samples the load of a cell. Each sample covers the time since the previous one.
+package final class TopSampler {
+    private let admin: Admin
+    private let reader: MeasureReader
+    private var last: LoadReading
+
+    package init(_ admin: Admin) throws(MartletError) {
+        let reader = MeasureReader(of: admin.target)
+        do throws(MartletError) {
+            last = try LoadReading(admin, reader)
+        } catch {
+            reader.close()
+            throw error
+        }
+        self.admin = admin
+        self.reader = reader
+    }
+
+    package func close() { reader.close() }
+
+    package func next() throws(MartletError) -> TopSample {
+        let now = try LoadReading(admin, reader)
+        defer { last = now }
+        return TopSample(from: last, to: now)
     }
 }

@@ -1,0 +1,62 @@
+// Estimates the time until every set is fully replicated, from the remaining repair delay, the
+// bytes to copy, and the copy rate that the leader observes.
+
+import Base
+import MartletKit
+import Wire
+
+struct Redundancy {
+    /// The number of under-replicated sets.
+    var lacking: UInt64
+    var bytes: UInt64
+    /// The total copy rate in bytes per second; 0 if nothing is being copied.
+    var rate: UInt64
+    /// The seconds for which repairs still wait for missing disks to return.
+    var wait: Int
+
+    init(_ status: CellStatus, _ operations: CellOperations) {
+        lacking = status.sets.underReplicated
+        bytes = operations.repairBytes
+        rate = operations.copyRate
+        wait = Int(operations.repairWait)
+    }
+
+    /// Estimates the copy time. A rate below 2 MiB/s comes from nearly empty replicas and says
+    /// nothing about others, so 32 MiB/s is assumed then.
+    static func seconds(toCopy bytes: UInt64, _ rate: UInt64) -> Int {
+        let usual = rate < 2 << 20 ? 32 << 20 : rate
+        return Int(bytes / usual) + (bytes % usual == 0 ? 0 : 1)
+    }
+
+    /// The estimated seconds until full redundancy; nil if unknown.
+    var seconds: Int? {
+        if lacking == 0 { return 0 }
+        return wait == 0 && rate == 0 ? nil : wait + Self.seconds(toCopy: bytes, rate)
+    }
+
+    var text: String {
+        guard lacking > 0 else { return "full: every set has all its replicas" }
+        let head = "\(lacking) sets are under-replicated, \(Amounts.human(bytes)) to copy"
+        let copying = "about \(Self.seconds(toCopy: bytes, rate)) s"
+        if wait > 0 {
+            return head + "; waiting \(wait) s for disks to return, then \(copying)"
+        }
+        return rate == 0 ? head + "; nothing is being copied" : head + ", " + copying
+    }
+
+    var json: JSON {
+        JSON([
+            "sets_lacking": lacking, "bytes_to_copy": bytes, "bytes_per_second": rate,
+            "seconds_waiting": wait, "seconds": seconds,
+        ])
+    }
+}
+
+extension CellOperations {
+    /// The line of `status` and `health` that mentions a paused plan.
+    var pausedPlan: String? {
+        guard let plan = rebalance, plan.state == .paused else { return nil }
+        let left = plan.moves.count { $0.state == .waiting }
+        return "rebalance     paused, \(left) moves left: run martlet rebalance resume or cancel"
+    }
+}

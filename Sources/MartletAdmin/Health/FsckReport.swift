@@ -1,0 +1,150 @@
+// Compares the replicas that the masters expect with those that the chunk servers have.
+
+import Base
+import Glibc
+package import MartletKit
+import Placement
+import Wire
+
+package struct FsckReport: Report {
+    /// The findings before any repair.
+    private let found: [CheckFinding]
+    private let left: [CheckFinding]
+    private let restore: RestoreDamage
+    private let overview: CellOverview
+    private let repair: Bool
+
+    package var isClean: Bool { left.isEmpty && restore.isClean }
+    package var hasFindings: Bool { !found.isEmpty }
+
+    /// With `repairSeconds`, moves misplaced replicas and waits that long for the cell's repairs.
+    package init(_ admin: Admin, repairSeconds: Int?) throws(MartletError) {
+        var overview = try admin.overview()
+        let found = Self.findings(overview)
+        var left = found
+        if let repairSeconds, !found.isEmpty {
+            try Self.separate(found, overview, admin)
+            for _ in 0..<repairSeconds * 2
+            where left.contains(where: { Self.isRepairable($0.kind) }) {
+                usleep(500_000)
+                overview = try admin.overview()
+                left = Self.findings(overview)
+            }
+        }
+        restore = try RestoreDamage(admin, all: true)
+        (self.found, self.left, self.overview) = (found, left, overview)
+        repair = repairSeconds != nil
+    }
+
+    private static func findings(_ overview: CellOverview) -> [CheckFinding] {
+        CellCheck.findings(
+            overview.checkedSets, goal: Int(overview.status.goal),
+            unknown: overview.operations.unknownSets, in: overview.view)
+    }
+
+    /// Whether the cell or a rebalance plan corrects the finding without an operator.
+    private static func isRepairable(_ kind: CheckFinding.Kind) -> Bool {
+        switch kind {
+        case .missing, .newer, .unknown: false
+        case .absent, .damaged, .stale, .unavailable, .under, .over, .misplaced, .orphan: true
+        }
+    }
+
+    /// Starts a plan that moves misplaced replicas into separate failure domains.
+    private static func separate(
+        _ found: [CheckFinding], _ overview: CellOverview, _ admin: Admin
+    ) throws(MartletError) {
+        let moves = found.filter { $0.kind == .misplaced }.compactMap { finding -> ReplicaMove? in
+            guard let from = finding.disk, let to = finding.better,
+                let set = overview.sets.first(where: { $0.id == finding.set })
+            else { return nil }
+            return ReplicaMove(
+                set: set.id, epoch: set.configuration.epoch, from: from, to: to, bytes: set.stored)
+        }
+        guard !moves.isEmpty else { return }
+        var random = SystemRandomNumberGenerator()
+        let plan = Rebalance(
+            id: max(1, random.next()), bytesPerSecond: 0,
+            moves: Array(moves.prefix(Limits.rebalanceMoves)))
+        try admin.perform(.startRebalance(plan), "fsck --repair")
+    }
+
+    private static func words(
+        _ finding: CheckFinding, _ overview: CellOverview
+    ) -> String {
+        let disk = finding.disk.map { overview.name(of: $0) } ?? ""
+        let set = overview.sets.first { $0.id == finding.set }
+        let members = set?.configuration.members.count ?? 0
+        switch finding.kind {
+        case .missing:
+            let way = set.flatMap { LossPlan.advice(for: $0, overview) }
+            return "no running server has a replica; \(set?.chunks ?? 0) chunks cannot be read"
+                + (way.map { "; " + $0 } ?? "")
+        case .newer: return "\(disk) has a newer epoch than the masters, which have lost metadata"
+        case .unknown: return "the set exists on disks but is unknown to the masters; it is kept"
+        case .absent: return "\(disk) is a member but has no replica"
+        case .damaged:
+            let way = set.flatMap { LossPlan.advice(for: $0, overview) }
+            return "the replica on \(disk) has damaged records" + (way.map { "; " + $0 } ?? "")
+        case .stale: return "the replica on \(disk) is at an older epoch"
+        case .unavailable: return "\(disk) is a member and is down"
+        case .under: return "\(members) of \(overview.status.goal) replicas"
+        case .over: return "\(members) replicas, but the goal is \(overview.status.goal)"
+        case .misplaced:
+            let better = finding.better.map { overview.name(of: $0) } ?? ""
+            return
+                "the replica on \(disk) shares a server, host or rack with another; \(better) is "
+                + "available"
+        case .orphan: return "\(disk) has a replica but is not a member"
+        }
+    }
+
+    private static func trash(_ overview: CellOverview) -> Int {
+        overview.checkedSets.filter(\.keepsTrash).reduce(0) { $0 + $1.strays.count }
+    }
+
+    package func text(_ show: NameStyle) -> String {
+        let trash = Self.trash(overview)
+        let files = (restore.lost + restore.suspect).map {
+            "\($0.isCertain ? "lost" : "note")  \(show($0.name)): \($0.problem)\n"
+        }
+        let losses =
+            (restore.count == 0 ? "" : "; \(restore.count) files lost data")
+            + (restore.progress.map { "; " + $0 } ?? "")
+        let head =
+            files.joined() + "\(overview.sets.count) sets checked"
+            + (trash == 0 ? "" : " (\(trash) stray replicas are retained)")
+        if left.isEmpty {
+            guard restore.isClean else { return head + losses }
+            return head + (found.isEmpty ? ": clean" : ": \(found.count) findings, all corrected")
+        }
+        var rows = [["SET", "FINDING", "WHAT", "WAITS FOR"]]
+        for finding in left {
+            let task = overview.sets.first { $0.id == finding.set }?.task
+            rows.append([
+                "\(finding.set)", finding.kind.rawValue, Self.words(finding, overview),
+                task.map { $0.waits.map(overview.text) ?? "\($0.percent) % copied" } ?? "-",
+            ])
+        }
+        return table(rows) + "\n\n" + head + ": \(left.count) findings"
+            + (repair ? " left of \(found.count)" : "") + losses
+    }
+
+    package var json: JSON {
+        let all = found + left.filter { !found.contains($0) }
+        let list = all.map { finding in
+            JSON([
+                "id": "\(finding.set)/\(finding.kind.rawValue)", "set": finding.set.rawValue,
+                "finding": finding.kind.rawValue, "disk": finding.disk.map { "\($0)" },
+                "chunkserver": finding.disk.map { overview.name(of: $0) },
+                "text": Self.words(finding, overview), "corrected": !left.contains(finding),
+            ])
+        }
+        return JSON([
+            "schema": 1, "sets": overview.sets.count, "clean": isClean,
+            "trash": Self.trash(overview), "findings": list,
+            "files": (restore.lost + restore.suspect).map(\.json),
+            "unchecked_files": restore.unchecked,
+        ])
+    }
+}

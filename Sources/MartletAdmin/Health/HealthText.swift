@@ -1,0 +1,220 @@
+// The text of each health finding: its cause and its remedy.
+
+import Base
+import Placement
+import Wire
+
+struct HealthText {
+    let overview: CellOverview
+    let files: [DamagedFile]
+    let restore: RestoreDamage
+
+    func subjects(_ finding: HealthFinding) -> [String] {
+        var names = finding.masters.map { "master \($0)" }
+        names += finding.servers.map { overview.name(of: $0) }
+        names += finding.disks.map { overview.name(of: $0) }
+        names += finding.sets.map { "set \($0)" }
+        var seen: Set<String> = []
+        return names
+            + overview.faults(finding.code).flatMap(\.subjects).filter { seen.insert($0).inserted }
+    }
+    private func server(_ id: ServerID?) -> ServerStatus? { id.flatMap { overview.server($0) } }
+    private func set(_ id: SetID?) -> SetStatus? { overview.sets.first { $0.id == id } }
+    private func service(of id: SetID?) -> String { set(id).map(overview.service) ?? "" }
+
+    // MARK: Causes
+
+    func cause(_ finding: HealthFinding) -> String {
+        let who = abridged(subjects(finding))
+        switch finding.code {
+        case .noQuorum: return "fewer than a majority of the masters answer"
+        case .masterDown:
+            let up = overview.status.masters.count(where: \.isUp)
+            let needed = overview.status.masters.count(where: \.isVoter) / 2 + 1
+            return "\(who) down: \(up) of \(overview.status.masters.count) masters are up, "
+                + "\(needed) are needed"
+        case .masterDamaged:
+            return
+                "the log of \(who) is damaged or on a different disk than before: the master "
+                + "follows the log but does not vote"
+        case .masterDiskNearlyFull:
+            return "the disk of \(who) has less than \(Amounts.human(2 * UInt64(Limits.segment))) "
+                + "free: a master without space for its log cannot lead"
+        case .serverDown:
+            return abridged(
+                finding.servers.map { id in
+                    overview.name(of: id)
+                        + (server(id).map { ": " + CellOverview.silence(of: $0) } ?? "")
+                })
+        case .serverRefused:
+            return "\(who): its disk is outdated or a clone, so the masters do not use it"
+        case .diskFailed: return "the disk of \(who) has failed and is no longer used"
+        case .diskLost:
+            return "\(who): missing, and its server now has a different disk; "
+                + "\(overview.copies(on: finding.disks)) sets still list it as a member"
+        case .diskWorn:
+            return
+                "\(finding.count) records on \(who) were found damaged, and the limit is "
+                + "\(Limits.wornRecords): the disk is drained as soon as other disks have space"
+        case .diskFull: return "\(who) full: no new data is placed there"
+        case .diskNearlyFull: return "\(who) \(Limits.nearlyFullPercent) % full or more"
+        case .writesFail:
+            return "\(who) full: writes to files with a replica there fail (ENOSPC)"
+        case .noPlace: return "new data cannot be placed: \(finding.count) disks accept it"
+        case .tooFewPlaces:
+            return
+                "only \(finding.count) servers accept new data, so it gets fewer than "
+                + "\(overview.status.goal) replicas"
+        default: return causeInSets(finding, who)
+        }
+    }
+
+    /// The causes of findings about replica sets and their content.
+    private func causeInSets(_ finding: HealthFinding, _ who: String) -> String {
+        let first = set(finding.sets.first)
+        switch finding.code {
+        case .setsHeld:
+            return
+                "the metadata was restored from a dump, and \(who) cannot be read or written yet: "
+                + (first?.held.map(overview.text) ?? "")
+        case .mastersLostState:
+            return
+                "disks have newer state of \(who) than the masters, which have lost metadata; "
+                + "nothing is deleted"
+        case .setUnavailable:
+            return "no running server has a replica of \(who): their chunks cannot be read"
+        case .setNotServing:
+            return "\(who): writes are blocked; set \(first?.id.description ?? ""): "
+                + service(of: first?.id)
+        case .setUnderReplicated:
+            return "\(who): fewer than \(overview.status.goal) replicas; "
+                + Redundancy(overview.status, overview.operations).text
+        case .copyIncomplete: return "a member of \(who) has a missing or outdated replica"
+        case .copiesMisplaced:
+            return
+                "replicas of \(who) share a server, host or rack although another one is available"
+        case .copyingBlocked:
+            let reason = first?.task?.waits.map(overview.text) ?? service(of: first?.id)
+            return "\(who): waiting for \(reason)"
+        case .dataLost:
+            return losses(
+                byDamage: "no available replica holds these blocks: " + abridged(lostBlocks),
+                byRestore: restore.cause)
+        case .damagedRecords: return "\(finding.count) records on \(who) are damaged"
+        case .copiesDisputed:
+            return
+                "\(finding.count) blocks on \(who) differ between replicas, and the correct "
+                + "version is unknown"
+        default: return abridged(overview.faults(finding.code).map(\.text), separator: "; ")
+        }
+    }
+
+    /// The texts for those sources of DATA_LOST that are present.
+    private func losses(byDamage: String, byRestore: String) -> String {
+        guard restore.count > 0 else { return byDamage }
+        return lostBlocks.isEmpty ? byRestore : byDamage + "; " + byRestore
+    }
+
+    /// The lost blocks, each listed once even if several servers report it.
+    private var lostBlocks: [String] {
+        var seen: Set<DamagedPlace> = []
+        return files.filter { $0.isLost && seen.insert($0.place).inserted }.map(\.text)
+    }
+
+    // MARK: What to do
+
+    func next(_ finding: HealthFinding) -> String {
+        let disk = finding.disks.first.map { overview.name(of: $0) } ?? ""
+        let set = finding.sets.first?.description ?? ""
+        switch finding.code {
+        case .noQuorum, .masterDown:
+            return "start the master: " + Self.startCommand("master")
+                + "; if it is running, check its link to \(overview.leaderText)"
+        case .masterDamaged:
+            return
+                "the master should vote again within seconds; if it does not, run martlet master "
+                + "replace"
+        case .masterDiskNearlyFull: return "free space on that disk, or run martlet master replace"
+        case .setsHeld:
+            return
+                "start every chunk server and make sure that no old master is running; then run "
+                + "martlet meta adopt"
+        case .mastersLostState: return "run martlet fsck, and read the alarm in the masters' logs"
+        case .setUnavailable:
+            return "martlet explain \(set), then start a server that has a replica"
+        case .setNotServing:
+            let way = self.set(finding.sets.first).flatMap { LossPlan.advice(for: $0, overview) }
+            return way ?? "martlet explain \(set)"
+        case .noPlace, .tooFewPlaces, .diskFull:
+            return "add a chunk server, or run martlet chunkserver undrain NAME"
+        case .writesFail:
+            return "martlet trash empty; add a chunk server, then run martlet rebalance plan"
+        case .serverDown: return nextForDown(finding.servers)
+        case .serverRefused:
+            return
+                "start the server with its most recent disk, or with an empty one that the cell "
+                + "will refill"
+        case .diskLost:
+            return
+                "reattach the old disk, or wait: it is forgotten once its replicas have been "
+                + "rebuilt"
+        case .diskWorn:
+            return "replace \(disk): martlet chunkserver list shows the progress of the drain"
+        case .diskFailed:
+            let handle = server(finding.servers.first).map(overview.handle) ?? ""
+            return "replace the disk with an empty one and start the server again; martlet "
+                + "explain \(handle)"
+        case .diskNearlyFull:
+            return "add a chunk server, then run martlet rebalance plan"
+        case .setUnderReplicated, .copyIncomplete, .copyingBlocked:
+            return "martlet explain \(set)"
+        case .copiesMisplaced: return "martlet fsck --repair"
+        case .dataLost: return losses(byDamage: nextForLost, byRestore: restore.next)
+        case .damagedRecords: return "martlet scrub status; if more damage appears, replace \(disk)"
+        case .copiesDisputed: return "martlet scrub status, and martlet verify PATH"
+        case .serverUnreachable:
+            return "open that port in the firewall, or correct the server's --listen address"
+        case .linkBroken, .clientCannotReach:
+            return "check the firewalls and routes between these hosts"
+        case .copyStalled:
+            return
+                "martlet explain \(overview.repair.stalledCopies.first?.set.description ?? "SET")"
+        case .planStalled: return "martlet rebalance status; martlet rebalance cancel ends the plan"
+        case .clientLostWrites:
+            return "rewrite the files listed in the mount's log; a remount clears this warning"
+        case .keyRotationUnfinished:
+            return "run martlet key rotate --finish if it has not been run, then copy the key file "
+                + "to these servers"
+        case .keyExpiring: return "martlet key renew NAME --for TIME, or martlet key revoke NAME"
+        }
+    }
+
+    static func startCommand(_ service: String) -> String {
+        "systemctl start martlet-\(service) on the host (martlet up DIR for a local cell)"
+    }
+
+    /// Suggests `remove` only for a server that no set needs.
+    private func nextForDown(_ servers: [ServerID]) -> String {
+        let start = "start the server: " + Self.startCommand("chunkserver")
+        let free = servers.compactMap { server($0) }.first {
+            $0.neededBy == nil && overview.sets(on: $0).isEmpty
+        }
+        guard let free else {
+            return start + "; after the repair delay, its replicas are rebuilt on other servers"
+        }
+        return start
+            + "; its replicas have been rebuilt, so if it will not return, run martlet chunkserver "
+            + "remove \(overview.handle(of: free))"
+    }
+
+    private var nextForLost: String {
+        let lost = files.filter(\.isLost)
+        let absent = Set(lost.flatMap(\.absent)).sorted().map { overview.name(of: $0) }
+        let start =
+            absent.isEmpty ? "" : "start \(abridged(absent)), which may hold the data; otherwise "
+        let sets = Set(lost.compactMap(\.set)).sorted().map(\.description)
+        return start
+            + "restore the file from a backup (martlet put --force), or give up the block: martlet "
+            + "set accept-loss \(sets.first ?? "SET")"
+    }
+}

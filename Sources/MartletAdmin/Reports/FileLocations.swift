@@ -1,0 +1,133 @@
+// Where the chunks of files are stored.
+
+import Base
+import Client
+package import MartletKit
+import Wire
+
+package struct InfoReport: Report {
+    private let files: [FileLocations]
+
+    package init(_ files: [FileLocations]) { self.files = files }
+
+    package func text(_ show: NameStyle) -> String {
+        files.map { $0.text(show) }.joined(separator: "\n\n")
+    }
+    package var json: JSON {
+        JSON(["schema": 1, "entries": files.map { $0.json(sets: $0.setsJSON) }])
+    }
+}
+
+/// The chunks of a file, grouped by replica set.
+package struct FileLocations {
+    let path: String
+    let attributes: Attributes
+    let overview: CellOverview
+    /// The indices of the allocated chunks in each set, in ascending order of sets.
+    let sets: [(set: SetStatus, chunks: [UInt32])]
+    /// Chunks in sets that were created after the overview was read.
+    let unknown: [UInt32]
+
+    package init(
+        _ path: RemotePath, _ admin: Admin, _ overview: CellOverview
+    ) throws(MartletError) {
+        self.path = path.text
+        self.overview = overview
+        let found = try path.resolve(in: admin.fileSystem, followLast: path.meansDirectory)
+        attributes = found
+        var chunks: [LayoutChunk] = []
+        if found.kind == .file {
+            chunks = try admin.request(path.text) { () throws(FileError) in
+                try admin.fileSystem.places(of: found.inode, size: found.size, admin.cancellation)
+            }
+        }
+        var places: [SetID: [UInt32]] = [:]
+        for chunk in chunks { places[chunk.set, default: []].append(chunk.chunk.index) }
+        sets = overview.sets.compactMap { set in places[set.id].map { (set, $0) } }
+        let known = Set(sets.map(\.set.id))
+        unknown = chunks.filter { !known.contains($0.set) }.map(\.chunk.index)
+    }
+
+    private var chunkCount: Int { sets.reduce(unknown.count) { $0 + $1.chunks.count } }
+    private var allChunks: UInt64 {
+        (attributes.size + UInt64(Limits.chunk) - 1) / UInt64(Limits.chunk)
+    }
+    /// The smallest number of current replicas of any chunk; nil if the file has no chunks.
+    var fewestCopies: Int? {
+        sets.map { set, _ in
+            set.configuration.members.count { overview.state(of: $0, in: set) == .current }
+        }.min()
+    }
+    /// The stored bytes of one replica, estimated from the compression ratio of its disks.
+    private var storedEstimate: UInt64? {
+        let disks = Set(sets.flatMap(\.set.configuration.members))
+        let reports = overview.status.servers.flatMap(\.disks).filter { disks.contains($0.disk) }
+        let stored = reports.reduce(0) { $0 + $1.stored }
+        let logical = reports.reduce(0) { $0 + $1.logical }
+        guard logical > 0 else { return nil }
+        return UInt64(Double(attributes.size) * min(1, Double(stored) / Double(logical)))
+    }
+
+    func head(_ show: NameStyle) -> String {
+        let goal = overview.status.goal
+        var lines = [
+            show(path),
+            "  \(attributes.kind), inode \(attributes.inode), size \(attributes.size) "
+                + "(\(Amounts.human(attributes.size))), goal \(goal)",
+        ]
+        guard attributes.kind == .file else { return lines.joined(separator: "\n") }
+        var copies = "  \(chunkCount) of \(allChunks) chunks are allocated, in \(sets.count) sets"
+        if let fewestCopies { copies += "; at least \(fewestCopies) current replicas of each" }
+        lines.append(copies)
+        if let stored = storedEstimate {
+            lines.append(
+                "  about \(Amounts.human(stored)) stored per replica, estimated from the disks' "
+                    + "compression ratio")
+        }
+        if !unknown.isEmpty {
+            lines.append(
+                "  chunks \(Self.ranges(unknown)) were just allocated: run the command again")
+        }
+        return lines.joined(separator: "\n")
+    }
+
+    package func text(_ show: NameStyle) -> String {
+        guard !sets.isEmpty else { return head(show) }
+        var rows = [["SET", "CHUNKS", "EPOCH"] + CellOverview.memberHead]
+        for (set, chunks) in sets {
+            for (index, row) in overview.memberRows(set).enumerated() {
+                let first = ["\(set.id)", Self.ranges(chunks), "\(set.configuration.epoch)"]
+                rows.append((index == 0 ? first : ["", "", ""]) + row)
+            }
+        }
+        return head(show) + "\n\n" + table(rows)
+    }
+
+    fileprivate var setsJSON: [JSON] {
+        sets.map { set, chunks in overview.json(set) + JSON(["file_chunks": chunks]) }
+    }
+
+    func json(sets: [JSON]) -> JSON {
+        JSON([
+            "id": attributes.inode.rawValue, "path": path, "kind": "\(attributes.kind)",
+            "size": attributes.size, "goal": overview.status.goal, "chunks": chunkCount,
+            "fewest_copies": fewestCopies, "stored_estimate": storedEstimate, "sets": sets,
+        ])
+    }
+
+    /// Formats the first four ranges of ascending numbers: `0-3, 7`.
+    package static func ranges(_ numbers: [UInt32]) -> String {
+        var ranges: [ClosedRange<UInt32>] = []
+        for number in numbers {
+            if let last = ranges.last, last.upperBound + 1 == number {
+                ranges[ranges.count - 1] = last.lowerBound...number
+            } else {
+                ranges.append(number...number)
+            }
+        }
+        let shown = ranges.prefix(4).map {
+            $0.count == 1 ? "\($0.lowerBound)" : "\($0.lowerBound)-\($0.upperBound)"
+        }
+        return shown.joined(separator: ", ") + (ranges.count > 4 ? ", …" : "")
+    }
+}

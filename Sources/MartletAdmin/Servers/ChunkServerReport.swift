@@ -1,0 +1,102 @@
+// The chunk servers of a cell, and draining them.
+
+import Base
+package import MartletKit
+import Wire
+
+package struct ChunkServerReport: PlainReport {
+    private let overview: CellOverview
+
+    package init(_ overview: CellOverview) { self.overview = overview }
+
+    private func state(_ server: ServerStatus) -> String {
+        let isDraining = overview.isDraining(server)
+        if server.isRefused { return "refused" }
+        if !server.isUp { return isDraining ? "down, draining" : "down" }
+        if server.disks.contains(where: \.hasFailed) { return "disk failed" }
+        guard isDraining else { return "up" }
+        return overview.sets(on: server).isEmpty ? "drained" : "draining"
+    }
+
+    private func remarks(_ server: ServerStatus) -> String {
+        (overview.repair.unreachable.contains(server.id) ? ", unreachable" : "")
+            + (overview.maintenanceLeft(of: server) == nil ? "" : ", maintenance")
+    }
+
+    package var text: String {
+        var rows = [
+            ["CHUNK SERVER", "ID", "RACK", "STATE", "SETS", "USED", "CAPACITY", "USE", "TRASH"]
+        ]
+        for server in overview.servers {
+            let used = server.disks.reduce(0) { $0 + $1.used }
+            let capacity = server.disks.reduce(0) { $0 + $1.capacity }
+            let percent = capacity == 0 ? 0 : Double(used) * 100 / Double(capacity)
+            rows.append([
+                server.name, "\(server.id)", server.rack.isEmpty ? "-" : server.rack,
+                state(server) + remarks(server),
+                "\(overview.sets(on: server).count)",
+                Amounts.human(used), Amounts.human(capacity),
+                Amounts.decimal(percent, places: 1) + " %",
+                Amounts.human(overview.strayBytes(on: server)),
+            ])
+            for disk in server.lost {
+                rows.append([
+                    server.name, "disk \(disk)", "-", "lost",
+                    "\(overview.copies(on: [disk]))", "-", "-", "-", "-",
+                ])
+            }
+        }
+        return table(rows)
+    }
+
+    package var json: JSON {
+        let servers = overview.servers.map { server in
+            JSON([
+                "id": "\(server.id)", "name": server.name, "rack": server.rack,
+                "state": state(server), "up": server.isUp, "draining": overview.isDraining(server),
+                "sets": overview.sets(on: server).count,
+                "used": server.disks.reduce(0) { $0 + $1.used },
+                "capacity": server.disks.reduce(0) { $0 + $1.capacity },
+                "trash": overview.strayBytes(on: server),
+                "maintenance_seconds_left": overview.maintenanceLeft(of: server),
+                "unreachable": overview.repair.unreachable.contains(server.id),
+                "lost_disks": server.lost.map { disk in
+                    JSON([
+                        "id": "\(disk)", "sets": overview.copies(on: [disk]),
+                    ])
+                },
+            ])
+        }
+        return JSON(["schema": 1, "chunkservers": servers])
+    }
+}
+
+/// Moves every replica off some chunk servers.
+package struct Drain {
+    private let admin: Admin
+    private let servers: [ServerStatus]
+    private let total: Int
+
+    package var names: String { servers.names }
+
+    package init(starting names: [String], _ admin: Admin) throws(MartletError) {
+        let overview = try admin.overview()
+        self.admin = admin
+        servers = try overview.servers(named: names)
+        total = servers.reduce(0) { $0 + overview.sets(on: $1).count }
+        try admin.perform(on: servers) { .drain($0, isDraining: true) }
+    }
+
+    package func progress() throws(MartletError) -> TaskProgress {
+        let now = try admin.overview()
+        if let undone = servers.first(where: { !now.isDraining($0) }) {
+            throw MartletError(.failed, "the drain of \(undone.name) was cancelled")
+        }
+        let sets = servers.flatMap { now.sets(on: $0) }
+        return TaskProgress(
+            done: total - min(total, sets.count), mark: now.copied, total: total, unit: "sets",
+            blocker: now.blocker(of: sets),
+            left: TaskProgress.left(
+                bytes: sets.reduce(0) { $0 + $1.stored }, now.operations.copyRate))
+    }
+}

@@ -1,0 +1,63 @@
+// Whether reads and writes continue while some chunk servers are stopped.
+
+import Base
+import Glibc
+package import MartletKit
+import Placement
+package import Wire
+
+package struct StopReport: JSONConvertible {
+    let overview: CellOverview
+    package let servers: [ServerStatus]
+    /// The sets whose reads or writes would block.
+    private let problems: [StopProblem]
+
+    package init(_ overview: CellOverview, stopping servers: [ServerStatus]) {
+        self.overview = overview
+        self.servers = servers
+        problems = StopCheck.problems(
+            stopping: Set(servers.flatMap(\.disks).map(\.disk)),
+            sets: overview.sets.map(\.configuration), isSound: overview.isSound)
+    }
+
+    /// Retries for two seconds, because a new leader has not yet heard from every server.
+    package init(
+        _ admin: Admin, stopping servers: (CellOverview) throws(MartletError) -> [ServerStatus]
+    ) throws(MartletError) {
+        let end = Clock.now + .seconds(2)
+        var overview = try admin.overview()
+        var report = StopReport(overview, stopping: try servers(overview))
+        while !report.problems.isEmpty, Clock.now < end {
+            usleep(200_000)
+            overview = try admin.overview()
+            report = StopReport(overview, stopping: try servers(overview))
+        }
+        self = report
+    }
+
+    /// Why the servers cannot be stopped; nil if they can.
+    package var problem: String? {
+        problems.first.map { problem in
+            "without \(servers.names), set \(problem.set) would have \(problem.left) intact "
+                + "replicas but needs \(problem.needed) (\(problems.count) sets are affected): "
+                + "check martlet health, or drain the servers first"
+        }
+    }
+
+    package var json: JSON {
+        let list = problems.map {
+            JSON(["set": $0.set.rawValue, "left": $0.left, "needed": $0.needed])
+        }
+        return JSON(["schema": 1, "can_stop": problems.isEmpty, "problems": list])
+    }
+}
+
+extension CellOverview {
+    /// Whether a replica is up, at the current epoch, and undamaged.
+    fileprivate func isSound(_ set: SetID, _ disk: DiskID) -> Bool {
+        guard server(of: disk)?.isUp == true, let state = sets.first(where: { $0.id == set }),
+            let copy = state.copies.first(where: { $0.disk == disk })
+        else { return false }
+        return copy.epoch == state.configuration.epoch && !copy.hasRot
+    }
+}
