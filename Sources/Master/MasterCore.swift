@@ -33,7 +33,7 @@ package struct MasterConfiguration: Sendable {
     package var cell: CellID
     package var id: MasterID
     /// The masters of a new cell, this one too, until the log names others.
-    package var masters: [MasterAddress]
+    package var masters: [MasterMember]
     /// It is none of these: its place is in the log, or will be (M17).
     package var isJoining: Bool
     /// Seeds the goal, 1 to `Limits.members`. `MasterCore.goal` is the value in force.
@@ -71,7 +71,7 @@ package struct MasterConfiguration: Sendable {
 
     /// Segments of production size and a root directory of root, unless given.
     package init(
-        cell: CellID, id: MasterID, masters: [MasterAddress], isJoining: Bool = false, goal: Int,
+        cell: CellID, id: MasterID, masters: [MasterMember], isJoining: Bool = false, goal: Int,
         disk: DiskID, seed: UInt64, secret: [UInt8] = [], segmentSize: Int? = nil,
         rootMode: UInt16 = 0o755,
         rootUser: UInt32 = 0, rootGroup: UInt32 = 0,

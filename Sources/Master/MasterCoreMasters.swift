@@ -18,19 +18,15 @@ struct KnownMasters: Hashable, Sendable {
         membership =
             configuration.isJoining
             ? .none
-            : Membership(
-                founders: configuration.masters.map {
-                    MasterMember(id: $0.id, address: $0.address)
-                })
+            : Membership(founders: configuration.masters)
         started = ConfigurationStart(first: membership.number)
     }
     /// Those of a cell that starts from a dump of these (M17, M18): no disk is known yet.
     func loaded(
-        by founders: [MasterAddress], _ slot: Slot, _ entry: ShortHash
+        by founders: [MasterMember], _ slot: Slot, _ entry: ShortHash
     ) -> KnownMasters {
         var next = self
-        next.membership = membership.loaded(
-            by: founders.map { MasterMember(id: $0.id, address: $0.address) })
+        next.membership = membership.loaded(by: founders)
         next.started = ConfigurationStart(
             number: next.membership.number, slot: slot, hash: entry)
         return next

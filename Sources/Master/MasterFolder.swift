@@ -30,7 +30,7 @@ package struct MasterFolder: Sendable {
 
     /// Of a dump that has started over. `disk` is a new name; the masters are all of the new cell.
     package init(
-        _ dump: MetadataDump, id: MasterID, masters: [MasterAddress], disk: DiskID,
+        _ dump: MetadataDump, id: MasterID, masters: [MasterMember], disk: DiskID,
         segmentSize: Int?, inventory: DiskInventory
     ) {
         log = SegmentLog(
@@ -112,7 +112,7 @@ package struct MasterFolder: Sendable {
 
     /// Makes a folder on this machine; what is there already is used up. Blocks.
     package static func make(
-        at path: String, _ dump: MetadataDump, id: MasterID, masters: [MasterAddress],
+        at path: String, _ dump: MetadataDump, id: MasterID, masters: [MasterMember],
         disk name: DiskID, segmentSize: Int?, logger: Logger
     ) throws(NodeError) {
         let ended = Monitor<[(DiskOperation, DiskResult)]>([])

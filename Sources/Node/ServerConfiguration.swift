@@ -5,18 +5,6 @@ package import Storage
 package import Transport
 package import Wire
 
-/// A master and where it is.
-package struct MasterAddress: Hashable, Sendable {
-    package var id: MasterID
-    package var address: PeerAddress
-
-    /// Both fields at once.
-    package init(id: MasterID, address: PeerAddress) {
-        self.id = id
-        self.address = address
-    }
-}
-
 /// What the loop of a master or of a chunk server's disk needs to know.
 package struct ServerConfiguration: Sendable {
     /// The disk's folder.
@@ -33,7 +21,7 @@ package struct ServerConfiguration: Sendable {
     /// Unix socket to listen on; empty for none.
     package var socket: String
     /// All masters of the cell, this one too.
-    package var masters: [MasterAddress]
+    package var masters: [MasterMember]
     /// What browsers get beside /metrics; nil: nothing.
     package var pages: WebPages?
     /// The physical machine, for replica placement; nil: the kernel's boot id identifies it.
@@ -67,7 +55,7 @@ package struct ServerConfiguration: Sendable {
     /// All fields at once.
     package init(
         folder: String, capacity: UInt64? = nil, identity: PeerIdentity, keys: KeyRing,
-        network: String, told: String = "", socket: String, masters: [MasterAddress],
+        network: String, told: String = "", socket: String, masters: [MasterMember],
         pages: WebPages? = nil
     ) {
         self.pages = pages

@@ -9,7 +9,7 @@ import Testing
 import Wire
 
 private let masters = (0..<3).map { index in
-    MasterAddress(
+    MasterMember(
         id: MasterID(rawValue: UInt16(index + 1)),
         address: PeerAddress(network: "127.0.0.1:\(9_000 + index)", socket: "", machine: ""))
 }

@@ -165,7 +165,7 @@ final class MasterGroup {
 
     func start(_ index: Int) {
         let addresses = cores.indices.map { index in
-            MasterAddress(
+            MasterMember(
                 id: MasterID(rawValue: UInt16(index + 1)),
                 address: PeerAddress(network: "127.0.0.1:\(9_000 + index)", socket: "", machine: "")
             )

@@ -108,7 +108,7 @@ struct KeyGateTests {
         let first = try ToyNode(master(1))
         defer { first.stop() }
         let second = try ToyNode(
-            master(2), masters: [MasterAddress(id: MasterID(rawValue: 1), address: first.address)])
+            master(2), masters: [MasterMember(id: MasterID(rawValue: 1), address: first.address)])
         defer { second.stop() }
         let dialer = dialer()
         defer { dialer.shutDown() }

@@ -59,7 +59,7 @@ struct NodeLoopTests {
     @Test("Masters reach each other on demand, in order, also after one was away")
     func masters() throws {
         let second = try ToyNode(master(2))
-        let there = MasterAddress(id: MasterID(rawValue: 2), address: second.address)
+        let there = MasterMember(id: MasterID(rawValue: 2), address: second.address)
         let first = try ToyNode(master(1), masters: [there])
         defer { first.stop() }
         let dialer = dialer()

@@ -102,7 +102,7 @@ final class ToyNode: Sendable {
 
     init(
         _ identity: PeerIdentity, network: String = "127.0.0.1:0", socket: String = "",
-        masters: [MasterAddress] = [],
+        masters: [MasterMember] = [],
         folder: String = "/tmp/martlet-node-\(getpid())-\(UInt32.random(in: 0...UInt32.max))"
     ) throws(NodeError) {
         self.folder = folder

@@ -29,7 +29,7 @@ struct WayTests {
             defer { second.stop() }
             var address = second.address
             address.socket = socket
-            let there = MasterAddress(id: MasterID(rawValue: 2), address: address)
+            let there = MasterMember(id: MasterID(rawValue: 2), address: address)
             let first = try ToyNode(master(1), masters: [there])
             defer { first.stop() }
             try pass(7, to: 2, by: first)
@@ -49,7 +49,7 @@ struct WayTests {
         let there = try ToyNode(master(1))
         defer { there.stop() }
         let identity = PeerIdentity(cell: CellID(high: 9, low: 9), role: .chunkServer, node: 5)
-        let masters = [MasterAddress(id: MasterID(rawValue: 1), address: there.address)]
+        let masters = [MasterMember(id: MasterID(rawValue: 1), address: there.address)]
         let node = try ToyNode(identity, masters: masters)
         defer { node.stop() }
         let client = Dialer(

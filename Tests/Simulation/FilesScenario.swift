@@ -17,7 +17,7 @@ final class FilesScenario: Scenario, WorldObserver {
     let world: World
     private let chaos: Chaos
     private let history = FilesHistory()
-    private let addresses: [MasterAddress]
+    private let addresses: [MasterMember]
     private var programs: [FilesProgram] = []
     /// Has data moved about.
     private var keeper: OperatorClient?

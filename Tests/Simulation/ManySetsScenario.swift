@@ -72,9 +72,7 @@ final class ManySetsScenario: Scenario, WorldObserver {
     }
 
     private func dump(of state: Namespace) throws(DumpFault) -> MetadataDump {
-        let masters = ReplicasScenario.addresses(1).map {
-            MasterMember(id: $0.id, address: $0.address)
-        }
+        let masters = ReplicasScenario.addresses(1)
         var head = ByteWriter(capacity: 0)
         Membership(founders: masters).encode(into: &head)
         ConfigurationStart(first: 1).encode(into: &head)

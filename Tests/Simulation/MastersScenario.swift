@@ -62,9 +62,9 @@ final class MastersScenario: Scenario, WorldObserver {
         let spares = 3
         let ids = (1...count + spares).map { MasterID(rawValue: UInt16($0)) }
         let addresses = ids.prefix(count).map {
-            MasterAddress(id: $0, address: PeerAddress(network: "m\($0)", socket: "", machine: ""))
+            MasterMember(id: $0, address: PeerAddress(network: "m\($0)", socket: "", machine: ""))
         }
-        let founders = addresses.map { MasterMember(id: $0.id, address: $0.address) }
+        let founders = addresses
         let watch = MembershipWatch(founders: Membership(founders: founders), nodes: ids.count)
         let segment = [64 << 10, 256 << 10, 1 << 20][random.below(3)]
         // Only reads of chunks trust clocks: here they may go as wrong as they like (S1).
@@ -124,7 +124,7 @@ final class MastersScenario: Scenario, WorldObserver {
         // The time of rights and copies needs better clocks than the log does.
         if drift <= 10_000, self.random.chance(1, of: 2) { addProgram(addresses) }
     }
-    private func addProgram(_ masters: [MasterAddress]) {
+    private func addProgram(_ masters: [MasterMember]) {
         let options = ClientOptions(
             label: "program", cacheBytes: 0, writeBufferBytes: 1 << 20,
             usesJournal: random.chance(1, of: 2))

@@ -51,9 +51,9 @@ extension ReplicasScenario {
     static let masterCapacity: UInt64 = 64 << 20
     static let masterSegment = 256 << 10
     static func masterDisk(_ place: Int) -> DiskID { DiskID(rawValue: UInt64(900 + place)) }
-    static func addresses(_ masters: Int) -> [MasterAddress] {
+    static func addresses(_ masters: Int) -> [MasterMember] {
         (1...masters).map {
-            MasterAddress(
+            MasterMember(
                 id: MasterID(rawValue: UInt16($0)),
                 address: PeerAddress(network: "m\($0)", socket: "", machine: ""))
         }

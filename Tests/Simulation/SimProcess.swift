@@ -29,7 +29,7 @@ final class SimProcess: SimClient, @unchecked Sendable {
     }
 
     init(
-        number: Int, world: World, masters: [MasterAddress], options: ClientOptions,
+        number: Int, world: World, masters: [MasterMember], options: ClientOptions,
         grant: UInt64? = nil,
         random: inout SeededRandom
     ) {

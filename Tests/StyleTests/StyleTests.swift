@@ -91,7 +91,9 @@ func pureCode() {
 @Test("Pure code decides nothing with floating point (T3)")
 func noFloats() {
     // Intervals turn into seconds for people in Base; nothing else does.
-    let files = Repository.sources.filter { isPure($0) && $0.path != "Sources/Base/Instant.swift" }
+    let files = Repository.sources.filter {
+        isPure($0) && $0.path != "Sources/Base/Core/Instant.swift"
+    }
     expectNone(places(files) { $0.contains(/\b(Double|Float|CGFloat)\b/) })
 }
 

@@ -10,7 +10,7 @@ import Glibc
 import Logging
 package import MartletKit
 import Master
-package import Node
+import Node
 import Wire
 
 package struct MetadataRestore {
@@ -40,7 +40,7 @@ package struct MetadataRestore {
 
     /// Creates `places`. `masters` lists all masters of the restored cell.
     package mutating func load(
-        _ places: [Place], masters: [MasterAddress], _ target: CellTarget, segmentSize size: Int?
+        _ places: [Place], masters: [MasterMember], _ target: CellTarget, segmentSize size: Int?
     ) throws(MartletError) {
         guard target.cell == dump.header.cell else {
             throw MartletError(
@@ -90,7 +90,7 @@ package struct MetadataRestore {
     }
 
     private static func make(
-        _ place: Place, _ dump: MetadataDump, _ masters: [MasterAddress], _ size: Int?
+        _ place: Place, _ dump: MetadataDump, _ masters: [MasterMember], _ size: Int?
     ) throws(MartletError) {
         try LocalFile.makeDirectories(place.folder)
         try clear(place)

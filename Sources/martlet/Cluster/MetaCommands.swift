@@ -94,7 +94,7 @@ struct MetaLoad: ParsableCommand {
 
     private typealias Place = MetadataRestore.Place
 
-    private func plan() throws(MartletError) -> ([Place], [MasterAddress], CellTarget, Int?) {
+    private func plan() throws(MartletError) -> ([Place], [MasterMember], CellTarget, Int?) {
         if let dir, let id, let peers, let key {
             let masters = try masterAddresses(peers)
             let file = try KeyFile(reading: key)
@@ -135,7 +135,7 @@ struct MetaLoad: ParsableCommand {
             Place(id: MasterID(rawValue: UInt16($0.id)), folder: folder.folder(of: $0.name))
         }
         let masters = description.masters.map {
-            MasterAddress(id: MasterID(rawValue: UInt16($0.id)), address: folder.address(of: $0))
+            MasterMember(id: MasterID(rawValue: UInt16($0.id)), address: folder.address(of: $0))
         }
         return (places, masters, try folder.target(), description.segmentSize)
     }

@@ -62,23 +62,6 @@ struct List: ParsableCommand {
                 "\(attributes.group)", "\(attributes.size)", Amounts.time(attributes.modified),
                 shown,
             ] : [shown]
-        return (row, attributesJSON(name.name, attributes, target: target))
+        return (row, attributes.json(name: name.name, target: target))
     }
-}
-
-/// The fields of an object in `ls` and `stat`.
-func attributesJSON(_ name: String, _ attributes: Attributes, target: String?) -> JSON {
-    var fields: [(String, JSON)] = [
-        ("id", .unsigned(attributes.inode.rawValue)), ("name", .string(name)),
-        ("kind", .string("\(attributes.kind)")),
-        ("mode", .string("0" + String(attributes.mode, radix: 8))),
-        ("links", .unsigned(UInt64(attributes.links))),
-        ("user", .unsigned(UInt64(attributes.user))),
-        ("group", .unsigned(UInt64(attributes.group))), ("size", .unsigned(attributes.size)),
-        ("accessed", .string(Amounts.time(attributes.accessed))),
-        ("modified", .string(Amounts.time(attributes.modified))),
-        ("changed", .string(Amounts.time(attributes.changed))),
-    ]
-    if let target { fields.append(("target", .string(target))) }
-    return .object(fields)
 }

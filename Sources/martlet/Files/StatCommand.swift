@@ -23,7 +23,7 @@ struct StatCommand: ParsableCommand {
         for path in paths {
             let file = try cell.stat(path.argument, followSymlink: path.meansDirectory)
             let (found, target) = (file.attributes, try cell.linkTarget(of: file)?.name)
-            entries.append(attributesJSON(path.text, found, target: target))
+            entries.append(found.json(name: path.text, target: target))
             if !json { print(Self.text(path.text, found, target)) }
         }
         if json {
