@@ -5,6 +5,7 @@
 
 package import Base
 import Namespace
+import Platform
 import Synchronization
 
 /// When a read counts.

@@ -5,6 +5,7 @@
 //  2. Reads and writes have connections of their own, so that neither waits behind the other.
 
 import Base
+import Platform
 import Transport
 import Wire
 

@@ -3,6 +3,7 @@
 import Base
 import Caching
 import Namespace
+import Platform
 import Wire
 
 /// Files that were opened by a copy of their directory: the leader is told, and nobody waits for

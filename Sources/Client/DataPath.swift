@@ -4,6 +4,7 @@
 import Base
 import Caching
 import Logging
+import Platform
 import Synchronization
 import Transport
 import Wire

@@ -5,9 +5,9 @@
 //     more is about to come, the next one leaves no sooner than twice the time the last one took.
 //  2. Each file has an answer of its own, and who gives up takes nobody along: the others of his
 //     change tell it again with the next one.
-//  3. The order of the locks is queue, then change.
 
 import Base
+import Platform
 
 /// One change. Who joins first sends it, the others wait for its answer.
 private final class ExtendChange: Sendable {
@@ -68,7 +68,7 @@ final class ExtendQueue: Sendable {
             return min(next - BootClock.now(), longest)
         }
     }
-    private let state = Monitor(State())
+    private let state = Monitor(State(), rank: .table)
 
     /// The caller tells of a file soon: after `body`, which brings its data into safety.
     func expecting<Result>(

@@ -5,6 +5,7 @@
 
 package import Base
 import Caching
+import Platform
 import Transport
 import Wire
 

@@ -8,6 +8,7 @@ import Base
 import Blocks
 import Caching
 import Logging
+import Platform
 import Transport
 import Wire
 

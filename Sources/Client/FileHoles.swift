@@ -6,6 +6,7 @@
 package import Base
 import Caching
 import Logging
+import Platform
 import Synchronization
 import Wire
 

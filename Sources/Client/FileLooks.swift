@@ -9,6 +9,7 @@
 package import Base
 import Caching
 import Logging
+import Platform
 import Synchronization
 import Wire
 

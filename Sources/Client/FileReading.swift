@@ -22,6 +22,7 @@ import Base
 import Blocks
 import Caching
 import Logging
+import Platform
 import Synchronization
 import Transport
 import Wire

@@ -3,6 +3,7 @@
 
 import Base
 import Caching
+import Platform
 import Wire
 
 extension OpenInode.State {

@@ -9,6 +9,7 @@
 package import Base
 import Caching
 import Logging
+import Platform
 import Synchronization
 import Transport
 package import Wire
@@ -89,22 +90,26 @@ package final class FileSystem: Sendable {
     private func start() {
         guard !isStarted.exchange(true, ordering: .acquiringAndReleasing) else { return }
         Memory.keepFreed()
-        threads.start { [data, table, metadata] in
+        threads.start("write-back") { [data, table, metadata] in
             data.flushInBackground { table.release($0, metadata) }
         }
-        threads.start { [lanes = data.lanes] in lanes.tend() }
-        threads.start { [self] in follow { threads.pause($0) } }
-        threads.start { [self] in while threads.pause(Patience.poll) { expirePages() } }
-        threads.start { [reporter] in reporter.run() }
+        threads.start("write-retry") { [lanes = data.lanes] in lanes.tend() }
+        threads.start("revalidate") { [self] in follow { threads.pause($0) } }
+        threads.start("page-expiry") { [self] in
+            while threads.pause(Patience.poll) { expirePages() }
+        }
+        threads.start("report") { [reporter] in reporter.run() }
         if local.isOn {
-            threads.start { [local] in local.tell() }
-            threads.start { [self] in while threads.pause(.zero) { giveBack() } }
+            threads.start("journal") { [local] in local.tell() }
+            threads.start("delegation") { [self] in while threads.pause(.zero) { giveBack() } }
             locks.startTender()
         } else {
             // A new leader waits for its word; short commands are over before.
-            threads.start { [self] in if threads.pause(.seconds(1)) { locks.startTender() } }
+            threads.start("recall-start") { [self] in
+                if threads.pause(.seconds(1)) { locks.startTender() }
+            }
         }
-        threads.start { [self] in
+        threads.start("session") { [self] in
             var suspects: [InodeID] = []
             var due = BootClock.now() + Limits.sessionRenewal
             while threads.pause(Patience.poll) {
@@ -318,7 +323,7 @@ final class OpenTable: Sendable {
         }
     }
     private static let mostLost = 4_096
-    private let known = Monitor(State())
+    private let known = Monitor(State(), rank: .table)
 
     func isOpen(_ inode: InodeID) -> Bool { known.withLock { $0.nodes[inode] != nil } }
     func node(_ inode: InodeID) -> OpenInode? { known.withLock { $0.nodes[inode] } }

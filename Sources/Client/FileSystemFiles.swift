@@ -2,6 +2,7 @@
 
 package import Base
 import Caching
+import Platform
 import Synchronization
 import Wire
 

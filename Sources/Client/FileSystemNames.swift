@@ -3,6 +3,7 @@
 package import Base
 import Caching
 import Namespace
+import Platform
 import Wire
 
 extension FileSystem {

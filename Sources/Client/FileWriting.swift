@@ -9,6 +9,7 @@
 import Base
 import Blocks
 import Caching
+import Platform
 import Wire
 
 extension DataPath {

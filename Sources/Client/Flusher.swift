@@ -4,6 +4,7 @@
 import Base
 import Caching
 import Logging
+import Platform
 import Synchronization
 import Wire
 
@@ -98,14 +99,14 @@ extension DataPath {
 /// The threads of a client, from `connect` to `close`.
 final class ClientThreads: Sendable {
     private struct State {
-        var threads: [BackgroundThread] = []
+        var threads: [NamedThread] = []
         var isClosed = false
     }
     private let state = Monitor(State())
 
     /// Starts a thread.
-    func start(_ body: @escaping @Sendable () -> Void) {
-        let thread = BackgroundThread(body)
+    func start(_ name: String, _ body: @escaping @Sendable () -> Void) {
+        let thread = NamedThread(name, body)
         state.withLock { $0.threads.append(thread) }
     }
     /// Waits so long; false when the client closes.

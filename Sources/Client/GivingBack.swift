@@ -5,6 +5,7 @@ import Base
 import Caching
 import Logging
 import Namespace
+import Platform
 import Wire
 
 extension FileSystem {

@@ -10,6 +10,7 @@
 
 import Base
 import Caching
+import Platform
 import Synchronization
 
 /// What a file was when something of it was read; nil while it may be changed from here.

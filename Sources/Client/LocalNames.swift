@@ -11,6 +11,7 @@ import Base
 import Caching
 import Logging
 import Namespace
+import Platform
 import Synchronization
 import Wire
 
@@ -41,7 +42,7 @@ final class LocalNames: Sendable {
     private static let log = Logger(label: "martlet.client")
 
     let metadata: MetadataClient
-    let state = Monitor(State())
+    let state = Monitor(State(), rank: .table)
     /// What the leader was told to be open here.
     let openings = Monitor(Openings())
     private let ending = Cancellation()

@@ -15,6 +15,7 @@
 package import Base
 import Caching
 import Namespace
+import Platform
 import Wire
 
 /// What one client has to give back.
@@ -50,7 +51,7 @@ final class LockKeeper: Sendable {
         var tags: [InodeID: CacheTag] = [:]
         var debts: [Debt] = []
         var rights: [InodeID: Right] = [:]
-        var tender: BackgroundThread?
+        var tender: NamedThread?
         var isClosed = false
     }
     /// One try to give back takes no longer; the tender goes on with others, and tries again.
@@ -61,7 +62,7 @@ final class LockKeeper: Sendable {
     private let metadata: MetadataClient
     private let data: DataPath
     private let table: OpenTable
-    private let state = Monitor(State())
+    private let state = Monitor(State(), rank: .fileLocks)
     private let ending = Cancellation()
 
     init(metadata: MetadataClient, data: DataPath, table: OpenTable) {
@@ -330,7 +331,7 @@ final class LockKeeper: Sendable {
     func startTender() {
         state.update { state in
             guard state.tender == nil, !state.isClosed else { return }
-            state.tender = BackgroundThread { [self] in tend() }
+            state.tender = NamedThread("recall") { [self] in tend() }
         }
     }
 

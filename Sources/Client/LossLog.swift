@@ -3,6 +3,7 @@
 
 import Base
 import Logging
+import Platform
 import Synchronization
 import Wire
 

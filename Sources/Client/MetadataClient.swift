@@ -7,7 +7,7 @@
 
 import Base
 import Caching
-import Glibc
+import Platform
 import Synchronization
 import Transport
 import Wire
@@ -99,7 +99,7 @@ final class MetadataClient: Sendable {
         let time = state.withLock { $0.time }
         let now = BootClock.now()
         let latest = time.leader + (now - time.asked)
-        return max(time.leader + (now - time.came), min(BootClock.wall(), latest))
+        return max(time.leader + (now - time.came), min(WallClock.now(), latest))
     }
 
     /// The session that is alive, if any.
@@ -230,7 +230,8 @@ final class MetadataClient: Sendable {
         }
         if let known { return known }
         defer { state.update { $0.isOpening = false } }
-        let change = Change.openSession(nonce: BootClock.unique(), label: label)
+        let nonce = Host.current?.unique() ?? .random(in: 1 ... .max)
+        let change = Change.openSession(nonce: nonce, label: label)
         let request = MetadataRequest(
             session: .none, number: RequestNumber(rawValue: 1),
             firstIncomplete: RequestNumber(rawValue: 1), change: change)
@@ -416,20 +417,5 @@ extension Refused.Reason {
         case .version, .otherCell, .wrongKey: true
         case .overloaded, .badFrame, .duplicateIdentity: false
         }
-    }
-}
-
-extension BootClock {
-    /// A number that no other session has.
-    fileprivate static func unique() -> UInt64 {
-        Host.current?.unique() ?? .random(in: 1 ... .max)
-    }
-    /// The time of day of this machine, right or wrong.
-    fileprivate static func wall() -> Timestamp {
-        if let host = Host.current { return host.wall }
-        var time = timespec()
-        clock_gettime(CLOCK_REALTIME, &time)
-        return Timestamp(
-            nanoseconds: Int64(time.tv_sec) * 1_000_000_000 + Int64(time.tv_nsec))
     }
 }

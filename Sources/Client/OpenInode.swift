@@ -12,6 +12,7 @@ package import Base
 import Blocks
 import Caching
 import Logging
+import Platform
 import Synchronization
 import Wire
 
@@ -187,7 +188,7 @@ final class OpenInode: Sendable {
         budget = data.budget
         flusher = data.flushList
         losses = data.losses
-        state = Monitor(State(attributes, layout, session, data.news))
+        state = Monitor(State(attributes, layout, session, data.news), rank: .inode)
     }
 
     var session: ClientSession { state.withLock { $0.session } }
@@ -358,7 +359,7 @@ final class FlushList: Sendable {
         var isPoked = false
         var isClosed = false
     }
-    private let state = Monitor(State())
+    private let state = Monitor(State(), rank: .table)
 
     private let deferredFiles = Atomic<Int>(0)
     private let progress = Atomic<Int64>(0)
@@ -396,7 +397,6 @@ final class FlushList: Sendable {
     }
     /// Takes a file off if it is clean; true then.
     func removeClean(_ node: OpenInode) -> Bool {
-        // The order of the locks is list, then file; everybody else holds one at a time.
         state.withLock { list -> Bool in
             let isClean = node.state.withLock { state -> Bool in
                 if state.buffer.isClean { state.isListed = false }

@@ -2,6 +2,7 @@
 // answer that names their chunk; the others are asked for. Who has the cell's key needs none.
 
 import Base
+import Platform
 import Synchronization
 import Wire
 

@@ -4,6 +4,7 @@
 // backup. A failed request therefore only makes the server a suspect, and a new connection decides.
 
 import Base
+import Platform
 import Wire
 
 final class Reachability: Sendable {

@@ -3,6 +3,7 @@
 import Base
 import Caching
 import Logging
+import Platform
 import Wire
 
 final class Reporter: Sendable {

@@ -3,6 +3,7 @@
 
 import Base
 import Caching
+import Platform
 import Wire
 
 /// The client's table of replica sets.

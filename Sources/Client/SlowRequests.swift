@@ -2,6 +2,7 @@
 // servers' own logs have the rest of the way, to their disks.
 
 package import Base
+import Platform
 import Synchronization
 import Transport
 import Wire

@@ -2,6 +2,7 @@
 
 package import Base
 import Caching
+import Platform
 import Wire
 
 /// What one copy of a block turned out to be.

@@ -2,6 +2,7 @@
 
 import Base
 import Logging
+import Platform
 import Synchronization
 
 final class WaitLog: Sendable {

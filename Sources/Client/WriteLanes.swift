@@ -23,6 +23,7 @@
 import Base
 import Caching
 import Logging
+import Platform
 import Transport
 import Wire
 

@@ -13,6 +13,7 @@ import Base
 import CFuse
 import Client
 import Glibc
+import Platform
 import Synchronization
 
 /// Names read ahead for one open directory.

@@ -10,6 +10,7 @@ import Base
 import CFuse
 import Client
 import Glibc
+import Platform
 import Synchronization
 
 /// What the kernel's file handle stands for.
@@ -35,30 +36,6 @@ final class FileHandle: Sendable {
     static func take(from info: UnsafePointer<fuse_file_info>) -> FileHandle {
         Unmanaged.fromOpaque(UnsafeRawPointer(bitPattern: UInt(info.pointee.fh))!)
             .takeRetainedValue()
-    }
-}
-
-/// Page-aligned buffers of the largest read, kept for reuse.
-final class BufferPool: @unchecked Sendable {
-    static let size = 1 << 20
-    /// Free buffers kept; the rest goes back to the system.
-    private static let kept = 8
-    private let free = Mutex<[Int]>([])
-
-    func withBuffer<Value>(_ body: (UnsafeMutableRawBufferPointer) -> Value) -> Value {
-        let reused = free.withLock { $0.popLast() }.flatMap {
-            UnsafeMutableRawPointer(bitPattern: $0)
-        }
-        let start = reused ?? .allocate(byteCount: Self.size, alignment: Limits.page)
-        defer {
-            let isKept = free.withLock { free in
-                guard free.count < Self.kept else { return false }
-                free.append(Int(bitPattern: start))
-                return true
-            }
-            if !isKept { start.deallocate() }
-        }
-        return body(UnsafeMutableRawBufferPointer(start: start, count: Self.size))
     }
 }
 

@@ -14,15 +14,19 @@ import Base
 import CFuse
 import Client
 import Glibc
+import Platform
 import Synchronization
 import Wire
 
 /// The operations of one mounted cell.
 final class FuseOperations: Sendable {
+    /// The size of the largest read or write request.
+    static let maxTransfer = 1 << 20
+
     let fileSystem: FileSystem
     /// The directory that is mounted.
     let root: InodeID
-    let buffers = BufferPool()
+    let buffers = BufferPool(size: FuseOperations.maxTransfer)
     let pages = KernelPages()
     let directories = KnownDirectories()
     let nodes = Mutex(DirectoryNodes())

@@ -16,6 +16,7 @@ import CFuse
 package import Client
 import Glibc
 package import Logging
+import Platform
 import Transport
 package import Wire
 
@@ -86,7 +87,7 @@ package final class FuseSession: Sendable {
     /// Lets SIGTERM and SIGINT end the process while `body` runs, for waits before mounting.
     package static func whileTerminable<Value>(_ body: () throws -> Value) rethrows -> Value {
         let (finished, blocked) = (Completion(), Completion())
-        startThread {
+        NamedThread.detach("signals") {
             var signals = sigset_t()
             sigemptyset(&signals)
             for number in [SIGTERM, SIGINT] { sigaddset(&signals, number) }
@@ -175,9 +176,11 @@ package final class FuseSession: Sendable {
     package func run() {
         let point = settings.point
         ReaderPool(session: session, ended: ended, meter: meter).start()
-        startThread { point.raiseReadAhead(toKiB: 1_024) }
-        if let device = point.entry?.device { startThread { MountProcess.serve(device) } }
-        startThread { self.waitForSignal() }
+        NamedThread.detach("read-ahead") { point.raiseReadAhead(toKiB: 1_024) }
+        if let device = point.entry?.device {
+            NamedThread.detach("umount-socket") { MountProcess.serve(device) }
+        }
+        NamedThread.detach("signals") { self.waitForSignal() }
         log.info("mounted", metadata: ["path": "\(point.path)"])
         ended.wait()
         fileSystem.close()
@@ -200,7 +203,7 @@ package final class FuseSession: Sendable {
         let number = endingSignal()
         log.info("ending", metadata: ["signal": "\(number)"])
         // Unmounting waits for dirty pages, so it has a thread of its own.
-        startThread { self.unmount() }
+        NamedThread.detach("unmount") { self.unmount() }
         var grace = timespec(Timestamp(nanoseconds: settings.grace.nanoseconds))
         nanosleep(&grace, nil)
         log.warning("still in use: ending all the same")

@@ -141,7 +141,7 @@ private func agree(
     var bits = martlet_capabilities()
     if operations.options.hasAccessLists { bits |= martlet_acl_capabilities() }
     connection.pointee.want = connection.pointee.capable & bits
-    connection.pointee.max_write = UInt32(BufferPool.size)
+    connection.pointee.max_write = UInt32(FuseOperations.maxTransfer)
     connection.pointee.max_background = 64
     connection.pointee.congestion_threshold = 48
     connection.pointee.time_gran = 1

@@ -10,6 +10,7 @@ import Base
 import CFuse
 import Client
 import Glibc
+import Platform
 import Synchronization
 
 /// Takes pages and attributes of files back from the kernel.
@@ -47,16 +48,16 @@ final class KnownDirectories: Sendable {
         /// Where it was found last, and when.
         var parent: InodeID
         var name: [UInt8]
-        var found: Int64
+        var found: Instant
     }
     /// The kernel finds a name without asking for a tick, which lasts 10 ms at most.
-    private static let trust: Int64 = 30_000_000
+    private static let trust = Interval.milliseconds(30)
 
     private let known = Mutex(RecentTable<InodeID, Known>(generation: 16_384))
 
     func note(_ attributes: Attributes, _ parent: InodeID, _ name: [UInt8]) {
         guard attributes.kind == .directory else { return }
-        insert(Known(attributes: attributes, parent: parent, name: name, found: Self.now()))
+        insert(Known(attributes: attributes, parent: parent, name: name, found: BootClock.now()))
     }
     /// Newer attributes of one that is known.
     func note(_ attributes: Attributes) {
@@ -69,25 +70,20 @@ final class KnownDirectories: Sendable {
     }
     /// Its attributes, if the kernel has just been told of them.
     func findNews(of inode: InodeID) -> Attributes? {
-        find(inode).flatMap { isTrusted($0, Self.now()) ? $0.attributes : nil }
+        find(inode).flatMap { isTrusted($0, BootClock.now()) ? $0.attributes : nil }
     }
     /// Whether the kernel may have found it by its name without asking, at that time.
-    func isTrusted(_ known: Known, _ time: Int64) -> Bool { time - known.found < Self.trust }
+    func isTrusted(_ known: Known, _ time: Instant) -> Bool { time - known.found < Self.trust }
     /// The kernel may ask twice in one walk, and waited for the first answer for longer than the
     /// trust lasts if somebody had to give up a right: that time does not count.
-    func waited(_ known: Known, since time: Int64) {
+    func waited(_ known: Known, since time: Instant) {
         var known = known
-        known.found += Self.now() - time
+        known.found = known.found + (BootClock.now() - time)
         insert(known)
     }
 
     private func insert(_ entry: Known) {
         known.withLock { $0.set(entry.attributes.inode, to: entry) }
-    }
-    fileprivate static func now() -> Int64 {
-        var time = timespec()
-        clock_gettime(CLOCK_BOOTTIME, &time)
-        return Int64(time.tv_sec) * 1_000_000_000 + Int64(time.tv_nsec)
     }
 }
 
@@ -99,13 +95,13 @@ final class LostRaces: Sendable {
         let name: [UInt8]
     }
     /// The kernel is back long before.
-    private static let memory: Int64 = 2_000_000_000
-    private let lost = Mutex<[Race: Int64]>([:])
+    private static let memory = Interval.seconds(2)
+    private let lost = Mutex<[Race: Instant]>([:])
 
     /// Whether the caller has not lost the same race just before.
     func isFirst(_ request: FuseRequest, _ parent: InodeID, _ name: [UInt8]) -> Bool {
         let race = Race(thread: fuse_req_ctx(request.raw).pointee.pid, parent: parent, name: name)
-        let now = KnownDirectories.now()
+        let now = BootClock.now()
         return lost.withLock { lost in
             lost = lost.filter { now - $0.value < Self.memory }
             if lost.removeValue(forKey: race) != nil { return false }
@@ -121,7 +117,7 @@ extension FuseOperations {
         pages.begin(session)
         // Two, as one may have to wait for a page whose content does not come.
         for _ in 0..<2 {
-            startThread { [self] in
+            NamedThread.detach("invalidate") { [self] in
                 fileSystem.followChanges { pages.drop($0) }
             }
         }
@@ -182,7 +178,7 @@ extension FuseOperations {
         _ body: (InodeID) throws(FileError) -> Value
     ) throws(FileError) -> Value {
         let directory = inode(parent)
-        let asked = KnownDirectories.now()
+        let asked = BootClock.now()
         do throws(FileError) {
             return try body(directory)
         } catch {
@@ -204,7 +200,7 @@ extension FuseOperations {
         _ number: fuse_ino_t, _ request: FuseRequest, _ body: () throws(FileError) -> Value,
         removed: (Attributes) -> Value
     ) throws(FileError) -> Value {
-        let asked = KnownDirectories.now()
+        let asked = BootClock.now()
         do throws(FileError) {
             return try body()
         } catch {

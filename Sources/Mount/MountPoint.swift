@@ -8,6 +8,7 @@
 
 import CFuse
 import Glibc
+import Platform
 import Synchronization
 
 /// Why a mount could not be made or taken away.
@@ -204,7 +205,7 @@ package struct MountPoint: Hashable, Sendable {
     private func probe(seconds: Int) -> Int32? {
         let path = path
         let look = Answer()
-        startThread {
+        NamedThread.detach("mount-probe") {
             var status = Glibc.stat()
             // Outside of the lock: it may take as long as the cell is away.
             let result = stat(path, &status) == 0 ? 0 : errno

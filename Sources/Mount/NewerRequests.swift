@@ -11,7 +11,7 @@ import Glibc
 import Synchronization
 
 /// The numbers of operations in linux/fuse.h.
-enum Operation {
+enum FuseOpcode {
     static let setLockAndWait: UInt32 = 33
     fileprivate static let create: UInt32 = 35
     /// The kernel asks it for file systems on block devices alone.

@@ -15,6 +15,7 @@ import Base
 import CFuse
 import Client
 import Glibc
+import Platform
 import Synchronization
 
 /// A pointer that threads share: libfuse locks inside.
@@ -38,24 +39,6 @@ final class Completion: @unchecked Sendable {
         end.tv_sec += seconds
         while sem_timedwait(semaphore, &end) != 0, errno == EINTR {}
     }
-}
-
-/// Starts a thread that nobody joins; it ends with its body.
-func startThread(_ body: @escaping @Sendable () -> Void) {
-    final class Box {
-        let body: @Sendable () -> Void
-        init(_ body: @escaping @Sendable () -> Void) { self.body = body }
-    }
-    var thread = pthread_t()
-    let box = Unmanaged.passRetained(Box(body))
-    let result = pthread_create(
-        &thread, nil,
-        { argument in
-            Unmanaged<Box>.fromOpaque(argument!).takeRetainedValue().body()
-            return nil
-        }, box.toOpaque())
-    precondition(result == 0, "no thread: errno \(result)")
-    pthread_detach(thread)
 }
 
 /// The elastic pool of one session.
@@ -88,7 +71,7 @@ final class ReaderPool: Sendable {
 
     func start() {
         counts.withLock { $0 = Counts(running: Self.least, waiting: Self.least) }
-        for _ in 0..<Self.least { startThread { self.read() } }
+        for _ in 0..<Self.least { NamedThread.detach("fuse") { self.read() } }
     }
 
     /// One thread: takes a request, processes it, again. It counts as waiting when it starts.
@@ -99,12 +82,12 @@ final class ReaderPool: Sendable {
             let size = fuse_session_receive_buf(session.raw, &buffer)
             if size == -EINTR || size == -EAGAIN { continue }
             if size <= 0 { break }
-            let operation = Operation.of(buffer)
-            let isLocking = operation == Operation.setLockAndWait
+            let operation = FuseOpcode.of(buffer)
+            let isLocking = operation == FuseOpcode.setLockAndWait
             let inode = buffer.mem.load(fromByteOffset: 16, as: UInt64.self)
             let since = BootClock.now()
-            Operation.translate(buffer)
-            if takeUp(isLocking) { startThread { self.read() } }
+            FuseOpcode.translate(buffer)
+            if takeUp(isLocking) { NamedThread.detach("fuse") { self.read() } }
             fuse_session_process_buf(session.raw, &buffer)
             meter.add(operation, of: inode, since: since)
             if !layDown(isLocking) { return }

@@ -13,7 +13,7 @@ import Synchronization
 /// Safe to use from any thread.
 final class FileCache: Sendable {
     private struct Entry {
-        let file: OpenFile
+        let file: PosixFile
         var users = 0
         var lastUse: UInt64 = 0
     }
@@ -24,14 +24,14 @@ final class FileCache: Sendable {
         var capacity = 0
         var clock: UInt64 = 0
 
-        mutating func pin(_ name: DiskFile) -> OpenFile? {
+        mutating func pin(_ name: DiskFile) -> PosixFile? {
             clock += 1
             entries[name]?.users += 1
             entries[name]?.lastUse = clock
             return entries[name]?.file
         }
         /// Returns the evicted files, which the caller closes by dropping them.
-        mutating func evict(downTo count: Int) -> [OpenFile] {
+        mutating func evict(downTo count: Int) -> [PosixFile] {
             let pinned = Set(unsynced)
             let idle = entries.filter { $0.value.users == 0 && !pinned.contains($0.key) }
             return idle.sorted { $0.value.lastUse < $1.value.lastUse }
@@ -39,20 +39,20 @@ final class FileCache: Sendable {
                 .compactMap { entries.removeValue(forKey: $0.key)?.file }
         }
         /// Evicts an eighth more than necessary, which amortizes the sort.
-        mutating func trim() -> [OpenFile] {
+        mutating func trim() -> [PosixFile] {
             entries.count > capacity ? evict(downTo: capacity - capacity / 8) : []
         }
     }
     private static let all = Mutex<[FileCache]>([])
 
-    private let folder: DiskFolder
+    private let folder: DiskDirectory
     private let limit: Int
     private let state = Mutex(State())
     /// Serializes `open(2)` with `forget`, so that an unlinked file never enters the cache.
     private let opening = Mutex(())
 
     /// Keeps at most `limit` idle files open. The cache counts against the process until `close`.
-    init(_ folder: DiskFolder, limit: Int) {
+    init(_ folder: DiskDirectory, limit: Int) {
         self.folder = folder
         self.limit = limit
         Self.redistribute { $0.append(self) }
@@ -63,7 +63,7 @@ final class FileCache: Sendable {
     }
 
     private static func redistribute(_ change: (inout [FileCache]) -> Void) {
-        let files = raiseDescriptorLimit() / 2 / OpenFile.descriptors
+        let files = raiseDescriptorLimit() / 2 / PosixFile.descriptors
         _ = all.withLock { caches in
             change(&caches)
             let share = max(2, files / max(1, caches.count))
@@ -95,11 +95,11 @@ final class FileCache: Sendable {
 
     /// Calls `body` with the open file. Throws if the file cannot be opened.
     func with<Value>(
-        _ name: DiskFile, for use: Use, _ body: (OpenFile) -> Value
+        _ name: DiskFile, for use: Use, _ body: (PosixFile) -> Value
     ) throws(StorageError) -> Value {
         let file = try pin(name, create: use == .create)
         let value = body(file)
-        _ = state.withLock { state -> [OpenFile] in
+        _ = state.withLock { state -> [PosixFile] in
             guard state.entries[name]?.file === file else { return [] }
             state.entries[name]?.users -= 1
             if use != .read {
@@ -111,13 +111,13 @@ final class FileCache: Sendable {
         return value
     }
 
-    private func pin(_ name: DiskFile, create: Bool) throws(StorageError) -> OpenFile {
+    private func pin(_ name: DiskFile, create: Bool) throws(StorageError) -> PosixFile {
         if let file = state.withLock({ $0.pin(name) }) { return file }
         return try opening.withLock { (_) throws(StorageError) in
             if let file = state.withLock({ $0.pin(name) }) { return file }
             var access = DiskAccess.cached
             if case .segment = name { access = folder.access }
-            let file = try OpenFile(folder.path(of: name), access, create: create)
+            let file = try PosixFile(folder.path(of: name), access, create: create)
             state.withLock { state in
                 state.entries[name] = Entry(file: file)
                 _ = state.pin(name)

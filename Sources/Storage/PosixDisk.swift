@@ -16,6 +16,7 @@
 import Base
 import Glibc
 package import Logging
+import Platform
 package import Store
 
 /// The door to one disk. Safe from any thread.
@@ -59,15 +60,15 @@ package final class PosixDisk: Sendable {
 
     /// What was there at the start.
     package let inventory: DiskInventory
-    private let folder: DiskFolder
+    private let folder: DiskDirectory
     private let cache: FileCache
     private let completion: Completion
     private let logger: Logger
     private let changes = Monitor(Changes())
     private let reads = Monitor(Reads())
     private let files = Monitor(Files())
-    private let pool = BufferPool()
-    private let threads = Monitor<[DiskThread]>([])
+    private let pool = BufferPool(size: Limits.diskWrite)
+    private let threads = Monitor<[NamedThread]>([])
 
     /// Opens a folder, making it where it is not there. `capacity` bounds what may be used, in
     /// bytes. `completion` is called on the disk's threads, once for each operation.
@@ -76,7 +77,7 @@ package final class PosixDisk: Sendable {
         folder path: String, capacity: UInt64? = nil, openFiles: Int = 1_024, logger: Logger,
         completion: @escaping Completion
     ) throws(StorageError) {
-        folder = try DiskFolder(path)
+        folder = try DiskDirectory(path)
         inventory = try folder.inventory(limit: capacity)
         cache = FileCache(folder, limit: openFiles)
         self.completion = completion
@@ -85,8 +86,12 @@ package final class PosixDisk: Sendable {
             logger.notice("\(path): no O_DIRECT here; writing through the page cache")
         }
         threads.withLock { threads in
-            for _ in 0..<Self.changeThreads { threads.append(DiskThread { self.change() }) }
-            for _ in 0..<Self.readThreads { threads.append(DiskThread { self.read() }) }
+            for _ in 0..<Self.changeThreads {
+                threads.append(NamedThread("disk-write") { self.change() })
+            }
+            for _ in 0..<Self.readThreads {
+                threads.append(NamedThread("disk-read") { self.read() })
+            }
         }
     }
 
@@ -335,7 +340,7 @@ extension PosixDisk {
     }
 
     private func with<Value>(
-        _ file: DiskFile, for use: FileCache.Use, _ body: (OpenFile) -> Result<Value, DiskFailure>
+        _ file: DiskFile, for use: FileCache.Use, _ body: (PosixFile) -> Result<Value, DiskFailure>
     ) -> Result<Value, DiskFailure> {
         if let failure = files.withLock({ $0.failure }) { return .failure(failure) }
         do { return try cache.with(file, for: use, body) } catch {

@@ -4,6 +4,7 @@
 // Invariant: `finish` returns after every part was written or given up.
 
 import Base
+import Platform
 
 /// A write that several threads work on.
 final class SplitWrite: Sendable {
@@ -15,13 +16,13 @@ final class SplitWrite: Sendable {
     }
     /// How many parts there are.
     let count: Int
-    private let file: OpenFile
+    private let file: PosixFile
     private let offset: Int
     private let pieces: [ArraySlice<UInt8>]
     private let length: Int
     private let progress = Monitor(Progress())
 
-    init(_ file: OpenFile, offset: Int, pieces: [ArraySlice<UInt8>], length: Int) {
+    init(_ file: PosixFile, offset: Int, pieces: [ArraySlice<UInt8>], length: Int) {
         self.file = file
         self.offset = offset
         self.pieces = pieces

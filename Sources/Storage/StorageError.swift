@@ -22,3 +22,6 @@ package enum StorageError: Error, Hashable, Sendable, CustomStringConvertible {
         }
     }
 }
+
+/// The description of an errno.
+func systemMessage(_ number: Int32) -> String { String(cString: strerror(number)) }

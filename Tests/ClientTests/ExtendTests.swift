@@ -3,6 +3,7 @@
 import Base
 import Client
 import Glibc
+import Platform
 import Synchronization
 import Testing
 import Wire
@@ -10,10 +11,10 @@ import Wire
 /// Threads that flush, and what came of it.
 private final class Flushes: Sendable {
     private let outcomes = Mutex<[InodeID: FileError?]>([:])
-    private let threads = Mutex<[BackgroundThread]>([])
+    private let threads = Mutex<[NamedThread]>([])
 
     func start(_ client: FileSystem, _ file: OpenFile, _ cancellation: Cancellation? = nil) {
-        let thread = BackgroundThread { [self] in
+        let thread = NamedThread("test") { [self] in
             var failure: FileError?
             do throws(FileError) {
                 try client.flush(file, cancellation)

@@ -3,6 +3,7 @@
 import Base
 import Client
 import Glibc
+import Platform
 import Synchronization
 import Testing
 import Wire
@@ -57,7 +58,7 @@ extension FakeCell {
         let one = try cell.client()
         let two = try cell.client()
         let heard = Mutex<[InodeID]>([])
-        let thread = BackgroundThread {
+        let thread = NamedThread("test") {
             two.followChanges { inode in heard.withLock { $0.append(inode) } }
         }
         let file = try one.make("a")

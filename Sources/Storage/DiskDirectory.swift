@@ -9,6 +9,7 @@
 
 import Base
 import Glibc
+import Platform
 import Store
 
 /// How segments are read and written.
@@ -22,7 +23,7 @@ enum DiskAccess {
 }
 
 /// An open folder. Paths and the lock; it holds no other state.
-struct DiskFolder {
+struct DiskDirectory {
     let path: String
     private let lock: OwnedDescriptor
     let directory: OwnedDescriptor
@@ -133,6 +134,7 @@ struct DiskFolder {
         }
         defer { unlink(path) }
         let buffer = AlignedBuffer(size: Limits.groupAlignment)
+        buffer.bytes.initializeMemory(as: UInt8.self, repeating: 0)
         guard pwrite(file.number, buffer.start, buffer.size, 0) == buffer.size,
             pread(file.number, buffer.start, buffer.size, 0) == buffer.size
         else { return .cached }

@@ -7,10 +7,11 @@
 
 import Base
 import Glibc
+import Platform
 import Store
 
 /// One open file; see above for who may call what.
-final class OpenFile: @unchecked Sendable {
+final class PosixFile: @unchecked Sendable {
     /// Descriptors that one file keeps open at most.
     static let descriptors = 2
     private let path: String
@@ -72,7 +73,7 @@ final class OpenFile: @unchecked Sendable {
         if durable {
             do { descriptor = try durableDescriptor() } catch { return error.code }
         }
-        return pool.with { buffer in
+        return pool.withBuffer { buffer in
             withExtendedLifetime(pieces) {
                 buffer.gather(
                     pieces, from: start, length: length, isDirect: access == .directBySector

@@ -1,31 +1,19 @@
-// Memory for O_DIRECT: aligned to pages, and used again because setting it aside is slow.
+// Vectored writes from page-aligned memory, as O_DIRECT requires.
 //
 // A large payload that lies in memory as it will lie in the file, by sectors, is written from
 // there: copying all of them took a ninth of the CPU of a sequential write (decision 0019).
 
 import Base
 import Glibc
-import Synchronization
 
-/// Page-aligned memory.
-final class AlignedBuffer: @unchecked Sendable {
-    // Used by one thread at a time.
-    let start: UnsafeMutableRawPointer
-    let size: Int
-
-    init(size: Int) {
-        self.size = size
-        start = .allocate(byteCount: size, alignment: Limits.page)
-        start.initializeMemory(as: UInt8.self, repeating: 0, count: size)
-    }
-    deinit { start.deallocate() }
-
-    /// Where to write `length` bytes of the pieces from, beginning at `offset` of their sum: they
-    /// are copied here, but for large ones that lie in whole sectors if `isDirect`. Good as long as
-    /// the pieces are held and this buffer is lent.
+extension UnsafeMutableRawBufferPointer {
+    /// Returns vectors for `length` bytes of the concatenated pieces, starting at `offset`. The
+    /// bytes are copied into this buffer, except large sector-aligned runs if `isDirect`. The
+    /// vectors are valid as long as the pieces and this buffer are.
     func gather(
         _ pieces: [ArraySlice<UInt8>], from offset: Int, length: Int, isDirect: Bool
     ) -> Vectors {
+        let start = baseAddress!
         var vectors = Vectors()
         var skip = offset
         var copied = 0
@@ -40,7 +28,7 @@ final class AlignedBuffer: @unchecked Sendable {
                 skip -= piece.count
                 continue
             }
-            let end = min(piece.count, skip + length - vectors.length)
+            let end = Swift.min(piece.count, skip + length - vectors.length)
             piece.withUnsafeBytes { raw in
                 let bytes = UnsafeRawBufferPointer(rebasing: raw[skip..<end])
                 let sectors = isDirect ? Self.sectors(bytes, at: vectors.length) : 0..<0
@@ -109,19 +97,5 @@ struct Vectors {
             }
         }
         return 0
-    }
-}
-
-/// Buffers of `Limits.diskWrite` bytes.
-final class BufferPool: Sendable {
-    /// Enough for every thread of a disk.
-    private static let kept = 8
-    private let free = Mutex<[AlignedBuffer]>([])
-
-    /// Lends a buffer.
-    func with<Result>(_ body: (AlignedBuffer) -> Result) -> Result {
-        let buffer = free.withLock { $0.popLast() } ?? AlignedBuffer(size: Limits.diskWrite)
-        defer { free.withLock { if $0.count < Self.kept { $0.append(buffer) } } }
-        return body(buffer)
     }
 }

@@ -1,0 +1,67 @@
+// How long a call may wait. A waiting call checks its cancellation every 100 ms.
+
+import Base
+import Platform
+
+/// How long a caller waits.
+struct Patience {
+    /// A cancelled call notices within this; one that ends sooner is never cut short.
+    static let poll = Interval.poll
+
+    /// Nil: for ever.
+    let deadline: Instant?
+    private let cancellation: Cancellation?
+    private let begin = BootClock.now()
+
+    init(deadline: Instant?, cancellation: Cancellation? = nil) {
+        self.deadline = deadline
+        self.cancellation = cancellation
+    }
+    init(_ length: Interval) { self.init(deadline: BootClock.now() + length) }
+
+    /// Whether the caller wants to wait no more, and has waited for a poll already.
+    var isCancelled: Bool {
+        guard let cancellation else { return false }
+        let now = BootClock.now()
+        return now - begin >= Self.poll && cancellation.isCancelled(at: now)
+    }
+
+    /// The longest that one try may take.
+    func bounded(_ interval: Interval) -> Interval {
+        guard let deadline else { return interval }
+        return max(.milliseconds(1), min(interval, deadline - BootClock.now()))
+    }
+    /// Errors: interrupted, timedOut.
+    func check() throws(FileError) {
+        if isCancelled { throw .interrupted }
+        if let deadline, BootClock.now() >= deadline { throw .timedOut }
+    }
+    /// Sleeps. Errors as `check`.
+    func pause(_ interval: Interval) throws(FileError) {
+        let end = BootClock.now() + interval
+        while true {
+            try check()
+            let left = end - BootClock.now()
+            guard left > .zero else { return }
+            BootClock.sleep(min(bounded(left), Self.poll))
+        }
+    }
+}
+
+/// Something to call that is set once. In a type of its own: a function that a lock holds by itself
+/// is wrapped anew at each look at it.
+struct Hook<Argument, Value>: Sendable {
+    let call: @Sendable (Argument) throws(FileError) -> Value
+}
+
+extension Monitor {
+    /// Waits until `body` returns a value. Errors: interrupted, timedOut.
+    func wait<Result>(
+        _ patience: Patience, _ body: (inout State) -> Result?
+    ) throws(FileError) -> Result {
+        try wait(for: body) { () throws(FileError) in
+            try patience.check()
+            return patience.bounded(Patience.poll).nanoseconds
+        }
+    }
+}

@@ -1,0 +1,164 @@
+// A mutex with a condition variable, which the Synchronization module lacks.
+//
+// Invariant: no thread holds a lock while it waits for the network or for another thread.
+
+package import Base
+import Glibc
+
+/// The lock order. A thread may acquire a monitor only if its rank comes after the rank of every
+/// monitor that the thread holds. The order is checked under a `ThreadHost`, so in the simulator.
+/// A plain `Mutex` is always innermost.
+package enum LockRank: UInt8, Sendable {
+    /// The client's `HeldLocks`.
+    case fileLocks
+    /// The client's `DelegationCache`, `OpenTable`, `FlushList` and `ExtendQueue`.
+    case table
+    /// One `OpenInode` of the client.
+    case inode
+    /// All other monitors.
+    case leaf
+}
+
+extension Interval {
+    /// A timed wait checks its condition at least this often, even without a wake-up.
+    package static var poll: Interval { .milliseconds(100) }
+}
+
+/// State behind a lock. Threads can wait for the state to change.
+@usableFromInline package final class Monitor<State>: @unchecked Sendable {
+    @usableFromInline let condition: Condition
+    /// Guarded by `condition`.
+    @usableFromInline var state: State
+
+    package init(_ state: State, rank: LockRank = .leaf) {
+        self.state = state
+        condition = Condition(rank: rank)
+    }
+
+    /// Reads the state, or makes a change for which no thread waits.
+    @inlinable package func withLock<Result, Failure: Error>(
+        _ body: (inout State) throws(Failure) -> Result
+    ) throws(Failure) -> Result {
+        condition.lock()
+        defer { condition.unlock() }
+        return try body(&state)
+    }
+
+    /// Changes the state and wakes all waiting threads.
+    @inlinable package func update<Result, Failure: Error>(
+        _ body: (inout State) throws(Failure) -> Result
+    ) throws(Failure) -> Result {
+        condition.lock()
+        defer {
+            condition.broadcast()
+            condition.unlock()
+        }
+        return try body(&state)
+    }
+
+    /// Changes the state. `body` returns the number of waiting threads to wake.
+    @inlinable package func change(_ body: (inout State) -> Int) {
+        condition.lock()
+        defer { condition.unlock() }
+        for _ in 0..<body(&state) { condition.signal() }
+    }
+
+    /// Wakes all waiting threads.
+    package func wakeAll() { condition.broadcast() }
+
+    /// Waits until `body` returns a value.
+    @inlinable package func wait<Result>(for body: (inout State) -> Result?) -> Result {
+        condition.lock()
+        defer { condition.unlock() }
+        while true {
+            if let result = body(&state) { return result }
+            condition.wait()
+        }
+    }
+
+    /// Waits until `body` returns a value. Before each sleep, `nanoseconds` returns its maximum
+    /// length, or throws to end the wait.
+    @inlinable package func wait<Result, Failure: Error>(
+        for body: (inout State) -> Result?, nanoseconds: () throws(Failure) -> Int64
+    ) throws(Failure) -> Result {
+        condition.lock()
+        defer { condition.unlock() }
+        while true {
+            if let result = body(&state) { return result }
+            condition.wait(nanoseconds: try nanoseconds())
+        }
+    }
+
+    /// Waits until `body` returns a value. Returns nil after `interval`.
+    package func wait<Result>(atMost interval: Interval, _ body: (inout State) -> Result?)
+        -> Result?
+    {
+        let end = BootClock.now() + interval
+        condition.lock()
+        defer { condition.unlock() }
+        while true {
+            if let result = body(&state) { return result }
+            let left = end - BootClock.now()
+            guard left > .zero else { return nil }
+            condition.wait(nanoseconds: left.nanoseconds)
+        }
+    }
+}
+
+/// The system calls of a `Monitor`. They are separate so that its generic methods can be
+/// specialized in other modules.
+@usableFromInline final class Condition {
+    private let mutex = UnsafeMutablePointer<pthread_mutex_t>.allocate(capacity: 1)
+    private let variable = UnsafeMutablePointer<pthread_cond_t>.allocate(capacity: 1)
+    private let rank: LockRank
+
+    init(rank: LockRank) {
+        self.rank = rank
+        pthread_mutex_init(mutex, nil)
+        var attributes = pthread_condattr_t()
+        pthread_condattr_init(&attributes)
+        pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC)
+        pthread_cond_init(variable, &attributes)
+        pthread_condattr_destroy(&attributes)
+    }
+    deinit {
+        pthread_cond_destroy(variable)
+        pthread_mutex_destroy(mutex)
+        variable.deallocate()
+        mutex.deallocate()
+    }
+
+    @usableFromInline func lock() {
+        Host.context?.willLock(rank)
+        pthread_mutex_lock(mutex)
+    }
+    @usableFromInline func unlock() {
+        pthread_mutex_unlock(mutex)
+        Host.context?.didUnlock(rank)
+    }
+    @usableFromInline func signal() {
+        pthread_cond_signal(variable)
+        Host.current?.wake(ObjectIdentifier(self))
+    }
+    @usableFromInline func broadcast() {
+        pthread_cond_broadcast(variable)
+        Host.current?.wake(ObjectIdentifier(self))
+    }
+
+    @usableFromInline func wait() {
+        guard Host.current == nil else { return wait(nanoseconds: .max) }
+        pthread_cond_wait(variable, mutex)
+    }
+    /// Sleeps until a wake-up, for at most `nanoseconds` and at most `Interval.poll`.
+    @usableFromInline func wait(nanoseconds: Int64) {
+        let length = max(0, min(nanoseconds, Interval.poll.nanoseconds))
+        if let host = Host.current {
+            unlock()
+            host.sleep(for: ObjectIdentifier(self), until: host.now + Interval(nanoseconds: length))
+            return lock()
+        }
+        let end = readClock(CLOCK_MONOTONIC) + length
+        var time = timespec(tv_sec: Int(end / 1_000_000_000), tv_nsec: Int(end % 1_000_000_000))
+        pthread_cond_timedwait(variable, mutex, &time)
+    }
+}
