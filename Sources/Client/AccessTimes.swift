@@ -35,7 +35,7 @@ final class AccessTimes: Sendable {
 
     private struct Note {
         var time: Timestamp
-        var isTold = false
+        var isSent = false
     }
     private struct State {
         var notes: [InodeID: Note] = [:]
@@ -54,7 +54,7 @@ final class AccessTimes: Sendable {
         state.withLock { state in
             if state.isFull { return }
             if state.notes.count >= Self.most {
-                state.notes = state.notes.filter { !$0.value.isTold }
+                state.notes = state.notes.filter { !$0.value.isSent }
                 state.isFull = state.notes.count >= Self.most
             }
             if !state.isFull { state.notes[found.inode] = Note(time: time) }
@@ -81,19 +81,19 @@ final class AccessTimes: Sendable {
     func forget(_ inode: InodeID) { state.withLock { $0.notes[inode] = nil } }
 
     /// What is to be told now.
-    func takeUntold() -> [Access] {
+    func takeUnsent() -> [Access] {
         state.withLock { state in
-            let untold = state.notes.filter { !$0.value.isTold }.prefix(Limits.accesses)
-            for inode in untold.map(\.key) { state.notes[inode]?.isTold = true }
+            let unsent = state.notes.filter { !$0.value.isSent }.prefix(Limits.accesses)
+            for inode in unsent.map(\.key) { state.notes[inode]?.isSent = true }
             state.isFull = false
-            return untold.map { Access(inode: $0.key, time: $0.value.time) }
+            return unsent.map { Access(inode: $0.key, time: $0.value.time) }
         }
     }
     /// The masters did not hear it.
     func takeBack(_ accesses: [Access]) {
         state.withLock { state in
             for access in accesses where state.notes[access.inode]?.time == access.time {
-                state.notes[access.inode]?.isTold = false
+                state.notes[access.inode]?.isSent = false
             }
         }
     }
@@ -110,15 +110,15 @@ extension FileSystem {
     }
 
     /// Some of them: more come as long as programs read, and the session has to be renewed.
-    func tellAccesses(_ session: ClientSession) throws(FileError) {
-        let news = accesses.takeUntold()
-        guard !news.isEmpty else { return }
+    func sendAccessTimes(_ session: ClientSession) throws(FileError) {
+        let unsent = accesses.takeUnsent()
+        guard !unsent.isEmpty else { return }
         do throws(FileError) {
-            let patience = Patience(Limits.sessionRenewal)
-            _ = try metadata.change(.access(news), session: session, patience)
-            local.note(news)
+            let deadline = Deadline(Limits.sessionRenewal)
+            _ = try metadata.change(.access(unsent), session: session, deadline)
+            delegations.note(unsent)
         } catch {
-            accesses.takeBack(news)
+            accesses.takeBack(unsent)
             throw error
         }
     }

@@ -77,7 +77,7 @@ package enum ClientError: Error, Hashable, Sendable {
 /// so, or when its caller has left.
 package final class Cancellation: Sendable {
     private let state = Atomic<Bool>(false)
-    private let looked = Atomic<Int64>(0)
+    private let checkedAt = Atomic<Int64>(0)
     private let hasLeft: (@Sendable () -> Bool)?
 
     /// Not cancelled yet. `hasLeft` is asked by the waiting thread, every 100 ms.
@@ -90,9 +90,9 @@ package final class Cancellation: Sendable {
     /// The same, after a look at the caller if the last one is a while ago.
     func isCancelled(at now: Instant) -> Bool {
         if isCancelled { return true }
-        let last = Instant(nanoseconds: looked.load(ordering: .relaxed))
-        guard let hasLeft, now - last >= Patience.poll else { return false }
-        looked.store(now.nanoseconds, ordering: .relaxed)
+        let last = Instant(nanoseconds: checkedAt.load(ordering: .relaxed))
+        guard let hasLeft, now - last >= Deadline.poll else { return false }
+        checkedAt.store(now.nanoseconds, ordering: .relaxed)
         if hasLeft() { cancel() }
         return isCancelled
     }

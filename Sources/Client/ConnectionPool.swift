@@ -25,12 +25,12 @@ final class ConnectionPool: Sendable {
         case open(any ServerConnection)
     }
     private typealias Begin = @Sendable (Result<any ServerConnection, TransportError>) -> Void
-    private let door: any ServerDoor
+    private let connector: any ServerConnector
     let reachability: Reachability
     private let places = Monitor<[Key: Place]>([:])
 
-    init(door: any ServerDoor, reachability: Reachability) {
-        self.door = door
+    init(connector: any ServerConnector, reachability: Reachability) {
+        self.connector = connector
         self.reachability = reachability
     }
 
@@ -79,7 +79,8 @@ final class ConnectionPool: Sendable {
         switch step {
         case .use(let connection): begin(.success(connection))
         case .wait: break
-        case .dial: door.open(chunkServer: key.server, at: key.address) { self.dialed(key, $0) }
+        case .dial:
+            connector.open(chunkServer: key.server, at: key.address) { self.dialed(key, $0) }
         }
     }
 

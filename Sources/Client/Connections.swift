@@ -27,9 +27,9 @@ package protocol ServerConnection: AnyObject, Sendable {
 extension PeerConnection: ServerConnection {}
 
 /// Makes connections. `expects` judges who answers.
-package protocol ServerDoor: Sendable {
+package protocol ServerConnector: Sendable {
     /// Servers are shown a client's own key, not the cell's.
-    var isOfGuest: Bool { get }
+    var isRestricted: Bool { get }
     /// The fingerprints of the keys that this client can use, newest first.
     var keyFingerprints: [UInt64] { get }
     /// Connects and waits for it. Errors: unreachable, silent, refused, cancelled.
@@ -44,7 +44,7 @@ package protocol ServerDoor: Sendable {
     /// Ends every connection.
     func shutDown()
 }
-extension ServerDoor {
+extension ServerConnector {
     func open(
         chunkServer server: ServerID, at address: PeerAddress,
         result: @escaping @Sendable (Result<any ServerConnection, TransportError>) -> Void
@@ -55,9 +55,9 @@ extension ServerDoor {
     }
 }
 
-extension Dialer: ServerDoor {
+extension Dialer: ServerConnector {
     package var keyFingerprints: [UInt64] { credentials.keys.fingerprints }
-    package var isOfGuest: Bool { credentials.keys.current.grant != nil }
+    package var isRestricted: Bool { credentials.keys.current.grant != nil }
     package func open(
         _ address: PeerAddress, expects: @escaping @Sendable (PeerIdentity) -> Bool,
         isCancelled: () -> Bool

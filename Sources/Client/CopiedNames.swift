@@ -8,7 +8,7 @@ import Wire
 
 /// Files that were opened by a copy of their directory: the leader is told, and nobody waits for
 /// its answer but who gives the copy back.
-struct Openings: Sendable {
+struct PendingOpens: Sendable {
     private var last: UInt64 = 0
     private var pending: Set<UInt64> = []
     /// It did not hear of these.
@@ -19,9 +19,9 @@ struct Openings: Sendable {
         pending.insert(last)
         return last
     }
-    fileprivate mutating func end(_ number: UInt64, _ inode: InodeID, isHeard: Bool) {
+    fileprivate mutating func end(_ number: UInt64, _ inode: InodeID, isConfirmed: Bool) {
         pending.remove(number)
-        if !isHeard { lost.append(inode) }
+        if !isConfirmed { lost.append(inode) }
     }
     fileprivate var mark: UInt64 { last }
     /// What was lost, when all up to a mark are answered.
@@ -32,14 +32,14 @@ struct Openings: Sendable {
     }
 }
 
-extension LocalNames {
+extension DelegationCache {
     // MARK: Questions
 
     /// An answer from a copy of a directory; nil: the masters have to be asked.
     func askCopies<Value>(
         _ body: (inout DirectoryCopies, Instant) -> Result<Value, FileError>?
     ) throws(FileError) -> Value? {
-        guard isOn else { return nil }
+        guard isEnabled else { return nil }
         let now = BootClock.now()
         let result = state.withLock { state in
             state.session?.isDead == false ? body(&state.copies, now) : nil
@@ -53,7 +53,7 @@ extension LocalNames {
 
     /// Opens a file, and tells the leader; nil: only the leader can.
     func openCopy(of inode: InodeID) -> (ClientSession, Attributes, Layout)? {
-        guard isOn else { return nil }
+        guard isEnabled else { return nil }
         let now = BootClock.now()
         return state.withLock { state in
             guard let session = state.session, !session.isDead else { return nil }
@@ -62,22 +62,22 @@ extension LocalNames {
                     of: inode, now: now),
                 attributes.kind == .file
             else { return nil }
-            let number = openings.withLock { $0.begin() }
+            let number = pendingOpens.withLock { $0.begin() }
             // Under the lock: nothing gives the copy back before.
-            metadata.post(.open(inode), session: session) { [openings] reply in
-                let isHeard = if case .outcome(.opened)? = reply { true } else { false }
-                openings.update { $0.end(number, inode, isHeard: isHeard) }
+            metadata.post(.open(inode), session: session) { [pendingOpens] reply in
+                let isConfirmed = if case .outcome(.opened)? = reply { true } else { false }
+                pendingOpens.update { $0.end(number, inode, isConfirmed: isConfirmed) }
             }
             return (session, attributes, layout)
         }
     }
     /// False: it may not know all that is open here, and has to wait until no copy counts.
-    private func hasToldOpenings(_ session: ClientSession) -> Bool {
-        let mark = openings.withLock { $0.mark }
-        let lost = openings.wait(atMost: Limits.requestTimeout) { $0.takeLost(through: mark) }
+    private func awaitOpens(_ session: ClientSession) -> Bool {
+        let mark = pendingOpens.withLock { $0.mark }
+        let lost = pendingOpens.wait(atMost: Limits.requestTimeout) { $0.takeLost(through: mark) }
         for inode in lost ?? [] {
-            let patience = Patience(Limits.requestTimeout)
-            _ = try? metadata.outcome(of: .open(inode), session: session, patience)
+            let deadline = Deadline(Limits.requestTimeout)
+            _ = try? metadata.outcome(of: .open(inode), session: session, deadline)
         }
         return lost != nil
     }
@@ -113,21 +113,23 @@ extension LocalNames {
     /// The leadership that this client has copies from; 0: it has none.
     var leader: UInt64 { state.withLock { $0.copies.leader } }
     /// The session of which the leader wants to hear, with copies or without.
-    var watched: ClientSession? { isOn ? session : metadata.liveSession }
+    var watched: ClientSession? { isEnabled ? session : metadata.liveSession }
     /// The leader said what is in the way of others, when it was asked at that time.
-    func heard(_ leader: UInt64, _ wanted: [InodeID], asked: Instant, _ session: ClientSession) {
-        if !isOn {
+    func applyRecalls(
+        _ leader: UInt64, _ wanted: [InodeID], asked: Instant, _ session: ClientSession
+    ) {
+        if !isEnabled {
             state.update { state in
                 guard state.session !== session else { return }
                 (state.session, state.copies) = (session, DirectoryCopies(of: session.id))
             }
         }
-        giveBackCopies(session) { copies, now in
+        returnCopies(session) { copies, now in
             copies.heard(leader, wanted, asked: asked, now: now)
         }
     }
     /// The leader hears that copies are gone after all that was opened by them (K13).
-    func giveBackCopies(
+    func returnCopies(
         _ session: ClientSession, _ body: (inout DirectoryCopies, Instant) -> [InodeID]
     ) {
         let (gone, number) = state.withLock { state -> ([InodeID], UInt64) in
@@ -135,7 +137,7 @@ extension LocalNames {
             let gone = body(&state.copies, BootClock.now())
             return (gone, state.copies.number)
         }
-        guard !gone.isEmpty, hasToldOpenings(session) else { return }
+        guard !gone.isEmpty, awaitOpens(session) else { return }
         metadata.post(.unshare(gone, through: number), session: session)
     }
 }

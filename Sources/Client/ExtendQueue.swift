@@ -81,8 +81,8 @@ final class ExtendQueue: Sendable {
 
     /// Tells the masters of one file; `send` sends a change and returns an answer for each of its
     /// files. Errors: those of `send`, interrupted, timedOut.
-    func tell(
-        _ file: FileEnd, _ patience: Patience,
+    func submit(
+        _ file: FileEnd, _ deadline: Deadline,
         send: ([FileEnd]) throws(FileError) -> [FileEndOutcome]
     ) throws(FileError) -> FileEndOutcome {
         while true {
@@ -91,8 +91,8 @@ final class ExtendQueue: Sendable {
                 state.next = ExtendChange()
                 return (state.next, state.next.join(file) ?? 0)
             }
-            if place == 0 { try lead(change, patience, send) }
-            switch try change.state.wait(patience, { $0.answer }) {
+            if place == 0 { try lead(change, deadline, send) }
+            switch try change.state.wait(deadline, { $0.answer }) {
             case .outcomes(let outcomes): return outcomes[place]
             case .refused(let error): throw error
             case .givenUp: continue
@@ -102,19 +102,19 @@ final class ExtendQueue: Sendable {
 
     /// Waits for the turn of a change and sends it.
     private func lead(
-        _ change: ExtendChange, _ patience: Patience,
+        _ change: ExtendChange, _ deadline: Deadline,
         _ send: ([FileEnd]) throws(FileError) -> [FileEndOutcome]
     ) throws(FileError) {
         var answer = ExtendChange.Answer.givenUp
         defer { change.end(answer) }
-        let pause = try state.wait(patience) { state -> Interval? in
+        let pause = try state.wait(deadline) { state -> Interval? in
             guard !state.isSending else { return nil }
             state.isSending = true
             return state.pause
         }
         // The next change leaves before those who wait for this one wake.
         defer { state.update { $0.isSending = false } }
-        if pause > .zero { try patience.pause(pause) }
+        if pause > .zero { try deadline.pause(pause) }
         let sent = BootClock.now()
         defer { state.withLock { $0.last = (sent, BootClock.now()) } }
         do throws(FileError) {

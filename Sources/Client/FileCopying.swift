@@ -22,12 +22,12 @@ extension FileSystem {
     ) throws(FileError) -> UInt64 {
         guard source.options.read, target.options.write else { throw .badHandle }
         guard start < Limits.fileSize else { throw .tooLarge }
-        let patience = patience(cancellation)
-        try data.validate(source.node, patience)
-        try data.validate(target.node, patience)
+        let deadline = deadline(cancellation)
+        try data.validate(source.node, deadline)
+        try data.validate(target.node, deadline)
         if target.node.flags.contains(.immutable) { throw .notPermitted }
         // The cell copies what it has.
-        try data.settle(source.node, patience)
+        try data.settle(source.node, deadline)
         let size = source.node.state.withLock { $0.size }
         guard offset < size else { return 0 }
         let count = min(count, size - offset, Limits.fileSize - start, Self.most)
@@ -35,9 +35,9 @@ extension FileSystem {
         do throws(FileError) {
             while done < count {
                 done += try copyBlocks(
-                    source, offset + done, to: target, start + done, count: count - done, patience)
+                    source, offset + done, to: target, start + done, count: count - done, deadline)
                 guard done < count else { break }
-                done += try copyHere(
+                done += try copyThroughClient(
                     source, offset + done, to: target, start + done, count: count - done,
                     cancellation)
             }
@@ -50,19 +50,19 @@ extension FileSystem {
     /// Copies as many whole blocks as possible inside the cell. Returns the number of bytes.
     private func copyBlocks(
         _ source: OpenFile, _ offset: UInt64, to target: OpenFile, _ start: UInt64, count: UInt64,
-        _ patience: Patience
+        _ deadline: Deadline
     ) throws(FileError) -> UInt64 {
         let node = target.node
-        try node.takeTurn(patience)
-        defer { node.endTurn() }
-        try prepareWrite(through: target, at: start, patience)
+        try node.beginWrite(deadline)
+        defer { node.endWrite() }
+        try prepareWrite(through: target, at: start, deadline)
         let truncation = node.state.withLock { $0.map.truncation }
         var done: UInt64 = 0
         do throws(FileError) {
             while done < count {
-                let copied = try data.copyInside(
+                let copied = try data.copyOnServer(
                     source.node, offset + done, to: node, start + done, count: count - done,
-                    patience)
+                    deadline)
                 if copied == 0 { break }
                 done += copied
             }
@@ -79,12 +79,12 @@ extension FileSystem {
 
     /// The file is at least so long, and changed now; also if the caller is being killed.
     private func end(_ node: OpenInode, at end: UInt64) throws(FileError) {
-        let patience = Patience(Limits.commandDeadline)
-        while try !data.extend(node, to: end, patience) { try data.settle(node, patience) }
+        let deadline = Deadline(Limits.commandDeadline)
+        while try !data.extend(node, to: end, deadline) { try data.settle(node, deadline) }
     }
 
     /// Up to the next block of the source, or a piece where the cell did not help.
-    private func copyHere(
+    private func copyThroughClient(
         _ source: OpenFile, _ offset: UInt64, to target: OpenFile, _ start: UInt64, count: UInt64,
         _ cancellation: Cancellation?
     ) throws(FileError) -> UInt64 {
@@ -114,24 +114,24 @@ extension FileSystem {
 extension DataPath {
     /// Has whole blocks copied by the primary of the new ones; how many bytes: 0 where that is not
     /// possible. The caller has the target's turn.
-    func copyInside(
+    func copyOnServer(
         _ source: OpenInode, _ offset: UInt64, to target: OpenInode, _ start: UInt64,
-        count: UInt64, _ patience: Patience
+        count: UInt64, _ deadline: Deadline
     ) throws(FileError) -> UInt64 {
         let block = UInt64(Limits.block)
         guard offset % block == 0, start % block == 0, count >= block else { return 0 }
         // What was written there before is in the cell, and the next write comes after the copy.
-        if !target.state.withLock({ $0.buffer.isClean }) { try settle(target, patience) }
+        if !target.state.withLock({ $0.buffer.isClean }) { try settle(target, deadline) }
         let (from, to) = (FileBlock(at: offset), FileBlock(at: start))
         let left = Limits.blocksPerChunk - Int(max(from.blockInChunk, to.blockInChunk))
         let blocks = min(Int(count / block), left, CopyRequest.blocks)
-        guard case .at(let place) = try locate(from.chunk, of: source, patience) else { return 0 }
-        let new = try allocate(to.chunk, of: target, patience)
+        guard case .at(let place) = try locate(from.chunk, of: source, deadline) else { return 0 }
+        let new = try allocate(to.chunk, of: target, deadline)
         guard let view = routes.view(of: new.set), let primary = SetRoutes.primary(of: view),
             let sourceView = routes.view(of: place.set),
             sourceView.configuration.members.contains(primary.disk),
-            let reading = try metadata.permits(.read, on: [place.chunk], source.session, patience),
-            let writing = try metadata.permits(.write, on: [new.chunk], target.session, patience)
+            let reading = try metadata.permits(.read, on: [place.chunk], source.session, deadline),
+            let writing = try metadata.permits(.write, on: [new.chunk], target.session, deadline)
         else { return 0 }
         let parts = target.state.withLock { $0.context(of: to) }
         let known = source.state.withLock { $0.context(of: from) }
@@ -139,7 +139,7 @@ extension DataPath {
         old.backupFrom = nil
         if let first = SetRoutes.primary(of: sourceView), first.disk != primary.disk {
             // Another member than the old blocks' primary has to have what that one has now.
-            let answer = try ask(first, sourceView, place, from, count: 0, source, patience) {
+            let answer = try ask(first, sourceView, place, from, count: 0, source, deadline) {
                 $0.last?.number
             }
             guard case .content(let number) = answer else { return 0 }
@@ -152,7 +152,7 @@ extension DataPath {
             chunk: new.chunk, block: to.blockInChunk,
             fileEnd: max(target.state.withLock { $0.size }, start + UInt64(blocks) * block),
             modified: metadata.writeTime(), source: old)
-        guard parts.cuts.isEmpty, let number = try ask(primary, request, patience) else { return 0 }
+        guard parts.cuts.isEmpty, let number = try ask(primary, request, deadline) else { return 0 }
         routes.numbers { $0.wrote(new.set, number) }
         let copied = UInt64(blocks) * block
         target.state.withLock { state in
@@ -168,14 +168,14 @@ extension DataPath {
 
     /// The number of the last new record; nil: it was refused, or nobody answered.
     private func ask(
-        _ primary: DiskLocation, _ request: CopyRequest, _ patience: Patience
+        _ primary: DiskLocation, _ request: CopyRequest, _ deadline: Deadline
     ) throws(FileError) -> RecordNumber? {
         let answer = Monitor<Result<Frame, TransportError>?>(nil)
         pool.start(
             request.frame(), to: primary, for: .writing,
-            timeout: patience.bounded(Limits.requestTimeout)
+            timeout: deadline.bounded(Limits.requestTimeout)
         ) { result in answer.update { $0 = result } }
-        let result = try answer.wait(patience) { $0 }
+        let result = try answer.wait(deadline) { $0 }
         guard case .success(let frame) = result, let reply = try? WriteReply(frame),
             reply.status == .done
         else { return nil }

@@ -1,7 +1,7 @@
 // Reads from the members of replica sets: many at once from the primary, and one by one from
 // whoever can answer when that did not work.
 //
-// Invariant: `readAround` gives up only when every member has the block and all are damaged (C17),
+// Invariant: `readFromAnyReplica` gives up only when every member has the block and all are damaged (C17),
 // or its caller does.
 
 import Base
@@ -14,9 +14,9 @@ import Wire
 
 extension DataPath {
     /// A fetch that takes longer is given up in favour of another member.
-    private static let fetchPatience = Interval.milliseconds(500)
+    private static let fetchTimeout = Interval.milliseconds(500)
     /// How long one member is asked for one block.
-    private static let memberPatience = Interval.seconds(1)
+    private static let replicaTimeout = Interval.seconds(1)
     /// Fetches of one file kept at a time.
     private static let fetchesPerFile = 64
     /// Blocks asked for at once where they compress well.
@@ -124,7 +124,7 @@ extension DataPath {
     }
 
     /// The bytes of a fetch are damaged: others are asked from now on.
-    func blame(_ id: UInt64, of node: OpenInode) {
+    func suspectSource(_ id: UInt64, of node: OpenInode) {
         let disk = node.state.withLock { state in
             state.fetches.first { $0.id == id }?.disk
         }
@@ -133,14 +133,14 @@ extension DataPath {
 
     /// Waits for a fetch; nil where it failed, took too long or is no more.
     func take(
-        _ id: UInt64, _ block: FileBlock, of node: OpenInode, _ patience: Patience
+        _ id: UInt64, _ block: FileBlock, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> [Piece]? {
         enum End {
             case pieces([Piece])
             case failed
             case late(DiskID?)
         }
-        let end = try node.state.wait(patience) { state -> End? in
+        let end = try node.state.wait(deadline) { state -> End? in
             guard let index = state.fetches.firstIndex(where: { $0.id == id }),
                 state.fetches[index].bit(of: block) != nil
             else { return .failed }
@@ -151,7 +151,7 @@ extension DataPath {
                 return .failed
             case .pending:
                 let age = BootClock.now() - state.fetches[index].started
-                guard age > Self.fetchPatience else { return nil }
+                guard age > Self.fetchTimeout else { return nil }
                 return .late(state.fetches.remove(at: index).disk)
             }
         }
@@ -180,25 +180,25 @@ extension DataPath {
 
     /// The content of one block as far as the file goes; nil if the file changed, so that the
     /// block must be looked for again. Errors: io (all members are damaged), interrupted, timedOut.
-    func readAround(
-        _ block: FileBlock, of node: OpenInode, _ patience: Patience
+    func readFromAnyReplica(
+        _ block: FileBlock, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> [UInt8]? {
-        try askAround(block, of: node, patience) { (location, view, place) throws(FileError) in
-            try ask(location, view, place, block, node, patience)
+        try askAnyReplica(block, of: node, deadline) { (location, view, place) throws(FileError) in
+            try ask(location, view, place, block, node, deadline)
         }
     }
 
-    /// What the first member says that can answer for a block; nil and errors as of `readAround`.
-    func askAround<Content>(
-        _ block: FileBlock, of node: OpenInode, _ patience: Patience,
+    /// What the first member says that can answer for a block; nil and errors as of `readFromAnyReplica`.
+    func askAnyReplica<Content>(
+        _ block: FileBlock, of node: OpenInode, _ deadline: Deadline,
         _ ask: (DiskLocation, SetView, LayoutChunk) throws(FileError) -> Answer<Content>
     ) throws(FileError) -> Content? {
-        var retry = RetryPolicy(deadline: patience.deadline)
+        var retry = RetryPolicy(deadline: deadline.end)
         let since = BootClock.now()
         while true {
-            try patience.check()
-            try revive(node, patience)
-            guard case .at(let place) = try locate(block.chunk, of: node, patience) else {
+            try deadline.check()
+            try reopenIfExpired(node, deadline)
+            guard case .at(let place) = try locate(block.chunk, of: node, deadline) else {
                 return nil
             }
             if let view = routes.view(of: place.set) {
@@ -208,9 +208,9 @@ extension DataPath {
                     case .content(let content): return content
                     case .damaged: damaged += 1
                     case .outdated:
-                        try learnLayout(of: node, first: 0, count: 1, patience)
+                        try learnLayout(of: node, first: 0, count: 1, deadline)
                         // The chunk server can hear of a truncation before the masters say so.
-                        try patience.pause(Limits.retryFirst)
+                        try deadline.pause(Limits.retryFirst)
                         return nil
                     case .moved, .unavailable, .silent: break
                     }
@@ -224,13 +224,13 @@ extension DataPath {
             let before = routeState(of: place.set, node)
             // A leader that does not answer is no reason not to ask the same members again.
             do throws(FileError) {
-                try routes.refresh([place.set], Patience(patience.bounded(Self.memberPatience)))
+                try routes.refresh([place.set], Deadline(deadline.bounded(Self.replicaTimeout)))
             } catch {
                 Self.log.debug("no news of set \(place.set): \(error)")
             }
             guard before == routeState(of: place.set, node) else { continue }
             guard let pause = retry.next(now: BootClock.now()) else { throw .timedOut }
-            try patience.pause(pause)
+            try deadline.pause(pause)
         }
     }
     /// Where a set is, and whether others than its primary may answer for a file.
@@ -241,10 +241,10 @@ extension DataPath {
 
     func ask(
         _ location: DiskLocation, _ view: SetView, _ place: LayoutChunk, _ block: FileBlock,
-        _ node: OpenInode, _ patience: Patience
+        _ node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> Answer<[UInt8]> {
         let size = node.state.withLock { $0.size }
-        return try ask(location, view, place, block, count: 1, node, patience) { replies in
+        return try ask(location, view, place, block, count: 1, node, deadline) { replies in
             let pieces = replies.flatMap(\.pieces)
             node.state.withLock { $0.note(pieces, of: 1) }
             return assemble(pieces, block, size: size, of: node)
@@ -254,16 +254,16 @@ extension DataPath {
     /// Asks one member; `read`: nil if what came is damaged.
     func ask<Content>(
         _ location: DiskLocation, _ view: SetView, _ place: LayoutChunk, _ block: FileBlock,
-        count: Int, _ node: OpenInode, _ patience: Patience, _ read: ([ReadReply]) -> Content?
+        count: Int, _ node: OpenInode, _ deadline: Deadline, _ read: ([ReadReply]) -> Content?
     ) throws(FileError) -> Answer<Content> {
         let parts = node.state.withLock { $0.context(of: block) }
         let session = node.session
-        guard let permits = try metadata.permits(.read, on: [place.chunk], session, patience) else {
+        guard let permits = try metadata.permits(.read, on: [place.chunk], session, deadline) else {
             return session.isDead ? .unavailable : .outdated
         }
         let request = self.request(place, block, count, view, parts, session, permits)
         let answer = Monitor<(frames: [Frame], isDone: Bool)>(([], false))
-        let timeout = patience.bounded(Self.memberPatience)
+        let timeout = deadline.bounded(Self.replicaTimeout)
         pool.start(
             request.frame(), to: location, for: .reading, timeout: timeout
         ) { result in
@@ -276,7 +276,7 @@ extension DataPath {
                 }
             }
         }
-        let frames = try answer.wait(patience) { $0.isDone ? $0.frames : nil }
+        let frames = try answer.wait(deadline) { $0.isDone ? $0.frames : nil }
         let replies = frames.compactMap { try? ReadReply($0) }
         guard let last = replies.last, replies.count == frames.count else {
             routes.suspect(location.disk, true)

@@ -53,14 +53,13 @@ extension FileSystem {
     ) throws(FileError) -> UInt64 {
         let (open, _) = try self.open(file.inode, options: OpenOptions(read: true), cancellation)
         defer { release(open) }
-        let patience = Patience(
-            deadline: BootClock.now() + Self.countingTime, cancellation: cancellation)
+        let deadline = Deadline(at: BootClock.now() + Self.countingTime, cancellation: cancellation)
         let unsent = open.node.state.withLock { $0.buffer.bytes - $0.buffer.unsettledBytes }
         var bytes = UInt64(unsent)
         let chunk = UInt64(Limits.chunk)
         let count = (file.size + chunk - 1) / chunk
         for index in 0..<min(count, UInt64(Self.countedChunks)) {
-            let stored = try data.stored(UInt32(index), of: open.node, patience)
+            let stored = try data.stored(UInt32(index), of: open.node, deadline)
             bytes += stored?.reduce(0) { $0 + UInt64($1) } ?? 0
         }
         bytes += file.size - min(file.size, UInt64(Self.countedChunks) * chunk)
@@ -73,23 +72,23 @@ extension FileSystem {
     package func seek(
         _ file: OpenFile, from offset: UInt64, toHole: Bool, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> UInt64 {
-        let patience = patience(cancellation)
-        try data.validate(file.node, patience)
+        let deadline = deadline(cancellation)
+        try data.validate(file.node, deadline)
         let shown = file.node.state.withLock { $0.shown }
         guard offset < shown.size else { throw .noSuchOffset }
         guard shown.flags.contains(.sparse) else { return toHole ? shown.size : offset }
         // The cell is asked, so it has to have everything.
-        if !file.node.state.withLock({ $0.buffer.isClean }) { try data.settle(file.node, patience) }
+        if !file.node.state.withLock({ $0.buffer.isClean }) { try data.settle(file.node, deadline) }
         let chunk = UInt64(Limits.chunk)
         var position = offset
         while position < shown.size {
             let index = UInt32(position / chunk)
-            let found = try data.stored(index, of: file.node, patience)
+            let found = try data.stored(index, of: file.node, deadline)
             let end = min(shown.size, (UInt64(index) + 1) * chunk)
             while position < end {
                 let block = FileBlock(at: position)
                 let stored = found?[Int(block.blockInChunk)] ?? 0
-                let isHole = try data.isHole(block, stored: stored, of: file.node, patience)
+                let isHole = try data.isHole(block, stored: stored, of: file.node, deadline)
                 if isHole == toHole { return position }
                 position = found == nil ? end : block.next.offset
             }
@@ -105,14 +104,14 @@ extension DataPath {
 
     /// How many bytes are stored of each block of a chunk; nil: it has no place.
     func stored(
-        _ chunk: UInt32, of node: OpenInode, _ patience: Patience
+        _ chunk: UInt32, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> [UInt32]? {
         let first = FileBlock(chunk: chunk, block: 0)
         // There is no answer either when the file changed meanwhile, which makes it no hole.
-        while case .at = try locate(chunk, of: node, patience) {
-            let found: [UInt32]? = try askAround(first, of: node, patience) {
+        while case .at = try locate(chunk, of: node, deadline) {
+            let found: [UInt32]? = try askAnyReplica(first, of: node, deadline) {
                 (location, view, place) throws(FileError) in
-                try ask(location, view, place, first, count: 0, node, patience) { replies in
+                try ask(location, view, place, first, count: 0, node, deadline) { replies in
                     let stored = replies.last?.stored
                     return stored?.count == Limits.blocksPerChunk ? stored : nil
                 }
@@ -124,10 +123,10 @@ extension DataPath {
 
     /// Whether a block, of which so much is stored, has zeros alone.
     func isHole(
-        _ block: FileBlock, stored: UInt32, of node: OpenInode, _ patience: Patience
+        _ block: FileBlock, stored: UInt32, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> Bool {
         guard stored > 0 else { return true }
         guard stored < Self.storedZeros else { return false }
-        return try readAround(block, of: node, patience)?.allSatisfy { $0 == 0 } ?? false
+        return try readFromAnyReplica(block, of: node, deadline)?.allSatisfy { $0 == 0 } ?? false
     }
 }

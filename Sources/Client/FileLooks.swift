@@ -14,7 +14,7 @@ import Synchronization
 import Wire
 
 /// Files that somebody else changed, for whoever keeps their content.
-final class ChangeList: Sendable {
+final class InvalidationQueue: Sendable {
     private struct State {
         var inodes: [InodeID] = []
         /// Files whose pages the kernel is dropping now.
@@ -74,23 +74,23 @@ final class ChangeList: Sendable {
 
 extension DataPath {
     /// How often files are looked at whose content is kept outside.
-    static let lookInterval = Interval.milliseconds(400)
+    static let revalidationInterval = Interval.milliseconds(400)
     /// The maximum age of a cached size or block when a call uses it.
     private static let cacheAge = Interval.milliseconds(500)
     /// The kernel's pages are dropped if the leader has not confirmed them for this long.
     static let pageAge = Interval.milliseconds(900)
 
     /// Bounds the age of the cached size and content (K2). Every call that uses either begins here.
-    func validate(_ node: OpenInode, _ patience: Patience) throws(FileError) {
-        try revive(node, patience)
+    func validate(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
+        try reopenIfExpired(node, deadline)
         let now = BootClock.now()
         guard node.state.withLock({ now - $0.validatedAt > Self.cacheAge }) else { return }
-        guard local.isLeased(node.inode) else { return try look(at: [node], patience) }
+        guard delegations.isLeased(node.inode) else { return try refresh([node], deadline) }
         node.state.withLock { $0.validatedAt = now }
     }
 
     /// Learns what files are now, size and layout of one moment.
-    func look(at nodes: [OpenInode], _ patience: Patience) throws(FileError) {
+    func refresh(_ nodes: [OpenInode], _ deadline: Deadline) throws(FileError) {
         var rest = nodes[...]
         while !rest.isEmpty {
             let page = rest.prefix(Limits.extendedFiles)
@@ -105,7 +105,7 @@ extension DataPath {
             }
             let asked = BootClock.now()
             guard
-                case .extended(let outcomes) = try metadata.outcome(of: .look(marks), patience),
+                case .extended(let outcomes) = try metadata.outcome(of: .look(marks), deadline),
                 outcomes.count == page.count
             else { throw .io }
             for (index, node) in page.enumerated() {
@@ -118,30 +118,30 @@ extension DataPath {
     }
 
     /// Looks at those files whose content a kernel keeps, for the news of them.
-    func lookAround(_ nodes: [OpenInode]) {
+    func revalidateCached(_ nodes: [OpenInode]) {
         let start = BootClock.now()
         let kept = nodes.filter { node in
-            !local.isLeased(node.inode)
+            !delegations.isLeased(node.inode)
                 && node.state.withLock { state in
-                    state.tellNews()
+                    state.deliverInvalidation()
                     return state.isKept
                 }
         }
         do throws(FileError) {
-            try look(at: kept, Patience(Limits.requestTimeout))
-            news.checkedAt = start
+            try refresh(kept, Deadline(Limits.requestTimeout))
+            invalidations.checkedAt = start
         } catch {
-            Self.log.debug("no news of open files: \(error)")
+            Self.log.debug("cannot revalidate open files: \(error)")
         }
     }
 
     /// Before a file is used: its session is alive, or it goes on in another one. Errors: stale
     /// (the masters do not have it any more), interrupted, timedOut.
-    func revive(_ node: OpenInode, _ patience: Patience) throws(FileError) {
+    func reopenIfExpired(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
         while node.session.isDead {
             let session: ClientSession
             do throws(FileError) {
-                session = try metadata.session(patience)
+                session = try metadata.session(deadline)
             } catch {
                 // The key was revoked: there will never be another.
                 if error == .accessDenied { node.change { $0.buffer.abandon(.io) } }
@@ -150,7 +150,7 @@ extension DataPath {
             do throws(FileError) {
                 let (attributes, layout) = try metadata.open(
                     node.inode, forWriting: node.state.withLock { $0.isWritable }, session: session,
-                    patience)
+                    deadline)
                 routes.learn(layout.sets)
                 let neededRight = try rights.withLock { $0 }?.call(node) ?? false
                 let isCounted = node.change { state in
@@ -177,14 +177,14 @@ extension FileSystem {
     /// Calls `drop` for each file whose pages the kernel must drop, until the client closes. From
     /// the first call on, open files are checked for changes of other clients.
     package func followChanges(_ drop: (InodeID) -> Void) {
-        while let inode = data.news.next() {
+        while let inode = data.invalidations.next() {
             // An invalidation makes the kernel discard attributes that are on their way to it.
             // A read would then end at the old size.
             if let reported = table.node(inode)?.state.withLock({ $0.reportedSize.at }) {
-                try? Patience(deadline: nil).pause(reported + Self.replyTime - BootClock.now())
+                try? Deadline(at: nil).pause(reported + Self.replyTime - BootClock.now())
             }
             drop(inode)
-            data.news.finish(inode)
+            data.invalidations.finish(inode)
         }
     }
 
@@ -194,18 +194,18 @@ extension FileSystem {
         read()
         file.node.state.withLock { state in
             state.kernelReads -= 1
-            state.tellNews()
+            state.deliverInvalidation()
         }
     }
 
     /// Whether only this client can change the file, since it was made.
-    package func isAlone(_ file: OpenFile) -> Bool { local.isAlone(file.inode) }
+    package func isAlone(_ file: OpenFile) -> Bool { delegations.isAlone(file.inode) }
     /// A kernel keeps what it is about to write.
     package func keep(_ file: OpenFile) { file.node.state.withLock { $0.isKept = true } }
     /// Whether a kernel may keep content of the file that was read or written here.
     package func isKept(_ file: OpenFile) -> Bool { file.node.state.withLock { $0.isKept } }
     /// What a kernel keeps of the file is wrong: `followChanges` tells it.
-    package func retract(_ file: OpenFile) { data.news.add(file.inode) }
+    package func retract(_ file: OpenFile) { data.invalidations.add(file.inode) }
 
     /// Whether the kernel may have dirty mapped pages of the file, which this client has not seen.
     package func mayBeMapped(_ inode: InodeID) -> Bool {
@@ -215,16 +215,16 @@ extension FileSystem {
     /// Drops the kernel's pages while the leader does not confirm them. Never blocks.
     func expirePages() {
         let oldest = BootClock.now() + DataPath.pageAge * -1
-        guard data.news.isFollowed, data.news.checkedAt < oldest else { return }
-        for node in table.nodes where !local.isLeased(node.inode) {
+        guard data.invalidations.isFollowed, data.invalidations.checkedAt < oldest else { return }
+        for node in table.nodes where !delegations.isLeased(node.inode) {
             node.state.withLock { if $0.validatedAt < oldest { $0.invalidateKernel() } }
         }
     }
 
     /// Looks at open files until the client closes. For a thread of its own.
     func follow(_ pause: (Interval) -> Bool) {
-        while pause(DataPath.lookInterval) {
-            if data.news.isFollowed { data.lookAround(table.nodes) }
+        while pause(DataPath.revalidationInterval) {
+            if data.invalidations.isFollowed { data.revalidateCached(table.nodes) }
         }
     }
 }

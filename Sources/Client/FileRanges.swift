@@ -16,7 +16,7 @@ extension FileSystem {
         _ cancellation: Cancellation? = nil
     ) throws(FileError) {
         guard file.options.write else { throw .badHandle }
-        try data.validate(file.node, patience(cancellation))
+        try data.validate(file.node, deadline(cancellation))
         if !file.node.flags.isDisjoint(with: isZeroed ? .settable : .immutable) {
             throw .notPermitted
         }
@@ -28,23 +28,23 @@ extension FileSystem {
             let new = range.clamped(to: min(size, range.upperBound)..<range.upperBound).count
             if new > 0, try statistics(cancellation).free < UInt64(new) { throw .noSpace }
         }
-        if !keepsSize { try lengthen(file, to: range.upperBound, patience(cancellation)) }
+        if !keepsSize { try lengthen(file, to: range.upperBound, deadline(cancellation)) }
     }
 
     /// Writes zeros where there is something. They take next to no space.
     private func clear(
         _ file: OpenFile, _ range: Range<UInt64>, _ cancellation: Cancellation?
     ) throws(FileError) {
-        let patience = patience(cancellation)
+        let deadline = deadline(cancellation)
         // What is not on its way yet may have no place.
-        try data.settle(file.node, patience)
-        try orderOverwrite(through: file, at: range.lowerBound, isPunch: true, patience)
+        try data.settle(file.node, deadline)
+        try orderOverwrite(through: file, at: range.lowerBound, isPunch: true, deadline)
         let end = min(range.upperBound, file.node.state.withLock { $0.size })
         let chunk = UInt64(Limits.chunk)
         var offset = range.lowerBound
         while offset < end {
             let next = min(end, (offset / chunk + 1) * chunk)
-            if try data.locate(UInt32(offset / chunk), of: file.node, patience) == .absent {
+            if try data.locate(UInt32(offset / chunk), of: file.node, deadline) == .absent {
                 offset = next
                 continue
             }
@@ -63,15 +63,15 @@ extension FileSystem {
     }
 
     private func lengthen(
-        _ file: OpenFile, to size: UInt64, _ patience: Patience
+        _ file: OpenFile, to size: UInt64, _ deadline: Deadline
     ) throws(FileError) {
         let node = file.node
-        try node.takeTurn(patience)
-        defer { node.endTurn() }
-        try prepareGap(in: node, upTo: size, patience)
+        try node.beginWrite(deadline)
+        defer { node.endWrite() }
+        try prepareGap(in: node, upTo: size, deadline)
         while node.state.withLock({ $0.size < size }) {
-            try data.settle(node, patience)
-            _ = try data.extend(node, to: size, patience)
+            try data.settle(node, deadline)
+            _ = try data.extend(node, to: size, deadline)
         }
     }
 }

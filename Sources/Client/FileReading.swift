@@ -49,23 +49,23 @@ extension DataPath {
     }
 
     /// A read of a file that others change all the time begins anew so often.
-    private static let newBeginnings = 8
+    private static let maxRestarts = 8
 
     /// Reads up to `buffer.count` bytes; less only at the end of the file.
     func read(
         _ file: OpenFile, at offset: UInt64, into buffer: UnsafeMutableRawBufferPointer,
-        _ patience: Patience
+        _ deadline: Deadline
     ) throws(FileError) -> Int {
         let node = file.node
-        try validate(node, patience)
+        try validate(node, deadline)
         var count = 0
-        for _ in 0...Self.newBeginnings {
-            let changes = try prepare(node, patience)
-            count = try readOnce(file, at: offset, into: buffer, patience)
+        for _ in 0...Self.maxRestarts {
+            let changes = try prepare(node, deadline)
+            count = try readOnce(file, at: offset, into: buffer, deadline)
             let (isProven, isSame, size) = node.state.withLock { state in
                 (state.missedAt < state.provenAt, state.changes == changes, state.size)
             }
-            if !isProven { try look(at: [node], patience) }
+            if !isProven { try refresh([node], deadline) }
             // Bytes written here meanwhile may follow the last one.
             let isWhole = count == buffer.count || size <= offset + UInt64(count)
             if isSame, isWhole, isProven || node.state.withLock({ $0.changes == changes }) {
@@ -77,16 +77,16 @@ extension DataPath {
 
     /// Brings a file into a live session, and its size and layout together. Returns how often
     /// somebody else has changed it.
-    private func prepare(_ node: OpenInode, _ patience: Patience) throws(FileError) -> Int {
+    private func prepare(_ node: OpenInode, _ deadline: Deadline) throws(FileError) -> Int {
         while true {
-            let (isDead, isTorn, changes) = node.state.withLock { state in
+            let (isDead, isInconsistent, changes) = node.state.withLock { state in
                 state.isKept = true
-                return (state.session.isDead, state.isTorn, state.changes)
+                return (state.session.isDead, state.isInconsistent, state.changes)
             }
             if isDead {
-                try revive(node, patience)
-            } else if isTorn {
-                try look(at: [node], patience)
+                try reopenIfExpired(node, deadline)
+            } else if isInconsistent {
+                try refresh([node], deadline)
             } else {
                 return changes
             }
@@ -95,14 +95,14 @@ extension DataPath {
 
     private func readOnce(
         _ file: OpenFile, at offset: UInt64, into buffer: UnsafeMutableRawBufferPointer,
-        _ patience: Patience
+        _ deadline: Deadline
     ) throws(FileError) -> Int {
         let node = file.node
         let size = node.state.withLock { $0.size }
         guard offset < size, !buffer.isEmpty else { return 0 }
         let count = Int(min(UInt64(buffer.count), size - offset))
-        let (ahead, isStreaming) = file.habit.withLock { habit in
-            (habit.note(offset: offset, count: count, size: size), habit.isStreaming)
+        let (ahead, isStreaming) = file.readAhead.withLock { readAhead in
+            (readAhead.note(offset: offset, count: count, size: size), readAhead.isStreaming)
         }
         let spans = FileBlock.spans(at: offset, count: count)
         fetch(spans.map(\.block), of: node)
@@ -111,45 +111,45 @@ extension DataPath {
             fetch(FileBlock.spans(at: ahead.lowerBound, count: count).map(\.block), of: node)
         }
         let keepsWhole = !isStreaming && size <= Self.smallFile
-        try read(spans, of: node, into: buffer, keepsWhole: keepsWhole, patience)
+        try read(spans, of: node, into: buffer, keepsWhole: keepsWhole, deadline)
         return count
     }
 
     /// Reads spans that were asked for before, each to its place in a buffer.
     func read(
         _ spans: [BlockSpan], of node: OpenInode, into buffer: UnsafeMutableRawBufferPointer,
-        keepsWhole: Bool, _ patience: Patience
+        keepsWhole: Bool, _ deadline: Deadline
     ) throws(FileError) {
         for span in spans {
             let target = UnsafeMutableRawBufferPointer(
                 rebasing: buffer[span.offset..<span.offset + span.range.count])
-            try read(span, of: node, into: target, keepsWhole: keepsWhole, patience)
+            try read(span, of: node, into: target, keepsWhole: keepsWhole, deadline)
         }
     }
 
     private func read(
         _ span: BlockSpan, of node: OpenInode, into target: UnsafeMutableRawBufferPointer,
-        keepsWhole: Bool, _ patience: Patience
+        keepsWhole: Bool, _ deadline: Deadline
     ) throws(FileError) {
         while true {
-            try revive(node, patience)
-            let view = look(at: span, of: node)
+            try reopenIfExpired(node, deadline)
+            let view = self.view(of: span, in: node)
             var content: [UInt8]?
             switch view.source {
             case .overlay: return try fill(target, span, from: nil, view.overlay)
             case .cached(let content): return try fill(target, span, from: content, view.overlay)
             case .hole: return try fill(target, span, from: [], view.overlay)
             case .unknownPlace:
-                _ = try locate(span.block.chunk, of: node, patience)
+                _ = try locate(span.block.chunk, of: node, deadline)
                 continue
             case .missing where view.overlay.isEmpty:
                 fetch([span.block], of: node)
                 continue
             case .missing:
-                content = try readAround(span.block, of: node, patience)
+                content = try readFromAnyReplica(span.block, of: node, deadline)
             case .fetch(let id):
-                guard let pieces = try take(id, span.block, of: node, patience) else {
-                    content = try readAround(span.block, of: node, patience)
+                guard let pieces = try take(id, span.block, of: node, deadline) else {
+                    content = try readFromAnyReplica(span.block, of: node, deadline)
                     break
                 }
                 let own = chunkPieces(pieces, span.block)
@@ -161,10 +161,12 @@ extension DataPath {
                     return try newer.isEmpty ? () : overlay(target, span, newer)
                 }
                 content = assemble(own, span.block, size: view.size, of: node)
-                if content == nil { blame(id, of: node) }
+                if content == nil { suspectSource(id, of: node) }
                 // Only the leader can confirm that a missing block is a hole.
                 finish(id, span.block, keep: own.isEmpty ? nil : content, view.tag, of: node)
-                if content == nil { content = try readAround(span.block, of: node, patience) }
+                if content == nil {
+                    content = try readFromAnyReplica(span.block, of: node, deadline)
+                }
             }
             guard let content else { continue }
             let newer = node.state.withLock { $0.buffer.overlay(of: span.block) }
@@ -173,7 +175,7 @@ extension DataPath {
     }
 
     /// Looks at a block, under one lock.
-    private func look(at span: BlockSpan, of node: OpenInode) -> View {
+    private func view(of span: BlockSpan, in node: OpenInode) -> View {
         node.state.withLock { state in
             let overlay = state.buffer.overlay(of: span.block)
             var view = View(

@@ -21,7 +21,7 @@ extension OpenInode.State {
         if isSame { return }
         if !isOwn {
             noteChange()
-            isTorn = true
+            isInconsistent = true
         }
         if !isOwn || isShared { invalidate() }
     }
@@ -35,7 +35,7 @@ extension OpenInode.State {
             attributes = new
         }
         learn(layout, first: first, count: count)
-        if isNews { isTorn = false }
+        if isNews { isInconsistent = false }
     }
 
     /// Takes what a truncation made here answered; returns what is to be shown.
@@ -62,7 +62,7 @@ extension OpenInode.State {
         buffer.overtake()
         tail = FileTail()
         noteChange()
-        isTorn = true
+        isInconsistent = true
         invalidate()
     }
 
@@ -73,7 +73,7 @@ extension OpenInode.State {
             guard truncation == map.truncation else { return }
             let isNews = new.changed >= attributes.changed
             adopt(new)
-            if isNews { isTorn = false }
+            if isNews { isInconsistent = false }
             validatedChange = max(validatedChange, new.changed)
         case .outdated(let new, let layout):
             adopt(new, layout, first: 0, count: 0)
@@ -88,11 +88,11 @@ extension OpenInode.State {
         validatedAt = max(validatedAt, asked)
     }
 
-    var hasUnheardLoss: Bool { heard < buffer.failures }
+    var hasUnreportedLoss: Bool { heard < buffer.failures }
     /// The error that no handle has reported yet, unless the file is removed.
-    var unreportedLoss: FileError? { hasUnheardLoss && !isRemoved ? buffer.lastFailure : nil }
+    var unreportedLoss: FileError? { hasUnreportedLoss && !isRemoved ? buffer.lastFailure : nil }
     /// How many errors there were, and the last one, for who reports them.
-    mutating func tellFailures() -> (UInt64, FileError?) {
+    mutating func reportFailures() -> (UInt64, FileError?) {
         heard = buffer.failures
         return (heard, buffer.lastFailure)
     }
@@ -155,14 +155,14 @@ extension OpenInode.State {
     mutating func invalidateKernel() {
         if isKept { newsSince = newsSince ?? BootClock.now() }
         isKept = false
-        tellNews()
+        deliverInvalidation()
     }
     /// A kernel that hears of a change while it reads takes a short answer for an old one, and
     /// leaves the file as long as it was, with zeros: it hears between its reads, or when there was
     /// no such moment for long.
-    mutating func tellNews() {
+    mutating func deliverInvalidation() {
         guard let since = newsSince,
-            kernelReads == 0 || BootClock.now() - since > DataPath.lookInterval
+            kernelReads == 0 || BootClock.now() - since > DataPath.revalidationInterval
         else { return }
         newsSince = nil
         news.add(attributes.inode)

@@ -22,10 +22,10 @@ package final class FileSystem: Sendable {
     private static let releases = 16_384
 
     let metadata: MetadataClient
-    let local: LocalNames
+    let delegations: DelegationCache
     let data: DataPath
     let table = OpenTable()
-    let locks: LockKeeper
+    let locks: FileLocks
     let accesses: AccessTimes
     let storedSizes = StoredSizes()
     let references = InodeReferences()
@@ -33,28 +33,29 @@ package final class FileSystem: Sendable {
     let reporter: Reporter
     /// Threads that lend to the kernel.
     let lenders = Mutex(0)
-    private let door: any ServerDoor
+    private let connector: any ServerConnector
     private let options: ClientOptions
-    private let threads = ClientThreads()
+    private let threads = BackgroundThreads()
     private let isStarted = Atomic<Bool>(false)
-    /// What the masters' `moves` were when the leader was told of all open files.
-    private let toldMoves = Mutex(0)
+    /// What the masters' `leaderChanges` were when the leader was told of all open files.
+    private let registeredLeader = Mutex(0)
 
     /// Nothing is connected before `connect`.
     package convenience init(target: CellTarget, options: ClientOptions) {
         self.init(
             masters: target.masters, options: options,
-            door: Dialer(clientOf: target.cell, target.keys))
+            connector: Dialer(clientOf: target.cell, target.keys))
     }
     /// The same through any door.
-    package init(masters: [MasterTarget], options: ClientOptions, door: any ServerDoor) {
+    package init(masters: [MasterTarget], options: ClientOptions, connector: any ServerConnector) {
         precondition(!masters.isEmpty, "a cell without masters")
-        self.door = door
-        metadata = MetadataClient(masters: masters, label: options.label, door: door)
-        local = LocalNames(metadata: metadata, isOn: options.usesJournal)
-        data = DataPath(metadata: metadata, local: local, door: door, options: options)
-        local.learn.withLock { [data] in $0 = Hook { data.routes.learn($0) } }
-        local.lost.withLock { [table, data] in
+        self.connector = connector
+        metadata = MetadataClient(masters: masters, label: options.label, connector: connector)
+        delegations = DelegationCache(metadata: metadata, isEnabled: options.usesJournal)
+        data = DataPath(
+            metadata: metadata, delegations: delegations, connector: connector, options: options)
+        delegations.learn.withLock { [data] in $0 = Hook { data.routes.learn($0) } }
+        delegations.lost.withLock { [table, data] in
             $0 = Hook { (changed: [InodeID]) in
                 for inode in changed {
                     data.losses.record(inode, .io, "unconfirmed changes are lost with the session")
@@ -63,20 +64,20 @@ package final class FileSystem: Sendable {
                 data.budget.noteLoss()
             }
         }
-        let locks = LockKeeper(metadata: metadata, data: data, table: table)
+        let locks = FileLocks(metadata: metadata, data: data, table: table)
         self.locks = locks
         data.rights.withLock { $0 = Hook { locks.held($0) } }
         self.options = options
-        reporter = Reporter(data: data, door: door)
+        reporter = Reporter(data: data, connector: connector)
         accesses = AccessTimes(options.accessRule)
     }
 
     /// Finds the leader. Must succeed before anything else is called, and may be tried again.
     package func connect() throws(ClientError) {
         start()
-        let patience = Patience(options.deadline ?? Limits.commandDeadline)
+        let deadline = Deadline(options.deadline ?? Limits.commandDeadline)
         do throws(FileError) {
-            _ = try metadata.reach(patience)
+            _ = try metadata.reach(deadline)
         } catch {
             if error == .accessDenied { throw .revoked }
             switch metadata.lastError {
@@ -93,26 +94,26 @@ package final class FileSystem: Sendable {
         threads.start("write-back") { [data, table, metadata] in
             data.flushInBackground { table.release($0, metadata) }
         }
-        threads.start("write-retry") { [lanes = data.lanes] in lanes.tend() }
+        threads.start("write-retry") { [queues = data.queues] in queues.runRetries() }
         threads.start("revalidate") { [self] in follow { threads.pause($0) } }
         threads.start("page-expiry") { [self] in
-            while threads.pause(Patience.poll) { expirePages() }
+            while threads.pause(Deadline.poll) { expirePages() }
         }
         threads.start("report") { [reporter] in reporter.run() }
-        if local.isOn {
-            threads.start("journal") { [local] in local.tell() }
+        if delegations.isEnabled {
+            threads.start("journal") { [delegations] in delegations.runJournal() }
             threads.start("delegation") { [self] in while threads.pause(.zero) { giveBack() } }
-            locks.startTender()
+            locks.startRecallThread()
         } else {
             // A new leader waits for its word; short commands are over before.
             threads.start("recall-start") { [self] in
-                if threads.pause(.seconds(1)) { locks.startTender() }
+                if threads.pause(.seconds(1)) { locks.startRecallThread() }
             }
         }
         threads.start("session") { [self] in
             var suspects: [InodeID] = []
             var due = BootClock.now() + Limits.sessionRenewal
-            while threads.pause(Patience.poll) {
+            while threads.pause(Deadline.poll) {
                 releaseForgotten()
                 guard BootClock.now() >= due else { continue }
                 let isRenewed = renew(&suspects)
@@ -128,43 +129,45 @@ package final class FileSystem: Sendable {
     /// Drops references that `retain` has counted.
     package func forget(_ inode: InodeID, count: UInt64) {
         guard references.drop(inode, count: count) else { return }
-        if let node = table.node(inode), local.isUnusedOrphan(inode) { node.discardIfUnused() }
+        if let node = table.node(inode), delegations.isUnusedOrphan(inode) {
+            node.discardIfUnused()
+        }
         references.queueRelease(inode)
     }
 
     private func releaseForgotten() {
         let forgotten = references.takeReleases(atMost: Self.releases)
         guard !forgotten.isEmpty else { return }
-        let unused = local.releaseOrphans(forgotten).filter { !table.isOpen($0) }
+        let unused = delegations.releaseOrphans(forgotten).filter { !table.isOpen($0) }
         guard !unused.isEmpty, let session = metadata.liveSession else { return }
         // If this fails, `renew` finds the orphans again.
         _ = try? metadata.change(
-            .releaseOrphans(unused), session: session, Patience(Limits.requestTimeout))
+            .releaseOrphans(unused), session: session, Deadline(Limits.requestTimeout))
     }
 
     /// Keeps the session alive. Unlinked files that the leader takes for open here, twice in a
     /// row, and that are not: the leader may free them (K13). False: there is more to do soon.
     private func renew(_ suspects: inout [InodeID]) -> Bool {
         // A master that does not answer now is asked again the next time.
-        try? metadata.refresh(Patience(Limits.requestTimeout))
+        try? metadata.refresh(Deadline(Limits.requestTimeout))
         // Some may have to wait until the old session's directories are free.
         let isReopened = reopen()
         guard let session = metadata.liveSession else { return isReopened }
         do throws(FileError) {
-            try tellOpenFiles(session)
-            let orphans = try metadata.renew(session, Patience(Limits.sessionRenewal))
+            try registerOpenFiles(session)
+            let orphans = try metadata.renew(session, Deadline(Limits.sessionRenewal))
                 .filter { inode in
                     // One that got a name here is no orphan when that is told.
                     !table.isOpen(inode) && !references.isRetained(inode)
-                        && !local.state.withLock { $0.core.knows(inode) }
+                        && !delegations.state.withLock { $0.core.knows(inode) }
                 }
             let released = Array(orphans.filter(Set(suspects).contains).prefix(Self.releases))
             suspects = Set(orphans).subtracting(released).sorted()
             if !released.isEmpty {
-                let patience = Patience(Limits.sessionRenewal)
-                _ = try metadata.change(.releaseOrphans(released), session: session, patience)
+                let deadline = Deadline(Limits.sessionRenewal)
+                _ = try metadata.change(.releaseOrphans(released), session: session, deadline)
             }
-            try tellAccesses(session)
+            try sendAccessTimes(session)
             return isReopened
         } catch {
             let cause =
@@ -177,9 +180,9 @@ package final class FileSystem: Sendable {
     }
 
     /// A new leader does not know which files are open here (K13).
-    private func tellOpenFiles(_ session: ClientSession) throws(FileError) {
-        let moves = metadata.moves
-        guard toldMoves.withLock({ $0 != moves }) else { return }
+    private func registerOpenFiles(_ session: ClientSession) throws(FileError) {
+        let leaderChanges = metadata.leaderChanges
+        guard registeredLeader.withLock({ $0 != leaderChanges }) else { return }
         var rest = table.nodes.filter { node in
             node.state.withLock { $0.session === session && $0.opens > 0 }
         }[...]
@@ -187,9 +190,9 @@ package final class FileSystem: Sendable {
             let page = rest.prefix(Limits.openFiles)
             rest = rest.dropFirst(page.count)
             let query = MetadataQuery.opened(page.map(\.inode), isAll: rest.isEmpty)
-            _ = try metadata.query(query, session: session, Patience(Limits.sessionRenewal))
+            _ = try metadata.query(query, session: session, Deadline(Limits.sessionRenewal))
         } while !rest.isEmpty
-        toldMoves.withLock { $0 = moves }
+        registeredLeader.withLock { $0 = leaderChanges }
     }
 
     /// Files whose session ended go on in a new one, at once: unlinked ones are kept for who has
@@ -197,7 +200,7 @@ package final class FileSystem: Sendable {
     private func reopen() -> Bool {
         for node in table.nodes where node.session.isDead {
             do throws(FileError) {
-                try data.revive(node, Patience(Limits.sessionRenewal))
+                try data.reopenIfExpired(node, Deadline(Limits.sessionRenewal))
             } catch {
                 // Whoever uses a file that is gone is told then.
                 if error != .stale { return false }
@@ -208,12 +211,12 @@ package final class FileSystem: Sendable {
 
     /// Brings all unsafe bytes into safety, within 30 s, and ends the session and all threads.
     package func close() {
-        let patience = Patience(options.deadline ?? Self.closingTime)
+        let deadline = Deadline(options.deadline ?? Self.closingTime)
         var isSettled = true
-        if (try? data.settle(data.flushList.nodes, patience)) == nil {
+        if (try? data.settle(data.flushList.nodes, deadline)) == nil {
             for node in data.flushList.nodes {
                 do throws(FileError) {
-                    try data.settle(node, patience)
+                    try data.settle(node, deadline)
                 } catch {
                     isSettled = false
                     node.change { $0.buffer.abandon(error) }
@@ -223,32 +226,31 @@ package final class FileSystem: Sendable {
         reporter.close()
         locks.close()
         do throws(FileError) {
-            try local.confirm(patience)
+            try delegations.confirm(deadline)
         } catch {
             isSettled = false
             DataPath.log.warning("the masters did not confirm the journal: \(error)")
         }
-        local.close()
+        delegations.close()
         // A session that expires is fenced, so that no write of it comes late; a closed one is not.
         if isSettled, let session = metadata.liveSession {
-            try? tellAccesses(session)
+            try? sendAccessTimes(session)
             // Without an answer the session expires by itself.
             _ = try? metadata.change(
-                .closeSession, session: session, Patience(Limits.requestTimeout))
+                .closeSession, session: session, Deadline(Limits.requestTimeout))
         }
-        data.news.close()
+        data.invalidations.close()
         data.flushList.close()
-        data.lanes.close()
+        data.queues.close()
         threads.close()
-        local.goOn(in: nil)
+        delegations.resume(in: nil)
         data.pool.close()
         metadata.close()
-        door.shutDown()
+        connector.shutDown()
     }
 
-    func patience(_ cancellation: Cancellation?) -> Patience {
-        Patience(
-            deadline: options.deadline.map { BootClock.now() + $0 }, cancellation: cancellation)
+    func deadline(_ cancellation: Cancellation?) -> Deadline {
+        Deadline(at: options.deadline.map { BootClock.now() + $0 }, cancellation: cancellation)
     }
 
     /// Describes the changes that were lost after their calls had succeeded; nil if none were.
@@ -265,7 +267,7 @@ package final class FileSystem: Sendable {
     /// The state of the cell, as the leader sees it.
     package func status(_ cancellation: Cancellation? = nil) throws(FileError) -> CellStatus {
         do throws(FileError) {
-            guard case .status(let status) = try metadata.query(.status, patience(cancellation))
+            guard case .status(let status) = try metadata.query(.status, deadline(cancellation))
             else { throw .io }
             return status
         } catch {
@@ -286,7 +288,7 @@ package final class FileSystem: Sendable {
     package func query(_ query: CellQuery, _ cancellation: Cancellation? = nil) throws(FileError)
         -> CellReply
     {
-        guard case .cell(let reply) = try metadata.query(.cell(query), patience(cancellation))
+        guard case .cell(let reply) = try metadata.query(.cell(query), deadline(cancellation))
         else { throw .io }
         return reply
     }
@@ -294,7 +296,7 @@ package final class FileSystem: Sendable {
     package func statistics(
         _ cancellation: Cancellation? = nil
     ) throws(FileError) -> CellStatistics {
-        let reply = try metadata.query(.statistics, patience(cancellation))
+        let reply = try metadata.query(.statistics, deadline(cancellation))
         guard case .statistics(let statistics) = reply else { throw .io }
         return statistics
     }
@@ -302,7 +304,7 @@ package final class FileSystem: Sendable {
     package func sets(
         _ ids: [SetID], _ cancellation: Cancellation? = nil
     ) throws(FileError) -> [SetView] {
-        try data.routes.fetch(ids, patience(cancellation))
+        try data.routes.fetch(ids, deadline(cancellation))
     }
 }
 
@@ -333,12 +335,12 @@ final class OpenTable: Sendable {
     }
 
     /// Whether something of a file was lost that nobody heard of; now somebody does.
-    func hearLoss(of inode: InodeID) -> Bool {
+    func reportLoss(of inode: InodeID) -> Bool {
         known.withLock { state in
             if state.takeLoss(of: inode) { return true }
             return state.nodes[inode]?.state.withLock { state in
                 defer { state.heard = state.buffer.failures }
-                return state.hasUnheardLoss
+                return state.hasUnreportedLoss
             } ?? false
         }
     }
@@ -407,7 +409,7 @@ final class OpenTable: Sendable {
                 defer { state.opens = 0 }
                 if known.nodes[node.inode] === node {
                     known.nodes[node.inode] = nil
-                    if state.hasUnheardLoss {
+                    if state.hasUnreportedLoss {
                         known.lost.append(node.inode)
                         known.lost.removeFirst(max(0, known.lost.count - Self.mostLost))
                     }

@@ -15,16 +15,16 @@ extension FileSystem {
         group: UInt32, exclusive: Bool, options: OpenOptions, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> (OpenFile, Attributes) {
         if name.count > Limits.nameLength { throw .nameTooLong }
-        let patience = patience(cancellation)
+        let deadline = deadline(cancellation)
         let change = Change.create(
             Creation(
                 parent: parent, name: name, kind: .file, mode: mode, umask: umask, user: user,
                 group: group, isOpen: true))
         while true {
-            let session = try metadata.session(patience)
+            let session = try metadata.session(deadline)
             do throws(FileError) {
-                return try self.change(change, patience) { () throws(FileError) in
-                    try metadata.change(change, session: session, patience)
+                return try self.change(change, deadline) { () throws(FileError) in
+                    try metadata.change(change, session: session, deadline)
                 } use: { (outcome, isLocal) throws(FileError) in
                     guard case .created(let attributes, let layout) = outcome else { throw .io }
                     let made = handle(attributes, layout, options, session, isLocal: isLocal)
@@ -49,7 +49,7 @@ extension FileSystem {
             } catch {
                 // Somebody removed it between the two questions.
                 guard error == .notFound || error == .stale else { throw error }
-                try patience.check()
+                try deadline.check()
             }
         }
     }
@@ -58,18 +58,18 @@ extension FileSystem {
     package func open(
         _ inode: InodeID, options: OpenOptions, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> (OpenFile, Attributes) {
-        let patience = patience(cancellation)
+        let deadline = deadline(cancellation)
         let (file, shown) = try table.opening(inode, metadata) { () throws(FileError) in
-            try open(inode, options, patience)
+            try open(inode, options, deadline)
         }
         do throws(FileError) {
             if shown.flags.forbids(options) { throw FileError.notPermitted }
             if let key = ownKey, !key.rights(on: shown).contains(options.rights) {
                 throw key.isReadOnly && options.write ? FileError.readOnly : .accessDenied
             }
-            if options.write { try file.node.state.wait(patience) { $0.loans > 0 ? nil : () } }
+            if options.write { try file.node.state.wait(deadline) { $0.loans > 0 ? nil : () } }
             guard options.truncate, shown.size > 0 || !file.isLocal else { return (file, shown) }
-            return (file, try truncate(file.node, to: 0, patience))
+            return (file, try truncate(file.node, to: 0, deadline))
         } catch {
             release(file)
             throw error
@@ -77,28 +77,28 @@ extension FileSystem {
     }
 
     private func open(
-        _ inode: InodeID, _ options: OpenOptions, _ patience: Patience
+        _ inode: InodeID, _ options: OpenOptions, _ deadline: Deadline
     ) throws(FileError) -> (OpenFile, Attributes) {
         while true {
-            if let node = table.node(inode) { try data.revive(node, patience) }
-            let session = try metadata.session(patience)
-            if let (attributes, layout) = try local.ask({ $0.openFile(inode, now: $1) }) {
+            if let node = table.node(inode) { try data.reopenIfExpired(node, deadline) }
+            let session = try metadata.session(deadline)
+            if let (attributes, layout) = try delegations.ask({ $0.openFile(inode, now: $1) }) {
                 return handle(attributes, layout, options, session, isLocal: true)
             }
-            if !options.write, let (session, attributes, layout) = local.openCopy(of: inode) {
+            if !options.write, let (session, attributes, layout) = delegations.openCopy(of: inode) {
                 return handle(attributes, layout, options, session, isLocal: false)
             }
             do throws(FileError) {
-                let opened = try local.outside(patience) {
+                let opened = try delegations.remotely(deadline) {
                     () throws(FileError) -> (OpenFile, Attributes)? in
-                    if local.serves(inode) { return nil }
+                    if delegations.serves(inode) { return nil }
                     let (attributes, layout) = try metadata.open(
-                        inode, forWriting: options.write, session: session, patience)
+                        inode, forWriting: options.write, session: session, deadline)
                     return handle(attributes, layout, options, session, isLocal: false)
                 }
                 if let opened { return opened }
                 // The file is delegated to this client, but the session awaits its renewal.
-                if !local.isLeased(inode) { try patience.pause(Limits.retryFirst) }
+                if !delegations.isLeased(inode) { try deadline.pause(Limits.retryFirst) }
             } catch {
                 // New work gets a new session.
                 guard error == .io, session.isDead else { throw error }
@@ -141,7 +141,7 @@ extension FileSystem {
     ) throws(FileError) -> Int {
         guard file.options.read else { throw .badHandle }
         if locks.hasLost(file) { throw .io }
-        return try data.read(file, at: offset, into: buffer, patience(cancellation))
+        return try data.read(file, at: offset, into: buffer, deadline(cancellation))
     }
 
     /// Buffers all of some bytes to be written; an appending handle ignores `offset`. After an
@@ -172,50 +172,50 @@ extension FileSystem {
         if locks.hasLost(file) { throw .io }
         let node = file.node
         let modified = metadata.writeTime()
-        let patience = patience(cancellation)
-        try data.revive(node, patience)
+        let deadline = deadline(cancellation)
+        try data.reopenIfExpired(node, deadline)
         // Somebody may have made it immutable since it was opened.
         if node.flags.contains(.immutable) { throw .notPermitted }
-        let (failures, failure) = node.state.withLock { $0.tellFailures() }
-        let isNews = file.told.withLock { told in
-            defer { told.write = failures }
-            return told.write < failures
+        let (failures, failure) = node.state.withLock { $0.reportFailures() }
+        let isUnreported = file.reported.withLock { reported in
+            defer { reported.write = failures }
+            return reported.write < failures
         }
-        if isNews, let failure { throw failure }
-        try node.takeTurn(patience)
-        defer { node.endTurn() }
+        if isUnreported, let failure { throw failure }
+        try node.beginWrite(deadline)
+        defer { node.endWrite() }
         // Nobody else can append to what is here.
-        let home = appends ? local.enter(node.inode) : nil
+        let home = appends ? delegations.enter(node.inode) : nil
         if appends, home == nil {
-            try data.validate(node, patience)
-            try beginAppend(node, patience)
+            try data.validate(node, deadline)
+            try beginAppend(node, deadline)
         }
         defer {
-            if let home { local.leave(home) } else if appends { locks.endAppend(node) }
+            if let home { delegations.leave(home) } else if appends { locks.endAppend(node) }
         }
         let start = appends ? node.state.withLock { $0.size } : offset
         guard start < Limits.fileSize, UInt64(bytes.count) <= Limits.fileSize - start else {
             throw .tooLarge
         }
-        if !appends { try prepareWrite(through: file, at: start, patience) }
-        return (try data.write(bytes, to: node, at: start, modified, patience), start)
+        if !appends { try prepareWrite(through: file, at: start, deadline) }
+        return (try data.write(bytes, to: node, at: start, modified, deadline), start)
     }
 
     /// Prepares a write that leaves a gap or overwrites stored content. The caller has the turn.
-    func prepareWrite(through file: OpenFile, at start: UInt64, _ patience: Patience)
+    func prepareWrite(through file: OpenFile, at start: UInt64, _ deadline: Deadline)
         throws(FileError)
     {
         if start > file.node.state.withLock({ $0.size }) {
-            try prepareGap(in: file.node, upTo: start, patience)
+            try prepareGap(in: file.node, upTo: start, deadline)
         }
-        try orderOverwrite(through: file, at: start, isPunch: false, patience)
+        try orderOverwrite(through: file, at: start, isPunch: false, deadline)
     }
 
     /// Makes closed files durable before a descriptor destroys durable content (K19). After its
     /// first overwrite, only closes in the file's own directory delay a write. Otherwise every
     /// write of a database would wait for the files of unrelated programs.
     func orderOverwrite(
-        through file: OpenFile, at start: UInt64, isPunch: Bool, _ patience: Patience
+        through file: OpenFile, at start: UInt64, isPunch: Bool, _ deadline: Deadline
     ) throws(FileError) {
         let (size, stored) = file.node.state.withLock { ($0.size, $0.attributes.size) }
         guard start < size else { return }
@@ -225,28 +225,33 @@ extension FileSystem {
             return
         }
         // After `fsync`, content is durable before the masters know its size.
-        guard start < stored || local.isEndOpen(of: file.inode, isLonger: true) else { return }
+        guard start < stored || delegations.isEndOpen(of: file.inode, isLonger: true) else {
+            return
+        }
         let close = closes.last()
-        try data.settleClosedFiles(before: file.inode, patience)
+        try data.settleClosedFiles(before: file.inode, deadline)
         // Data does not pass through the journal, so it could overtake the sizes.
-        try local.confirm(patience)
+        try delegations.confirm(deadline)
         // The root is never delegated, so no close is recorded for it.
-        let directory = local.home(of: file.inode) ?? data.names.parent(of: file.inode) ?? .root
+        let directory =
+            delegations.home(of: file.inode) ?? data.names.parent(of: file.inode) ?? .root
         file.ordered.withLock { $0 = (close, directory) }
     }
 
     /// Ensures that the range from the end of the file to `end` reads as zeros once the file
     /// covers it. Lost writes can leave data there (K21). The caller has the turn.
-    func prepareGap(in node: OpenInode, upTo end: UInt64, _ patience: Patience) throws(FileError) {
-        try data.validate(node, patience)
+    func prepareGap(in node: OpenInode, upTo end: UInt64, _ deadline: Deadline) throws(FileError) {
+        try data.validate(node, deadline)
         let now = BootClock.now()
         let (size, checked, failures) = node.state.withLock {
             ($0.size, $0.tailCheckedAt, $0.buffer.failures)
         }
-        if end <= size || failures == 0 && local.isAlone(node.inode) { return }
-        if let checked, now - checked < DataPath.lossWindow || local.serves(node.inode) { return }
-        try data.settle(node, patience)
-        let trimmed = try trimTail(of: node.inode, patience)
+        if end <= size || failures == 0 && delegations.isAlone(node.inode) { return }
+        if let checked, now - checked < DataPath.lossWindow || delegations.serves(node.inode) {
+            return
+        }
+        try data.settle(node, deadline)
+        let trimmed = try trimTail(of: node.inode, deadline)
         node.state.update { state in
             if let (attributes, layout) = trimmed {
                 state.adopt(attributes, layout, first: 0, count: 1)
@@ -256,11 +261,11 @@ extension FileSystem {
     }
 
     /// Discards any data beyond the end of a file. Returns nil if the layout did not change.
-    private func trimTail(of inode: InodeID, _ patience: Patience) throws(FileError) -> (
+    private func trimTail(of inode: InodeID, _ deadline: Deadline) throws(FileError) -> (
         Attributes, Layout
     )? {
         do throws(FileError) {
-            return try truncateAtMasters(inode, to: Change.currentSize, patience)
+            return try truncateAtMasters(inode, to: Change.currentSize, deadline)
         } catch {
             // Masters of an older release cannot do it.
             guard error == .notSupported else { throw error }
@@ -268,12 +273,12 @@ extension FileSystem {
         }
     }
 
-    private func truncateAtMasters(_ inode: InodeID, to size: UInt64, _ patience: Patience)
+    private func truncateAtMasters(_ inode: InodeID, to size: UInt64, _ deadline: Deadline)
         throws(FileError) -> (Attributes, Layout)?
     {
-        try local.around(inode, patience) {
+        try delegations.suspending(inode, deadline) {
             () throws(FileError) -> ((Attributes, Layout)?, Attributes?, Layout?) in
-            let outcome = try metadata.change(.truncate(inode, size: size), patience)
+            let outcome = try metadata.change(.truncate(inode, size: size), deadline)
             guard case .opened(let attributes, let layout) = outcome else { return (nil, nil, nil) }
             data.routes.learn(layout.sets)
             return ((attributes, layout), attributes, layout)
@@ -281,12 +286,12 @@ extension FileSystem {
     }
 
     /// Gets the right to write to the end of a file, in whatever session it goes on.
-    private func beginAppend(_ node: OpenInode, _ patience: Patience) throws(FileError) {
+    private func beginAppend(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
         while true {
-            try data.revive(node, patience)
+            try data.reopenIfExpired(node, deadline)
             let session = node.session
             do throws(FileError) {
-                return try locks.beginAppend(node, patience)
+                return try locks.beginAppend(node, deadline)
             } catch {
                 guard error == .io, session.isDead else { throw error }
             }
@@ -297,26 +302,26 @@ extension FileSystem {
     /// since the last error this handle was told (K6); io, interrupted, timedOut.
     package func flush(
         _ file: OpenFile, _ cancellation: Cancellation? = nil
-    ) throws(FileError) { try flush(file, for: nil, patience(cancellation)) }
+    ) throws(FileError) { try flush(file, for: nil, deadline(cancellation)) }
     private func flush(
-        _ file: OpenFile, for sync: Synced?, _ patience: Patience
+        _ file: OpenFile, for sync: SyncScope?, _ deadline: Deadline
     ) throws(FileError) {
         if !file.node.state.withLock({ $0.buffer.isClean }) {
-            try data.settle(file.node, for: sync, patience)
+            try data.settle(file.node, for: sync, deadline)
         }
-        try tellFailures(file)
+        try reportFailures(file)
     }
     /// `isClose`: the caller may be closing an inherited or duplicated descriptor, and ignore the
     /// result. The error therefore remains for the writer until `write` or `fsync` has returned it.
-    private func tellFailures(_ file: OpenFile, isClose: Bool = false) throws(FileError) {
+    private func reportFailures(_ file: OpenFile, isClose: Bool = false) throws(FileError) {
         let node = file.node
-        let (failures, failure) = node.state.withLock { $0.tellFailures() }
-        let isNews = file.told.withLock { told in
-            let remains = isClose && file.options.write && told.write < failures
-            defer { if !remains { told = (failures, failures) } }
-            return told.flush < failures
+        let (failures, failure) = node.state.withLock { $0.reportFailures() }
+        let isUnreported = file.reported.withLock { reported in
+            let remains = isClose && file.options.write && reported.write < failures
+            defer { if !remains { reported = (failures, failures) } }
+            return reported.flush < failures
         }
-        if isNews, let failure {
+        if isUnreported, let failure {
             // A shell ignores the result of `close` after a redirection.
             if isClose, failure == .noSpace { data.losses.failNextSync(failure) }
             throw failure
@@ -328,14 +333,14 @@ extension FileSystem {
     package func sync(
         _ file: OpenFile, dataOnly: Bool = false, _ cancellation: Cancellation? = nil
     ) throws(FileError) {
-        let patience = patience(cancellation)
-        let what = dataOnly ? Synced.data : .all
+        let deadline = deadline(cancellation)
+        let what = dataOnly ? SyncScope.data : .all
         let last = file.node.state.withLock { $0.buffer.tick }
-        let told = try data.tellAhead(file.node, what, patience)
-        try flush(file, for: what, patience)
-        try local.confirm(file.inode, patience, after: told)
+        let reported = try data.announceSync(file.node, what, deadline)
+        try flush(file, for: what, deadline)
+        try delegations.confirm(file.inode, deadline, after: reported)
         // What the masters did not have may have been lost with the session since.
-        try tellFailures(file)
+        try reportFailures(file)
         file.node.change { $0.buffer.markSynced(through: last) }
     }
 
@@ -345,15 +350,15 @@ extension FileSystem {
         throws(FileError)
     {
         try reportingLoss(in: directory) { () throws(FileError) in
-            try local.confirm(patience(cancellation))
+            try delegations.confirm(deadline(cancellation))
         }
     }
 
     /// Everything that was written or changed before the call is durable. Errors as `syncNames`.
     package func syncAll(_ cancellation: Cancellation? = nil) throws(FileError) {
         try reportingLoss(in: nil) { () throws(FileError) in
-            try data.settle(data.flushList.nodes, patience(cancellation))
-            try local.confirm(patience(cancellation))
+            try data.settle(data.flushList.nodes, deadline(cancellation))
+            try delegations.confirm(deadline(cancellation))
         }
         guard data.budget.hasLosses else { return }
         for node in table.nodes {
@@ -380,18 +385,20 @@ extension FileSystem {
         defer { locks.flushed(file, owner: owner) }
         // A barrier that sees the number must also see the deferred writes.
         defer {
-            if file.options.write, let home = local.home(of: file.inode) { closes.record(in: home) }
+            if file.options.write, let home = delegations.home(of: file.inode) {
+                closes.record(in: home)
+            }
         }
         if !deferWrites(of: file), !file.node.state.withLock({ $0.buffer.isClean }) {
-            try data.settle(file.node, patience(cancellation))
+            try data.settle(file.node, deadline(cancellation))
         }
-        try tellFailures(file, isClose: true)
+        try reportFailures(file, isClose: true)
     }
 
     /// Writes are deferred only if no other client can see the file, the leader has granted space
     /// for them, and write-back keeps within the loss window (K18).
     private func deferWrites(of file: OpenFile) -> Bool {
-        guard local.serves(file.inode) else { return false }
+        guard delegations.serves(file.inode) else { return false }
         guard file.options.write,
             file.node.state.withLock({ $0.buffer.hasUnsynced && !$0.isRemoved })
         else { return true }
@@ -408,7 +415,8 @@ extension FileSystem {
         locks.released(file)
         if file.options.write { releaseWriter(file) }
         table.close(file.node, metadata)
-        if file.isLocal, local.closeFile(file.inode, isRetained: references.isRetained(file.inode))
+        if file.isLocal,
+            delegations.closeFile(file.inode, isRetained: references.isRetained(file.inode))
         {
             file.node.discardIfUnused()
         }
@@ -431,23 +439,23 @@ extension FileSystem {
         _ inode: InodeID, _ changes: AttributeChanges, size: UInt64?,
         _ cancellation: Cancellation? = nil
     ) throws(FileError) -> Attributes {
-        let patience = patience(cancellation)
+        let deadline = deadline(cancellation)
         var attributes: Attributes?
         if let size {
             guard size <= Limits.fileSize else { throw .tooLarge }
-            attributes = try truncate(inode, to: size, patience)
+            attributes = try truncate(inode, to: size, deadline)
         } else if changes.modified != nil, let node = table.node(inode) {
             // A later Extend must not take the time back, nor who finds the end of the file.
-            if !local.serves(inode) {
-                try data.settle(node, patience)
-            } else if local.isEndOpen(of: inode, isLonger: false) {
-                _ = try data.extend(node, patience)
+            if !delegations.serves(inode) {
+                try data.settle(node, deadline)
+            } else if delegations.isEndOpen(of: inode, isLonger: false) {
+                _ = try data.extend(node, deadline)
             }
         }
         if changes.accessed != nil { accesses.forget(inode) }
         if changes != AttributeChanges() {
             let change = Change.setAttributes(inode, changes)
-            guard case .entry(let changed) = try self.change(change, patience) else { throw .io }
+            guard case .entry(let changed) = try self.change(change, deadline) else { throw .io }
             attributes = changed
             if let node = table.node(inode) {
                 attributes = node.state.update { state in
@@ -485,63 +493,65 @@ extension FileSystem {
     }
 
     private func truncate(
-        _ inode: InodeID, to size: UInt64, _ patience: Patience
+        _ inode: InodeID, to size: UInt64, _ deadline: Deadline
     ) throws(FileError) -> Attributes {
-        if let node = table.node(inode) { return try truncate(node, to: size, patience) }
-        let old = try attributes(of: inode, patience).size
-        if size < old { try data.settleClosedFiles(before: inode, patience) }
-        if size > old, !local.isAlone(inode) { _ = try trimTail(of: inode, patience) }
-        return try truncateAlone(inode, to: size, patience).0
+        if let node = table.node(inode) { return try truncate(node, to: size, deadline) }
+        let old = try attributes(of: inode, deadline).size
+        if size < old { try data.settleClosedFiles(before: inode, deadline) }
+        if size > old, !delegations.isAlone(inode) { _ = try trimTail(of: inode, deadline) }
+        return try applyTruncation(inode, to: size, deadline).0
     }
 
     /// A file becomes longer here, or empty; shorter at the masters only.
-    private func truncateAlone(
-        _ inode: InodeID, to size: UInt64, _ patience: Patience
+    private func applyTruncation(
+        _ inode: InodeID, to size: UInt64, _ deadline: Deadline
     ) throws(FileError) -> (Attributes, Layout) {
         let change = Change.truncate(inode, size: size)
-        if case .opened(let attributes, let layout)? = try local.make(
-            change, patience, givesWay: false)
+        if case .opened(let attributes, let layout)? = try delegations.make(
+            change, deadline, returnsDelegation: false)
         {
             return (attributes, layout)
         }
-        guard let truncated = try truncateAtMasters(inode, to: size, patience) else { throw .io }
+        guard let truncated = try truncateAtMasters(inode, to: size, deadline) else { throw .io }
         return truncated
     }
 
     /// Truncates a file that is open here: own data is safe before, so that the truncation comes
     /// after it.
     private func truncate(
-        _ node: OpenInode, to size: UInt64, _ patience: Patience
+        _ node: OpenInode, to size: UInt64, _ deadline: Deadline
     ) throws(FileError) -> Attributes {
-        try node.takeTurn(patience)
-        defer { node.endTurn() }
-        if size > 0 { try prepareGap(in: node, upTo: size, patience) }
-        if !local.serves(node.inode) || node.state.withLock({ size < $0.size }) {
-            try data.settleClosedFiles(before: node.inode, patience)
+        try node.beginWrite(deadline)
+        defer { node.endWrite() }
+        if size > 0 { try prepareGap(in: node, upTo: size, deadline) }
+        if !delegations.serves(node.inode) || node.state.withLock({ size < $0.size }) {
+            try data.settleClosedFiles(before: node.inode, deadline)
         }
-        if size == 0, let emptied = try empty(node, patience) { return emptied }
-        try data.settle(node, patience)
-        let (attributes, layout) = try truncateAlone(node.inode, to: size, patience)
+        if size == 0, let emptied = try empty(node, deadline) { return emptied }
+        try data.settle(node, deadline)
+        let (attributes, layout) = try applyTruncation(node.inode, to: size, deadline)
         return node.state.update { $0.adopt(attributes, layout, cutAt: size) }
     }
 
     /// Empties a file that nobody else can see, with what was written to it, on its way or not;
     /// nil: others can.
     private func empty(
-        _ node: OpenInode, _ patience: Patience
+        _ node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> Attributes? {
-        guard local.serves(node.inode) else { return nil }
+        guard delegations.serves(node.inode) else { return nil }
         // An Extend under way would tell of what is gone.
-        try node.beginExtend(patience)
+        try node.beginExtend(deadline)
         defer { node.endExtend() }
         let change = Change.truncate(node.inode, size: 0)
         guard
-            case .opened(let attributes, var layout)? = try local.make(
-                change, patience, givesWay: false)
+            case .opened(let attributes, var layout)? = try delegations.make(
+                change, deadline, returnsDelegation: false)
         else { return nil }
         // The masters are told of the new place before there is anything to send.
         let beginning = Change.allocate(node.inode, first: 0, count: 1)
-        if case .layout(let found)? = try local.make(beginning, patience, givesWay: false) {
+        if case .layout(let found)? = try delegations.make(
+            beginning, deadline, returnsDelegation: false)
+        {
             layout = found
         }
         return node.change { state in

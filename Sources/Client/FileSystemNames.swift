@@ -31,40 +31,44 @@ extension FileSystem {
     }
 
     /// Makes a change here, or has the masters make it.
-    func change(_ change: Change, _ patience: Patience) throws(FileError) -> Outcome {
-        try self.change(change, patience) { () throws(FileError) in
-            try askFor(change, patience)
+    func change(_ change: Change, _ deadline: Deadline) throws(FileError) -> Outcome {
+        try self.change(change, deadline) { () throws(FileError) in
+            try askFor(change, deadline)
         } use: { outcome, _ in
             outcome
         }
     }
     /// The same, with a way of one's own to ask; `use` also hears whether it was made here.
     func change<Value>(
-        _ change: Change, _ patience: Patience, ask: () throws(FileError) -> Outcome,
+        _ change: Change, _ deadline: Deadline, ask: () throws(FileError) -> Outcome,
         use: (Outcome, Bool) throws(FileError) -> Value
     ) throws(FileError) -> Value {
-        if let outcome = try make(change, patience) { return try use(outcome, true) }
-        return try local.outside(patience) { () throws(FileError) in
-            if let outcome = try local.make(change, patience) { return try use(outcome, true) }
+        if let outcome = try make(change, deadline) { return try use(outcome, true) }
+        return try delegations.remotely(deadline) { () throws(FileError) in
+            if let outcome = try delegations.make(change, deadline) {
+                return try use(outcome, true)
+            }
             // What loses its last name stays for who has it open (K13).
-            for inode in local.openFiles(touchedBy: change) { try tellOpen(inode, patience) }
+            for inode in delegations.openFiles(touchedBy: change) {
+                try registerOpen(inode, deadline)
+            }
             return try use(ask(), false)
         }
     }
-    private func askFor(_ change: Change, _ patience: Patience) throws(FileError) -> Outcome {
-        guard let (held, session) = local.asking(change) else {
-            return try metadata.change(change, patience)
+    private func askFor(_ change: Change, _ deadline: Deadline) throws(FileError) -> Outcome {
+        guard let (held, session) = delegations.beginMakeDirectory(change) else {
+            return try metadata.change(change, deadline)
         }
         var outcome: Outcome?
-        defer { local.answered(outcome, session) }
+        defer { delegations.endMakeDirectory(outcome, session) }
         do throws(FileError) {
-            let answer = try metadata.change(held, session: session, patience)
+            let answer = try metadata.change(held, session: session, deadline)
             outcome = answer
             return answer
         } catch {
             // New work gets a new session, unless somebody can have seen this.
             guard error == .io, session.isDead else { throw error }
-            return try metadata.change(change, patience)
+            return try metadata.change(change, deadline)
         }
     }
 
@@ -89,7 +93,7 @@ extension FileSystem {
     private func ask<Value>(
         in directory: InodeID, _ body: (inout ClientCore, Instant) -> Result<Value, FileError>?
     ) throws(FileError) -> Value? {
-        repeat { if let own = try local.ask(body) { return own } } while gets(directory)
+        repeat { if let own = try delegations.ask(body) { return own } } while gets(directory)
         return nil
     }
 
@@ -98,7 +102,9 @@ extension FileSystem {
         of directory: InodeID,
         _ body: (inout DirectoryCopies, Instant) -> Result<Value, FileError>?
     ) throws(FileError) -> Value? {
-        repeat { if let known = try local.askCopies(body) { return known } } while copies(directory)
+        repeat {
+            if let known = try delegations.askCopies(body) { return known }
+        } while copies(directory)
         return nil
     }
 
@@ -106,8 +112,8 @@ extension FileSystem {
     private func known<Value>(
         about inode: InodeID, _ body: (Namespace) throws(FileError) -> Value
     ) throws(FileError) -> Value? {
-        if let own = try local.ask(about: inode, body) { return own }
-        return try local.askCopies(about: inode, body)
+        if let own = try delegations.ask(about: inode, body) { return own }
+        return try delegations.askCopies(about: inode, body)
     }
 
     /// What a name in a directory stands for. Errors: notFound, notDirectory.
@@ -136,50 +142,50 @@ extension FileSystem {
         }
         var result: Attributes?
         defer { data.names.recordLookup(result, in: parent, name) }
-        let found = try lookupShared(parent, name, patience(cancellation))
+        let found = try lookupShared(parent, name, deadline(cancellation))
         result = found.attributes
         data.names.record(found.attributes, in: parent, name)
         return found
     }
 
-    private func lookupShared(_ parent: InodeID, _ name: [UInt8], _ patience: Patience)
+    private func lookupShared(_ parent: InodeID, _ name: [UInt8], _ deadline: Deadline)
         throws(FileError) -> (attributes: Attributes, isCurrent: Bool)
     {
         if let known = try askCopy(of: parent, { $0.lookup(parent, name, now: $1) }) {
             return (overlaid(known), true)
         }
         while true {
-            let reply = try metadata.query(.lookup(parent: parent, name: name), patience)
+            let reply = try metadata.query(.lookup(parent: parent, name: name), deadline)
             if case .delegated(let directory) = reply { return (directory, false) }
             guard case .outcome(let outcome) = reply else { throw .io }
             let found = try entry(outcome)
-            if let found = local.amended([found])[0] { return (found, true) }
-            try local.confirm(found.inode, patience)
+            if let found = delegations.amended([found])[0] { return (found, true) }
+            try delegations.confirm(found.inode, deadline)
         }
     }
     /// Attributes, with size and mtime of what was written here. Errors: stale.
     package func attributes(
         _ inode: InodeID, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> Attributes {
-        try attributes(of: inode, patience(cancellation))
+        try attributes(of: inode, deadline(cancellation))
     }
 
-    func attributes(of inode: InodeID, _ patience: Patience) throws(FileError) -> Attributes {
-        let own = try local.ask(about: inode) { (part) throws(FileError) in
+    func attributes(of inode: InodeID, _ deadline: Deadline) throws(FileError) -> Attributes {
+        let own = try delegations.ask(about: inode) { (part) throws(FileError) in
             try part.attributes(of: inode)
         }
         if let own { return overlaid(own: own) }
-        let known = try local.askCopies(about: inode) { (part) throws(FileError) in
+        let known = try delegations.askCopies(about: inode) { (part) throws(FileError) in
             try part.attributes(of: inode)
         }
         if let known { return overlaid(known) }
-        return try entry(metadata.outcome(of: .attributes(inode), patience))
+        return try entry(metadata.outcome(of: .attributes(inode), deadline))
     }
     /// Runs what tells the kernel of an inode, or of names in it: how long it may believe that,
     /// because nobody else can change it so long; nil: others can.
     package func telling<Value>(_ inode: InodeID, _ tell: (Interval?) -> Value) -> Value {
-        guard let (directory, belief) = local.enterTelling(inode) else { return tell(nil) }
-        defer { local.leave(directory, belief: belief) }
+        guard let (directory, belief) = delegations.enterWithTTL(inode) else { return tell(nil) }
+        defer { delegations.leave(directory, belief: belief) }
         return tell(belief)
     }
     /// Where a symbolic link leads. Errors: invalid.
@@ -190,7 +196,7 @@ extension FileSystem {
             try part.readLink(inode)
         }
         if let known { return known }
-        guard case .bytes(let target) = try metadata.query(.readLink(inode), patience(cancellation))
+        guard case .bytes(let target) = try metadata.query(.readLink(inode), deadline(cancellation))
         else { throw .io }
         return target
     }
@@ -210,7 +216,7 @@ extension FileSystem {
     private func create(_ creation: Creation, _ cancellation: Cancellation?) throws(FileError)
         -> Attributes
     {
-        let made = try entry(change(.create(creation), patience(cancellation)))
+        let made = try entry(change(.create(creation), deadline(cancellation)))
         data.names.record(made, in: creation.parent, creation.name)
         return made
     }
@@ -233,23 +239,23 @@ extension FileSystem {
     ) throws(FileError) -> Attributes {
         try check(name)
         let change = Change.link(inode, parent: parent, name: name)
-        let patience = patience(cancellation)
+        let deadline = deadline(cancellation)
         return try entry(
-            afterContent(of: change, patience) { () throws(FileError) in
-                try self.change(change, patience)
+            afterContent(of: change, deadline) { () throws(FileError) in
+                try self.change(change, deadline)
             })
     }
     /// Makes a change of names when the masters know the content that comes before it.
     private func afterContent(
-        of change: Change, _ patience: Patience, _ body: () throws(FileError) -> Outcome
+        of change: Change, _ deadline: Deadline, _ body: () throws(FileError) -> Outcome
     ) throws(FileError) -> Outcome {
-        let files = local.move(for: change)
-        defer { local.moved(files) }
+        let files = delegations.move(for: change)
+        defer { delegations.moved(files) }
         for inode in files {
             if let node = table.node(inode), !node.state.withLock({ $0.buffer.isClean }) {
-                try data.settle(node, patience)
+                try data.settle(node, deadline)
             }
-            try local.closeEnd(of: inode, patience)
+            try delegations.closeEnd(of: inode, deadline)
         }
         return try body()
     }
@@ -258,16 +264,16 @@ extension FileSystem {
         _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
     ) throws(FileError) {
         try check(name)
-        let patience = patience(cancellation)
-        try replacing(parent, name, patience) { (holders) throws(FileError) in
-            try change(.unlink(parent: parent, name: name, holders: holders), patience)
+        let deadline = deadline(cancellation)
+        try replacing(parent, name, deadline) { (holders) throws(FileError) in
+            try change(.unlink(parent: parent, name: name, holders: holders), deadline)
         }
     }
 
     /// Runs a change that takes a name from its present file. `body` receives the holders to
     /// request. `isUnlinked` is false if the file gets another name in exchange.
     private func replacing(
-        _ parent: InodeID, _ name: [UInt8], isUnlinked: Bool = true, _ patience: Patience,
+        _ parent: InodeID, _ name: [UInt8], isUnlinked: Bool = true, _ deadline: Deadline,
         _ body: ([SessionID]) throws(FileError) -> Outcome
     ) throws(FileError) {
         let (victim, isDelegated) = target(parent, name)
@@ -275,12 +281,12 @@ extension FileSystem {
             isUnlinked && $0.kind != .directory && $0.links == 1 ? $0.inode : nil
         }
         if !isDelegated || victim.map(hasDurableContent) == true {
-            try data.settleClosedFiles(before: doomed, patience)
+            try data.settleClosedFiles(before: doomed, deadline)
         }
         guard let doomed else { return try done(body([])) }
         let isRetained = references.retainRemoved(doomed)
         do throws(FileError) {
-            try done(body(isRetained ? [metadata.session(patience).id] : []))
+            try done(body(isRetained ? [metadata.session(deadline).id] : []))
         } catch {
             references.cancelRemoval(doomed)
             throw error
@@ -298,7 +304,9 @@ extension FileSystem {
         attributes: Attributes?, isDelegated: Bool
     ) {
         do throws(FileError) {
-            if let own = try local.ask({ $0.lookup(parent, name, now: $1) }) { return (own, true) }
+            if let own = try delegations.ask({ $0.lookup(parent, name, now: $1) }) {
+                return (own, true)
+            }
             return (data.names.lastLookup(in: parent, name), false)
         } catch {
             return (nil, true)
@@ -307,7 +315,7 @@ extension FileSystem {
 
     /// Whether a crash now could leave content in a file of a delegated directory.
     private func hasDurableContent(_ file: Attributes) -> Bool {
-        file.size > 0 || local.isEndOpen(of: file.inode, isLonger: true)
+        file.size > 0 || delegations.isEndOpen(of: file.inode, isLonger: true)
     }
     /// Removes an empty directory. Errors: notFound, notDirectory, notEmpty.
     package func removeDirectory(
@@ -315,7 +323,7 @@ extension FileSystem {
     ) throws(FileError) {
         try check(name)
         let change = Change.removeDirectory(parent: parent, name: name)
-        try done(self.change(change, patience(cancellation)))
+        try done(self.change(change, deadline(cancellation)))
     }
     /// Moves a name, atomically. Errors: as rename(2); io (content of the file is lost).
     package func rename(
@@ -324,22 +332,22 @@ extension FileSystem {
     ) throws(FileError) {
         try check(name)
         try check(newName)
-        let patience = patience(cancellation)
+        let deadline = deadline(cancellation)
         let moved = target(parent, name).attributes
         // Renaming a name to itself removes nothing.
         let isUnlinked = !flags.contains(.exchange) && (parent != newParent || name != newName)
-        try replacing(newParent, newName, isUnlinked: isUnlinked, patience) {
+        try replacing(newParent, newName, isUnlinked: isUnlinked, deadline) {
             (holders) throws(FileError) in
             let change = Change.rename(
                 parent: parent, name: name, newParent: newParent, newName: newName, flags: flags,
                 holders: holders, whiteout: whiteout)
-            return try afterContent(of: change, patience) { () throws(FileError) in
+            return try afterContent(of: change, deadline) { () throws(FileError) in
                 try checkLoss(of: parent, name, cancellation)
-                return try self.change(change, patience) { () throws(FileError) in
+                return try self.change(change, deadline) { () throws(FileError) in
                     // Its session may have ended since, with the journal.
-                    try local.confirm(patience)
+                    try delegations.confirm(deadline)
                     try checkLoss(of: parent, name, cancellation)
-                    return try askFor(change, patience)
+                    return try askFor(change, deadline)
                 } use: { outcome, _ in
                     outcome
                 }
@@ -354,7 +362,7 @@ extension FileSystem {
     ) throws(FileError) {
         guard data.budget.hasLosses else { return }
         let moved = try lookup(parent, name, cancellation)
-        if table.hearLoss(of: moved.inode) { throw .io }
+        if table.reportLoss(of: moved.inode) { throw .io }
     }
 
     /// Names of a directory after a cookie (0: from the start), in the order of their cookies,
@@ -378,9 +386,11 @@ extension FileSystem {
             inode, after: cookie, limit: limit, withAttributes: withAttributes)
         guard
             case .directory(let entries, let atEnd) = try metadata.query(
-                query, patience(cancellation))
+                query, deadline(cancellation))
         else { throw .io }
-        return overlaid((entries, atEnd)) { local.amended($0.map { $0.map { overlaid($0) } }) }
+        return overlaid((entries, atEnd)) {
+            delegations.amended($0.map { $0.map { overlaid($0) } })
+        }
     }
     private func overlaid(
         _ page: (entries: [DirectoryEntry], atEnd: Bool),
@@ -402,7 +412,7 @@ extension FileSystem {
         }
         if let known { return known }
         let query = MetadataQuery.extendedAttribute(inode, name: name)
-        guard case .bytes(let value) = try metadata.query(query, patience(cancellation))
+        guard case .bytes(let value) = try metadata.query(query, deadline(cancellation))
         else { throw .io }
         return value
     }
@@ -444,7 +454,7 @@ extension FileSystem {
         }
         if let known { return known }
         let query = MetadataQuery.extendedAttributes(inode)
-        guard case .names(let names) = try metadata.query(query, patience(cancellation))
+        guard case .names(let names) = try metadata.query(query, deadline(cancellation))
         else { throw .io }
         return names
     }
@@ -458,14 +468,14 @@ extension FileSystem {
         let change = Change.setExtendedAttribute(
             inode, name: name, value: value, flags: flags)
         defer { table.node(inode)?.state.withLock { $0.isPlain = false } }
-        try done(self.change(change, patience(cancellation)))
+        try done(self.change(change, deadline(cancellation)))
     }
     /// Removes an extended attribute. Errors: noAttribute.
     package func removeExtendedAttribute(
         _ inode: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
     ) throws(FileError) {
         let change = Change.removeExtendedAttribute(inode, name: name)
-        try done(self.change(change, patience(cancellation)))
+        try done(self.change(change, deadline(cancellation)))
     }
 }
 

@@ -10,7 +10,7 @@ extension FileSystem {
         var sets: [SetStatus] = []
         while true {
             let after = sets.last?.id ?? SetID(rawValue: 0)
-            let reply = try metadata.query(.map(after: after), patience(cancellation))
+            let reply = try metadata.query(.map(after: after), deadline(cancellation))
             guard case .map(let page) = reply else { throw .io }
             sets += page.sets
             if page.isLast || page.sets.isEmpty { return sets }
@@ -26,7 +26,7 @@ extension FileSystem {
         for first in stride(from: 0, to: count, by: SetRoutes.pageLength) {
             let page = min(count - first, UInt32(SetRoutes.pageLength))
             let query = MetadataQuery.layout(inode, first: first, count: page)
-            let outcome = try metadata.outcome(of: query, patience(cancellation))
+            let outcome = try metadata.outcome(of: query, deadline(cancellation))
             guard case .layout(let layout) = outcome else { throw .io }
             chunks += layout.chunks
         }
@@ -37,41 +37,41 @@ extension FileSystem {
     package func operations(
         _ cancellation: Cancellation? = nil
     ) throws(FileError) -> CellOperations {
-        let reply = try metadata.query(.operations, patience(cancellation))
+        let reply = try metadata.query(.operations, deadline(cancellation))
         guard case .operations(let operations) = reply else { throw .io }
         return operations
     }
 
     /// Changes that this client made by itself and the masters do not have.
-    package var backlog: Backlog { local.backlog }
+    package var backlog: Backlog { delegations.backlog }
 
     /// Settings of the cell, and what is in force for a while. Errors: notSupported, of masters of
     /// an older release.
     package func facts(
         _ cancellation: Cancellation? = nil
     ) throws(FileError) -> CellFacts {
-        let reply = try metadata.query(.facts, patience(cancellation))
+        let reply = try metadata.query(.facts, deadline(cancellation))
         guard case .facts(let facts) = reply else { throw .io }
         return facts
     }
 
     /// Keys of clients, and tokens: all, or the one that this client has. Errors as `facts`.
     package func keys(_ cancellation: Cancellation? = nil) throws(FileError) -> [ClientKey] {
-        let patience = patience(cancellation)
+        let deadline = deadline(cancellation)
         // A token opens one session, and tells nobody else what it has.
-        let session = try metadata.session(patience)
-        let reply = try metadata.query(.keys, session: session, patience)
+        let session = try metadata.session(deadline)
+        let reply = try metadata.query(.keys, session: session, deadline)
         guard case .keys(let keys) = reply else { throw .io }
         return keys
     }
     /// The time of the masters' log.
     package func now(_ cancellation: Cancellation? = nil) throws(FileError) -> Timestamp {
-        _ = try metadata.session(patience(cancellation))
+        _ = try metadata.session(deadline(cancellation))
         return metadata.writeTime()
     }
     /// Who the masters are.
     package func masters(_ cancellation: Cancellation? = nil) throws(FileError) -> Membership {
-        guard case .masters(let view) = try metadata.query(.masters, patience(cancellation)) else {
+        guard case .masters(let view) = try metadata.query(.masters, deadline(cancellation)) else {
             throw .io
         }
         return view.membership
@@ -84,7 +84,7 @@ extension FileSystem {
         var all: [CellEvent] = []
         while true {
             let query = MetadataQuery.events(after: all.last?.number ?? last)
-            let reply = try metadata.query(query, patience(cancellation))
+            let reply = try metadata.query(query, deadline(cancellation))
             guard case .events(let page) = reply else { throw .io }
             guard !page.isEmpty else { return all }
             all += page
@@ -98,7 +98,7 @@ extension FileSystem {
         var all: [ClientView] = []
         while true {
             let last = all.last?.session ?? .none
-            let reply = try metadata.query(.clients(after: last), patience(cancellation))
+            let reply = try metadata.query(.clients(after: last), deadline(cancellation))
             guard case .clients(let page) = reply else { throw .io }
             guard !page.isEmpty else { return all }
             all += page
@@ -111,7 +111,7 @@ extension FileSystem {
     package func order(
         _ order: MasterOrder, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> Refusal? {
-        switch try metadata.outcome(of: .order(order), patience(cancellation)) {
+        switch try metadata.outcome(of: .order(order), deadline(cancellation)) {
         case .done: return nil
         case .refused(let refusal): return refusal
         default: throw .io
@@ -123,7 +123,7 @@ extension FileSystem {
         _ cancellation: Cancellation? = nil
     ) throws(FileError) -> SnapshotMark {
         let now = try status(cancellation).applied
-        let reply = try metadata.query(.snapshot(since: now), patience(cancellation))
+        let reply = try metadata.query(.snapshot(since: now), deadline(cancellation))
         guard case .snapshot(let mark) = reply else { throw .io }
         return mark
     }
@@ -135,7 +135,7 @@ extension FileSystem {
         var bytes: [UInt8] = []
         while true {
             let query = MetadataQuery.part(mark, part, offset: UInt32(bytes.count))
-            switch try metadata.query(query, patience(cancellation)) {
+            switch try metadata.query(query, deadline(cancellation)) {
             case .part(let length, let page):
                 guard !page.isEmpty, length <= UInt32(Limits.snapshotBlock) else { throw .io }
                 bytes += page
@@ -150,7 +150,7 @@ extension FileSystem {
     package func operate(
         _ operation: Operation, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> Refusal? {
-        switch try metadata.change(.operate(operation), patience(cancellation)) {
+        switch try metadata.change(.operate(operation), deadline(cancellation)) {
         case .done: return nil
         case .refused(let refusal): return refusal
         default: throw .io

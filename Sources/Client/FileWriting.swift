@@ -17,7 +17,7 @@ extension DataPath {
     /// the file's turn. Once some are taken, their count is the outcome, whatever comes next.
     func write(
         _ bytes: UnsafeRawBufferPointer, to node: OpenInode, at offset: UInt64, _ now: Timestamp,
-        _ patience: Patience
+        _ deadline: Deadline
     ) throws(FileError) -> Int {
         var waits: [(SetID, WriteJob)] = []
         defer { enqueue(waits, session: node.session) }
@@ -31,20 +31,20 @@ extension DataPath {
                 if !budget.hasRoom(node.inode) {
                     enqueue(waits, session: node.session)
                     waits = []
-                    flushList.poke()
-                    try budget.waitForRoom(node.inode, patience)
+                    flushList.wake()
+                    try budget.waitForRoom(node.inode, deadline)
                 }
                 let part = UnsafeRawBufferPointer(
                     rebasing: bytes[span.offset..<span.offset + span.range.count])
                 if span.isWhole,
-                    let job = try sendWhole(part, span.block, of: node, modified, patience)
+                    let job = try sendWhole(part, span.block, of: node, modified, deadline)
                 {
                     waits.append(job)
                     taken += part.count
                 } else {
                     let isDue = buffer(part, span, of: node, modified)
                     taken += part.count
-                    if isDue { waits += try seal(span.block, of: node, patience) }
+                    if isDue { waits += try seal(span.block, of: node, deadline) }
                 }
                 if waits.count >= 2 {
                     enqueue(waits, session: node.session)
@@ -80,10 +80,10 @@ extension DataPath {
     /// bytes of the block are on their way.
     private func sendWhole(
         _ bytes: UnsafeRawBufferPointer, _ block: FileBlock, of node: OpenInode,
-        _ modified: Timestamp, _ patience: Patience
+        _ modified: Timestamp, _ deadline: Deadline
     ) throws(FileError) -> (SetID, WriteJob)? {
         while true {
-            let place = try allocate(block.chunk, of: node, patience)
+            let place = try allocate(block.chunk, of: node, deadline)
             let claim = node.change { state -> Claim in
                 guard state.map.place(of: block.chunk) == .at(place) else { return .moved }
                 let now = BootClock.now()
@@ -121,12 +121,12 @@ extension DataPath {
 
     /// Makes extents of the dirty bytes of a block; none where it has none or they must wait.
     private func seal(
-        _ block: FileBlock, of node: OpenInode, _ patience: Patience
+        _ block: FileBlock, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> [(SetID, WriteJob)] {
         while true {
             let place: LayoutChunk
             do throws(FileError) {
-                place = try allocate(block.chunk, of: node, patience)
+                place = try allocate(block.chunk, of: node, deadline)
             } catch {
                 if error == .interrupted || error == .timedOut { throw error }
                 // The masters' disks are full. Nobody could report the loss of a closed file.
@@ -190,19 +190,19 @@ extension DataPath {
         var rest = jobs[...]
         while let (set, _) = rest.first {
             let same = rest.prefix { $0.0 == set }
-            lanes.add(same.map { $0.1 }, to: set, session: session)
+            queues.add(same.map { $0.1 }, to: set, session: session)
             rest = rest.dropFirst(same.count)
         }
     }
 
     /// Makes extents of blocks and sends them, front to back, so that they travel together.
     func send(
-        _ blocks: [FileBlock], of node: OpenInode, _ patience: Patience
+        _ blocks: [FileBlock], of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) {
         var waits: [(SetID, WriteJob)] = []
         defer { enqueue(waits, session: node.session) }
         for block in blocks.sorted() {
-            waits += try seal(block, of: node, patience)
+            waits += try seal(block, of: node, deadline)
             if waits.count >= WriteRequest.extents {
                 enqueue(waits, session: node.session)
                 waits = []
@@ -216,7 +216,7 @@ extension DataPath {
 }
 
 /// What a sync is to make safe: fsync all, fdatasync no times.
-enum Synced { case all, data }
+enum SyncScope { case all, data }
 
 // Flushing.
 extension DataPath {
@@ -232,11 +232,11 @@ extension DataPath {
     /// size and mtime are chosen; or it is lost, and noted as an error of the file (K6). `sync`:
     /// what the masters would find should this client die may follow by itself within a second.
     func settle(
-        _ node: OpenInode, for sync: Synced? = nil, _ patience: Patience
+        _ node: OpenInode, for sync: SyncScope? = nil, _ deadline: Deadline
     ) throws(FileError) {
         while true {
             do throws(FileError) {
-                try revive(node, patience)
+                try reopenIfExpired(node, deadline)
             } catch {
                 // The file is gone: what was written to it is noted as lost.
                 if error == .stale { return }
@@ -244,39 +244,39 @@ extension DataPath {
             }
             let (last, blocks) = node.change { $0.demandAll() }
             let hasArrived = try node.session.extends.expecting { () throws(FileError) in
-                try send(blocks, of: node, patience)
-                return try arrive(node, through: last, patience)
+                try send(blocks, of: node, deadline)
+                return try arrive(node, through: last, deadline)
             }
             guard hasArrived else { continue }
-            if let sync, try isFound(sync, of: node, patience) { return }
-            if try extend(node, patience) { return }
+            if let sync, try isRecoverable(sync, of: node, deadline) { return }
+            if try extend(node, deadline) { return }
         }
     }
 
     /// The same of several files by ascending inode, whose content travels at the same time, and of
     /// which the masters are told together.
-    func settle(_ nodes: [OpenInode], _ patience: Patience) throws(FileError) {
+    func settle(_ nodes: [OpenInode], _ deadline: Deadline) throws(FileError) {
         var sent: [(node: OpenInode, last: UInt64)] = []
         for node in nodes {
             let (last, blocks) = node.change { $0.demandAll() }
-            try send(blocks, of: node, patience)
+            try send(blocks, of: node, deadline)
             sent.append((node, last))
         }
         var arrived: [OpenInode] = []
-        for (node, last) in sent where try arrive(node, through: last, patience) {
+        for (node, last) in sent where try arrive(node, through: last, deadline) {
             arrived.append(node)
         }
-        try extendTogether(arrived, patience)
+        try extendTogether(arrived, deadline)
         // Those that were changed meanwhile, or that something is wrong with.
-        for node in nodes { try settle(node, patience) }
+        for node in nodes { try settle(node, deadline) }
     }
 
     /// Waits until the writes up to a number are answered; false if some must be done again.
     private func arrive(
-        _ node: OpenInode, through last: UInt64, _ patience: Patience
+        _ node: OpenInode, through last: UInt64, _ deadline: Deadline
     ) throws(FileError) -> Bool {
         while true {
-            let step = try node.state.wait(patience) { state -> Step? in
+            let step = try node.state.wait(deadline) { state -> Step? in
                 if state.session.isDead { return .ended }
                 let ready = state.buffer.takeReady()
                 if !ready.isEmpty { return .send(ready) }
@@ -284,9 +284,9 @@ extension DataPath {
                 return state.buffer.isPending(through: last) ? nil : .arrived
             }
             switch step {
-            case .send(let blocks): try send(blocks, of: node, patience)
+            case .send(let blocks): try send(blocks, of: node, deadline)
             case .restore:
-                try restore(node, patience)
+                try restore(node, deadline)
                 return false
             case .ended: return false
             case .arrived: return true
@@ -297,9 +297,9 @@ extension DataPath {
     /// Has size and mtime chosen for what is acknowledged; false if it must be written again.
     /// `least`: the file is to be so long, with zeros at its end.
     func extend(
-        _ node: OpenInode, to least: UInt64 = 0, _ patience: Patience
+        _ node: OpenInode, to least: UInt64 = 0, _ deadline: Deadline
     ) throws(FileError) -> Bool {
-        try node.beginExtend(patience)
+        try node.beginExtend(deadline)
         defer { node.endExtend() }
         let now = least > 0 ? metadata.writeTime() : .zero
         let next = node.state.withLock { $0.nextEnd(of: node.inode, atLeast: least, now) }
@@ -307,12 +307,13 @@ extension DataPath {
         let session = node.session
         let outcome: FileEndOutcome
         do throws(FileError) {
-            if let here = try extendHere(end, isSynced: settlement.isSynced && least == 0, patience)
+            if let here = try extendLocally(
+                end, isSynced: settlement.isSynced && least == 0, deadline)
             {
                 outcome = here
             } else {
-                outcome = try session.extends.tell(end, patience) { files throws(FileError) in
-                    try extend(files, session, patience)
+                outcome = try session.extends.submit(end, deadline) { files throws(FileError) in
+                    try extend(files, session, deadline)
                 }
             }
         } catch {
@@ -335,57 +336,57 @@ extension DataPath {
                 state.adopt(attributes, layout, first: 0, count: 0)
                 state.buffer.overtake()
             }
-            try restoreWhenLanded(node, patience)
+            try restoreWhenAnswered(node, deadline)
             return false
         }
     }
 
     /// Tells the masters where files end that others can see, as far as their data arrived.
-    func extendTogether(_ nodes: [OpenInode], _ patience: Patience) throws(FileError) {
+    func extendTogether(_ nodes: [OpenInode], _ deadline: Deadline) throws(FileError) {
         guard nodes.count > 1, let session = metadata.liveSession else { return }
-        var rest = nodes.filter { $0.session === session && !local.serves($0.inode) }[...]
+        var rest = nodes.filter { $0.session === session && !delegations.serves($0.inode) }[...]
         while !rest.isEmpty {
-            try extend(batch: rest.prefix(Limits.extendedFiles), session, patience)
+            try extend(batch: rest.prefix(Limits.extendedFiles), session, deadline)
             rest = rest.dropFirst(Limits.extendedFiles)
         }
     }
 
     private func extend(
-        batch arrived: ArraySlice<OpenInode>, _ session: ClientSession, _ patience: Patience
+        batch arrived: ArraySlice<OpenInode>, _ session: ClientSession, _ deadline: Deadline
     ) throws(FileError) {
-        var told: [(node: OpenInode, settlement: Settlement, end: FileEnd)] = []
-        defer { for file in told { file.node.endExtend() } }
+        var pending: [(node: OpenInode, settlement: Settlement, end: FileEnd)] = []
+        defer { for file in pending { file.node.endExtend() } }
         for node in arrived {
-            try node.beginExtend(patience)
+            try node.beginExtend(deadline)
             if let (settlement, end) = node.state.withLock({ $0.nextEnd(of: node.inode) }) {
-                told.append((node, settlement, end))
+                pending.append((node, settlement, end))
             } else {
                 node.endExtend()
             }
         }
-        guard !told.isEmpty, !session.isDead else { return }
+        guard !pending.isEmpty, !session.isDead else { return }
         let outcomes: [FileEndOutcome]
         do throws(FileError) {
-            outcomes = try extend(told.map(\.end), session, patience)
+            outcomes = try extend(pending.map(\.end), session, deadline)
         } catch {
             if error == .interrupted || error == .timedOut { throw error }
             // Each file is told of by itself, in the next session if this one is over.
             return
         }
-        for (file, outcome) in zip(told, outcomes) {
+        for (file, outcome) in zip(pending, outcomes) {
             guard case .done(let attributes) = outcome else { continue }
             file.node.change { $0.settle(file.settlement, file.end, attributes) }
         }
     }
 
     /// The same where nobody else can see the file; nil: others can.
-    private func extendHere(
-        _ end: FileEnd, isSynced: Bool, _ patience: Patience
+    private func extendLocally(
+        _ end: FileEnd, isSynced: Bool, _ deadline: Deadline
     ) throws(FileError) -> FileEndOutcome? {
-        guard local.serves(end.inode) else { return nil }
+        guard delegations.serves(end.inode) else { return nil }
         let numbers = routes.numbers { $0.toAnnounce }
         let change = Change.extend([end], numbers: numbers)
-        let outcome = try local.make(change, patience, isRecoverable: isSynced)
+        let outcome = try delegations.make(change, deadline, isRecoverable: isSynced)
         guard case .extended(let outcomes)? = outcome else { return nil }
         routes.numbers { $0.announced(numbers) }
         return outcomes.first
@@ -394,8 +395,8 @@ extension DataPath {
     /// Tells the masters, while the data of a sync is on its way, that a file which nobody else can
     /// see may be newer or longer than they know. Returns how many changes they know when they know
     /// that; nil: they have to be told of size and time after it.
-    func tellAhead(
-        _ node: OpenInode, _ what: Synced, _ patience: Patience
+    func announceSync(
+        _ node: OpenInode, _ what: SyncScope, _ deadline: Deadline
     ) throws(FileError) -> UInt64? {
         let isLonger = node.state.withLock { state -> Bool? in
             guard !state.buffer.isStranded, state.buffer.modified != nil, state.hasPlainEnd else {
@@ -403,34 +404,34 @@ extension DataPath {
             }
             return state.size > state.attributes.size
         }
-        guard let isLonger, local.serves(node.inode) else { return nil }
+        guard let isLonger, delegations.serves(node.inode) else { return nil }
         if isLonger || what == .all {
-            guard try local.openEnd(of: node.inode, isLonger: isLonger, patience) else {
+            guard try delegations.openEnd(of: node.inode, isLonger: isLonger, deadline) else {
                 return nil
             }
         }
-        return local.hurry()
+        return delegations.hurry()
     }
     /// Whether the masters know what has arrived, or find it should this client die.
-    private func isFound(
-        _ what: Synced, of node: OpenInode, _ patience: Patience
+    private func isRecoverable(
+        _ what: SyncScope, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> Bool {
         let (isSizeKnown, hasPlainEnd) = node.state.withLock { ($0.isSizeKnown, $0.hasPlainEnd) }
         if isSizeKnown, what == .data { return true }
         guard hasPlainEnd else { return false }
         // What is being told says nothing of it, and closes the end.
-        try node.beginExtend(patience)
+        try node.beginExtend(deadline)
         defer { node.endExtend() }
-        return local.isEndOpen(of: node.inode, isLonger: !isSizeKnown)
+        return delegations.isEndOpen(of: node.inode, isLonger: !isSizeKnown)
     }
 
     private func extend(
-        _ files: [FileEnd], _ session: ClientSession, _ patience: Patience
+        _ files: [FileEnd], _ session: ClientSession, _ deadline: Deadline
     ) throws(FileError) -> [FileEndOutcome] {
         // What is settled was acknowledged, so its numbers are among these.
         let numbers = routes.numbers { $0.toAnnounce }
         let change = Change.extend(files, numbers: numbers)
-        let reply = try metadata.change(change, session: session, patience)
+        let reply = try metadata.change(change, session: session, deadline)
         guard case .extended(let outcomes) = reply, outcomes.count == files.count else {
             throw .io
         }
@@ -440,31 +441,31 @@ extension DataPath {
 
     /// The file was truncated by somebody else: learns its state and makes dirty again what was
     /// refused or could be lost.
-    func restore(_ node: OpenInode, _ patience: Patience) throws(FileError) {
+    func restore(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
         // An Extend under way settles what it names before anything is written again.
-        try node.beginExtend(patience)
+        try node.beginExtend(deadline)
         defer { node.endExtend() }
         guard node.state.withLock({ $0.buffer.isStranded }) else { return }
         let before = node.state.withLock { $0.map.truncation }
         do throws(FileError) {
-            try look(at: [node], patience)
+            try refresh([node], deadline)
         } catch {
             guard error == .stale else { throw error }
             return node.abandonMissing()
         }
         if node.state.withLock({ $0.map.truncation }) == before {
             // The chunk server heard of it first.
-            try patience.pause(Limits.retryFirst * 5)
+            try deadline.pause(Limits.retryFirst * 5)
         }
-        try restoreWhenLanded(node, patience)
+        try restoreWhenAnswered(node, deadline)
     }
 
     /// Called with `isExtending` set.
-    private func restoreWhenLanded(
-        _ node: OpenInode, _ patience: Patience
+    private func restoreWhenAnswered(
+        _ node: OpenInode, _ deadline: Deadline
     ) throws(FileError) {
         // Nothing is sealed while the buffer is stranded, so this ends.
-        try node.state.wait(patience) { $0.buffer.hasOpenFlights ? nil : () }
+        try node.state.wait(deadline) { $0.buffer.hasOpenFlights ? nil : () }
         node.change { state in
             state.buffer.restore(now: BootClock.now()) { try? BlockCodec.decode($0) }
         }

@@ -17,7 +17,7 @@ extension DataPath {
     /// The same for files that other clients can read; their caches add to the delay.
     private static let sharedAge = Interval.milliseconds(250)
     /// The same while memory is short.
-    private static let tightAge = Interval.milliseconds(100)
+    private static let pressureAge = Interval.milliseconds(100)
     private static let turn = Interval.milliseconds(100)
     /// How long one file may hold up the others here.
     private static let perFile = Interval.seconds(2)
@@ -29,13 +29,13 @@ extension DataPath {
             var oldest = BootClock.now()
             var due: [OpenInode] = []
             for node in nodes {
-                attempt { (patience) throws(FileError) in
-                    if try writeOut(node, patience) { due.append(node) }
+                attempt { (deadline) throws(FileError) in
+                    if try writeOut(node, deadline) { due.append(node) }
                 }
             }
-            attempt { (patience) throws(FileError) in try extendTogether(due, patience) }
+            attempt { (deadline) throws(FileError) in try extendTogether(due, deadline) }
             for node in due {
-                attempt { (patience) throws(FileError) in _ = try extend(node, patience) }
+                attempt { (deadline) throws(FileError) in _ = try extend(node, deadline) }
             }
             for node in nodes {
                 let since = node.state.withLock {
@@ -51,9 +51,9 @@ extension DataPath {
         }
     }
 
-    private func attempt(_ body: (Patience) throws(FileError) -> Void) {
+    private func attempt(_ body: (Deadline) throws(FileError) -> Void) {
         do throws(FileError) {
-            try body(Patience(Self.perFile))
+            try body(Deadline(Self.perFile))
         } catch {
             // The data stays buffered for the next turn, or for a flush.
             Self.log.debug("write-back is delayed: \(error)")
@@ -61,13 +61,14 @@ extension DataPath {
     }
 
     /// Sends the file's old dirty blocks. Returns whether acknowledged data is due to be settled.
-    private func writeOut(_ node: OpenInode, _ patience: Patience) throws(FileError) -> Bool {
-        try revive(node, patience)
-        let (isTight, settleBytes) = (budget.isTight, budget.settleBytes)
+    private func writeOut(_ node: OpenInode, _ deadline: Deadline) throws(FileError) -> Bool {
+        try reopenIfExpired(node, deadline)
+        let (isUnderPressure, settleBytes) = (budget.isUnderPressure, budget.settleBytes)
         let now = BootClock.now()
         let (blocks, isStranded, isDue) = node.change { state in
             // The leader counts no opens of a file in a delegated directory.
-            var age = isTight ? Self.tightAge : state.opens > 0 ? Self.sharedAge : Self.age
+            var age =
+                isUnderPressure ? Self.pressureAge : state.opens > 0 ? Self.sharedAge : Self.age
             if state.isEmptied, state.writers == 0 { age = .zero }
             let old = now + age * -1
             let blocks = state.buffer.takeReady() + state.buffer.demand(dirtySince: old)
@@ -75,29 +76,29 @@ extension DataPath {
             let canRestore = state.buffer.isStranded && !state.buffer.hasOpenFlights
             return (blocks, canRestore, isOld || state.buffer.unsettledBytes >= settleBytes)
         }
-        try send(blocks, of: node, patience)
-        if isStranded { try restore(node, patience) }
+        try send(blocks, of: node, deadline)
+        if isStranded { try restore(node, deadline) }
         return isDue
     }
 
     /// Settles all closed files before a change destroys content of `victim` (K19). Their sizes
     /// then precede the change in the journal.
-    func settleClosedFiles(before victim: InodeID?, _ patience: Patience) throws(FileError) {
-        guard local.isOn else { return }
+    func settleClosedFiles(before victim: InodeID?, _ deadline: Deadline) throws(FileError) {
+        guard delegations.isEnabled else { return }
         if flushList.hasDeferred {
             let closed = flushList.nodes.filter { node in
                 node.inode != victim && node.state.withLock { $0.buffer.isDeferred }
             }
-            try settle(closed, patience)
+            try settle(closed, deadline)
         }
         // The journal of a dead session is reported as lost before the change can proceed.
-        if local.session == nil { try local.confirm(patience) }
+        if delegations.session == nil { try delegations.confirm(deadline) }
         try losses.checkRemoval()
     }
 }
 
 /// The threads of a client, from `connect` to `close`.
-final class ClientThreads: Sendable {
+final class BackgroundThreads: Sendable {
     private struct State {
         var threads: [NamedThread] = []
         var isClosed = false

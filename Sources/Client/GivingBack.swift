@@ -15,40 +15,40 @@ extension FileSystem {
 
     /// Waits until others want some, or they are not used any more, and gives them back.
     func giveBack() {
-        local.waitForLeaving(atMost: Self.turn)
-        local.dismiss(unusedFor: Self.idle)
-        let leaving = local.leaving
-        guard !leaving.isEmpty, let session = local.session else { return }
-        let patience = Patience(Limits.commandDeadline)
+        delegations.waitForLeaving(atMost: Self.turn)
+        delegations.dismiss(unusedFor: Self.idle)
+        let leaving = delegations.leaving
+        guard !leaving.isEmpty, let session = delegations.session else { return }
+        let deadline = Deadline(Limits.commandDeadline)
         do throws(FileError) {
             let directories = leaving.map(\.directory)
             let gone = Set(directories)
             let files = data.flushList.nodes.filter { node in
-                local.home(of: node.inode).map(gone.contains) ?? false
+                delegations.home(of: node.inode).map(gone.contains) ?? false
             }
-            try data.settle(files, patience)
-            for inode in leaving.flatMap(\.files) { try tellOpen(inode, patience) }
+            try data.settle(files, deadline)
+            for inode in leaving.flatMap(\.files) { try registerOpen(inode, deadline) }
             _ = try metadata.change(
-                .unlock(directories.map(FileLock.names)), session: session, patience)
-            local.gave(directories)
+                .unlock(directories.map(FileLock.names)), session: session, deadline)
+            delegations.didReturn(directories)
         } catch {
             DataPath.log.debug("directories are not given back yet: \(error)")
-            _ = try? Patience(Limits.requestTimeout).pause(Limits.retryFirst * 5)
+            _ = try? Deadline(Limits.requestTimeout).pause(Limits.retryFirst * 5)
         }
     }
 
     /// The masters know from now on that the file is open here (K13).
-    func tellOpen(_ inode: InodeID, _ patience: Patience) throws(FileError) {
-        while local.isOpen(inode) {
-            guard let node = table.node(inode), let session = local.session else {
+    func registerOpen(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
+        while delegations.isOpen(inode) {
+            guard let node = table.node(inode), let session = delegations.session else {
                 // Somebody is opening or closing it.
-                try patience.pause(.milliseconds(1))
+                try deadline.pause(.milliseconds(1))
                 continue
             }
             let isWritable = node.state.withLock { $0.isWritable }
-            _ = try metadata.open(inode, forWriting: isWritable, session: session, patience)
+            _ = try metadata.open(inode, forWriting: isWritable, session: session, deadline)
             node.state.withLock { $0.opens += 1 }
-            local.handOver(inode)
+            delegations.handOver(inode)
         }
     }
 }

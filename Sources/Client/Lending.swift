@@ -14,13 +14,14 @@ import Platform
 import Synchronization
 
 /// What a file was when something of it was read; nil while it may be changed from here.
-private struct LoanMark: Equatable {
+private struct ContentVersion: Equatable {
     let tag: CacheTag
     let writes: UInt64
     let size: UInt64
 
     init?(_ state: OpenInode.State) {
-        guard state.writers == 0, !state.isWriting, !state.isTorn, state.buffer.isClean else {
+        guard state.writers == 0, !state.isWriting, !state.isInconsistent, state.buffer.isClean
+        else {
             return nil
         }
         (tag, writes, size) = (state.tag, state.buffer.tick, state.size)
@@ -30,7 +31,7 @@ private struct LoanMark: Equatable {
 extension FileSystem {
     private static let lenders = 32
     /// For the content of one loan.
-    private static let patience = Interval.seconds(1)
+    private static let timeout = Interval.seconds(1)
 
     /// A kernel has just had a part of the file, and keeps it. `give` is called with the offset and
     /// the bytes of what it is to have too, if there is anything.
@@ -38,7 +39,9 @@ extension FileSystem {
         of file: OpenFile, around offset: UInt64, count: Int,
         _ give: (UInt64, UnsafeRawBufferPointer) -> Void
     ) {
-        guard count > 0, count < Limits.block, file.habit.withLock({ $0.isRandom }) else { return }
+        guard count > 0, count < Limits.block, file.readAhead.withLock({ $0.isRandom }) else {
+            return
+        }
         let isFree = lenders.withLock { lenders in
             guard lenders < Self.lenders else { return false }
             lenders += 1
@@ -47,8 +50,8 @@ extension FileSystem {
         guard isFree else { return }
         defer { lenders.withLock { $0 -= 1 } }
         let node = file.node
-        let plan = node.state.withLock { state -> (LoanMark, Range<UInt64>)? in
-            guard let mark = LoanMark(state), mark.size > offset,
+        let plan = node.state.withLock { state -> (ContentVersion, Range<UInt64>)? in
+            guard let mark = ContentVersion(state), mark.size > offset,
                 !state.planned.contains(where: { $0.contains(offset) })
             else { return nil }
             let range = state.scatter.surroundings(of: offset, size: mark.size)
@@ -67,15 +70,17 @@ extension FileSystem {
         let spans = FileBlock.spans(at: range.lowerBound, count: range.count)
         data.fetch(spans.map(\.block), of: node)
         do throws(FileError) {
-            let patience = Patience(Self.patience)
-            try data.read(spans, of: node, into: buffer, keepsWhole: false, patience)
+            let deadline = Deadline(Self.timeout)
+            try data.read(spans, of: node, into: buffer, keepsWhole: false, deadline)
         } catch {
             // The kernel asks for what it needs.
             return
         }
         let isSame = node.state.withLock { state in
             // Where the cell has nothing, the masters may know of a truncation.
-            guard LoanMark(state) == mark, state.missedAt < state.provenAt else { return false }
+            guard ContentVersion(state) == mark, state.missedAt < state.provenAt else {
+                return false
+            }
             state.loans += 1
             state.isKept = true
             return true

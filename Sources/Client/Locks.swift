@@ -19,9 +19,9 @@ import Platform
 import Wire
 
 /// What one client has to give back.
-final class LockKeeper: Sendable {
+final class FileLocks: Sendable {
     /// An owner has a lock, or may have one, that it asked for through this open file.
-    private struct Grip {
+    private struct Hold {
         let file: ObjectIdentifier
         let node: OpenInode
         let session: ClientSession
@@ -31,31 +31,31 @@ final class LockKeeper: Sendable {
         var whole: FileLock { FileLock(inode: node.inode, flavour: flavour, owner: owner) }
         func isOf(_ lock: FileLock) -> Bool { flavour == lock.flavour && owner == lock.owner }
     }
-    private struct Right {
+    private struct AppendRight {
         let node: OpenInode
         let session: ClientSession
         var users = 0
         /// It is asked for, or given back.
-        var isMoving = true
+        var isInTransit = true
         /// Others want it, or nobody knows whether it was granted: no new use.
         var isLeaving = false
     }
     /// All that an owner has in a file is given back by the tender.
-    private struct Debt {
-        let grip: Grip
-        var isMoving = false
+    private struct PendingUnlock {
+        let hold: Hold
+        var isInTransit = false
     }
     private struct State {
-        var grips: [InodeID: [Grip]] = [:]
+        var holds: [InodeID: [Hold]] = [:]
         /// What files were when their pages in the kernel were last dropped.
         var tags: [InodeID: CacheTag] = [:]
-        var debts: [Debt] = []
-        var rights: [InodeID: Right] = [:]
-        var tender: NamedThread?
+        var pendingUnlocks: [PendingUnlock] = []
+        var rights: [InodeID: AppendRight] = [:]
+        var recallThread: NamedThread?
         var isClosed = false
     }
     /// One try to give back takes no longer; the tender goes on with others, and tries again.
-    private static let returnTime = Interval.seconds(5)
+    private static let releaseTimeout = Interval.seconds(5)
     /// An open file's flock goes with its last close, of which the kernel tells a little later.
     private static let lateRelease = Interval.milliseconds(50)
 
@@ -74,11 +74,11 @@ final class LockKeeper: Sendable {
     /// Ends the thread that gives back. The masters free what is left when the session is closed.
     func close() {
         ending.cancel()
-        let tender = state.update { state in
+        let recallThread = state.update { state in
             state.isClosed = true
-            return state.tender
+            return state.recallThread
         }
-        tender?.join()
+        recallThread?.join()
     }
 
     // MARK: Asking
@@ -88,27 +88,27 @@ final class LockKeeper: Sendable {
     /// has it), noLocks, stale, io, interrupted, timedOut.
     private func acquire(
         _ wish: FileLock, waits: Bool, for node: OpenInode, _ session: ClientSession,
-        _ patience: () -> Patience
+        _ deadline: () -> Deadline
     ) throws(FileError) -> Bool {
         // The leader answers when it is this owner's turn, and now and then for nothing.
         func isHeld(for interval: Interval) throws(FileError) -> Bool {
-            if let isHeld = try data.local.isHeld(wish, for: interval, patience()) {
+            if let isHeld = try data.delegations.isHeld(wish, for: interval, deadline()) {
                 return isHeld
             }
             let query = MetadataQuery.awaitLock(wish, atMost: interval)
-            guard case .held = try metadata.outcome(of: query, session: session, patience())
+            guard case .held = try metadata.outcome(of: query, session: session, deadline())
             else { return false }
             return true
         }
         var mayBeLate = wish.flavour == .flock
         while true {
             let change = Change.lock(wish, waits: waits)
-            var outcome = try data.local.make(change, patience())
-            let isHere = outcome != nil
-            if !isHere { outcome = try metadata.change(change, session: session, patience()) }
+            var outcome = try data.delegations.make(change, deadline())
+            let isLocal = outcome != nil
+            if !isLocal { outcome = try metadata.change(change, session: session, deadline()) }
             switch outcome {
             case .opened(let attributes, let layout):
-                if isHere { return false }
+                if isLocal { return false }
                 data.routes.learn(layout.sets)
                 node.state.update { $0.adopt(attributes, layout, first: 0, count: 0) }
                 return true
@@ -124,15 +124,15 @@ final class LockKeeper: Sendable {
         }
     }
 
-    private func giveBack(
-        _ ranges: [FileLock], _ node: OpenInode, _ session: ClientSession, _ patience: Patience
+    private func release(
+        _ ranges: [FileLock], _ node: OpenInode, _ session: ClientSession, _ deadline: Deadline
     ) throws(FileError) {
         guard !session.isDead else { return }
         // What is written to a file that is here is settled before others have it.
-        if try data.local.make(.unlock(ranges), patience) != nil { return }
+        if try data.delegations.make(.unlock(ranges), deadline) != nil { return }
         // The file may have been closed and opened again since.
-        try data.settle(table.node(node.inode) ?? node, patience)
-        _ = try metadata.change(.unlock(ranges), session: session, patience)
+        try data.settle(table.node(node.inode) ?? node, deadline)
+        _ = try metadata.change(.unlock(ranges), session: session, deadline)
     }
 
     // MARK: Locks of users
@@ -141,8 +141,8 @@ final class LockKeeper: Sendable {
     /// through it any more as if it had them.
     func hasLost(_ file: OpenFile) -> Bool {
         state.withLock { state in
-            guard !state.grips.isEmpty, let grips = state.grips[file.inode] else { return false }
-            return grips.contains { $0.file == ObjectIdentifier(file) && $0.session.isDead }
+            guard !state.holds.isEmpty, let holds = state.holds[file.inode] else { return false }
+            return holds.contains { $0.file == ObjectIdentifier(file) && $0.session.isDead }
         }
     }
 
@@ -152,88 +152,90 @@ final class LockKeeper: Sendable {
         let session = node.session
         return state.withLock { state in
             state.rights[node.inode]?.session === session
-                || state.grips[node.inode]?.contains { $0.session === session } ?? false
+                || state.holds[node.inode]?.contains { $0.session === session } ?? false
         }
     }
 
     /// Whether the owner of `lock` may hold a lock of that flavour on the file.
     func holds(_ lock: FileLock) -> Bool {
-        state.withLock { $0.grips[lock.inode]?.contains { $0.isOf(lock) } ?? false }
+        state.withLock { $0.holds[lock.inode]?.contains { $0.isOf(lock) } ?? false }
     }
 
     /// True: the kernel's pages of the file may be older than the lock.
     func lock(
-        _ wish: FileLock, through file: OpenFile, waits: Bool, _ patience: () -> Patience
+        _ wish: FileLock, through file: OpenFile, waits: Bool, _ deadline: () -> Deadline
     ) throws(FileError) -> Bool {
         if hasLost(file) { throw .io }
         let node = file.node
-        try data.revive(node, patience())
-        let grip = Grip(
+        try data.reopenIfExpired(node, deadline())
+        let hold = Hold(
             file: ObjectIdentifier(file), node: node, session: node.session,
             flavour: wish.flavour, owner: wish.owner)
         // A shared lock can replace an exclusive one, which lets other clients read the range.
-        if !wish.isExclusive, holds(wish), !data.local.serves(node.inode) {
-            try data.settle(node, patience())
+        if !wish.isExclusive, holds(wish), !data.delegations.serves(node.inode) {
+            try data.settle(node, deadline())
         }
-        let isNew = try state.wait(patience()) { state -> Bool? in
+        let isNew = try state.wait(deadline()) { state -> Bool? in
             // What is being given back must not take the new lock with it.
-            let isOwed = { (debt: Debt) in
-                debt.grip.node.inode == node.inode && debt.grip.isOf(wish)
+            let isPending = { (pending: PendingUnlock) in
+                pending.hold.node.inode == node.inode && pending.hold.isOf(wish)
             }
-            if state.debts.contains(where: { isOwed($0) && $0.isMoving }) { return nil }
-            state.debts.removeAll(where: isOwed)
-            return Self.add(grip, to: &state)
+            if state.pendingUnlocks.contains(where: { isPending($0) && $0.isInTransit }) {
+                return nil
+            }
+            state.pendingUnlocks.removeAll(where: isPending)
+            return Self.add(hold, to: &state)
         }
-        let isNews: Bool
+        let isRemote: Bool
         do throws(FileError) {
-            isNews = try acquire(wish, waits: waits, for: node, grip.session, patience)
+            isRemote = try acquire(wish, waits: waits, for: node, hold.session, deadline)
         } catch {
             guard isNew else { throw error }
             state.withLock { state in
-                _ = Self.remove(node.inode, in: &state) { $0.file == grip.file && $0.isOf(wish) }
+                _ = Self.remove(node.inode, in: &state) { $0.file == hold.file && $0.isOf(wish) }
             }
             // Without an answer it may have been granted.
-            if error == .interrupted || error == .timedOut { owe(grip) }
+            if error == .interrupted || error == .timedOut { unlockLater(hold) }
             throw error
         }
         let tag = node.state.withLock { $0.tag }
         return state.withLock { state in
-            _ = Self.add(grip, to: &state)
-            guard isNews else { return false }
+            _ = Self.add(hold, to: &state)
+            guard isRemote else { return false }
             defer { state.tags[node.inode] = tag }
             return state.tags[node.inode] != tag
         }
     }
 
     /// A range that nobody has is no error.
-    func unlock(_ range: FileLock, _ patience: Patience) throws(FileError) {
+    func unlock(_ range: FileLock, _ deadline: Deadline) throws(FileError) {
         let isWhole = range.isWhole
-        let grip = state.withLock { state -> Grip? in
-            let grip = state.grips[range.inode]?.first { $0.isOf(range) }
-            guard isWhole else { return grip }
+        let hold = state.withLock { state -> Hold? in
+            let hold = state.holds[range.inode]?.first { $0.isOf(range) }
+            guard isWhole else { return hold }
             // What was lost stays lost until its file is closed.
             _ = Self.remove(range.inode, in: &state) { $0.isOf(range) && !$0.session.isDead }
-            return grip
+            return hold
         }
-        guard let grip else { return }
+        guard let hold else { return }
         do throws(FileError) {
-            try giveBack([range], grip.node, grip.session, patience)
+            try release([range], hold.node, hold.session, deadline)
         } catch {
-            if isWhole { owe(grip) }
+            if isWhole { unlockLater(hold) }
             throw error
         }
     }
 
     /// The first lock that is in the way of this one, and whether it is this client's.
     func obstacle(
-        to wish: FileLock, through file: OpenFile, _ patience: Patience
+        to wish: FileLock, through file: OpenFile, _ deadline: Deadline
     ) throws(FileError) -> (lock: FileLock, isOwn: Bool)? {
         let session = file.node.session
-        let here = try data.local.ask(about: wish.inode) { (part) throws(FileError) in
+        let local = try data.delegations.ask(about: wish.inode) { (part) throws(FileError) in
             part.obstacle(to: wish, of: session.id)
         }
-        if let here { return here.map { ($0.lock, true) } }
-        let outcome = try metadata.outcome(of: .obstacle(to: wish), session: session, patience)
+        if let local { return local.map { ($0.lock, true) } }
+        let outcome = try metadata.outcome(of: .obstacle(to: wish), session: session, deadline)
         guard case .held(let holder, let lock) = outcome else { return nil }
         return (lock, holder == session.id)
     }
@@ -251,37 +253,37 @@ final class LockKeeper: Sendable {
         drop(state.withLock { Self.remove(file.inode, in: &$0) { $0.file == id } })
     }
 
-    private func drop(_ grips: [Grip]) {
-        let living = grips.filter { !$0.session.isDead }
+    private func drop(_ holds: [Hold]) {
+        let living = holds.filter { !$0.session.isDead }
         guard let first = living.first else { return }
         do throws(FileError) {
-            let patience = Patience(Self.returnTime)
-            try giveBack(living.map(\.whole), first.node, first.session, patience)
+            let deadline = Deadline(Self.releaseTimeout)
+            try release(living.map(\.whole), first.node, first.session, deadline)
         } catch {
-            for grip in living { owe(grip) }
+            for hold in living { unlockLater(hold) }
         }
     }
-    private func owe(_ grip: Grip) {
-        state.update { $0.debts.append(Debt(grip: grip)) }
-        startTender()
+    private func unlockLater(_ hold: Hold) {
+        state.update { $0.pendingUnlocks.append(PendingUnlock(hold: hold)) }
+        startRecallThread()
     }
 
-    private static func add(_ grip: Grip, to state: inout State) -> Bool {
-        let known = state.grips[grip.node.inode] ?? []
+    private static func add(_ hold: Hold, to state: inout State) -> Bool {
+        let known = state.holds[hold.node.inode] ?? []
         let isNew = !known.contains {
-            $0.file == grip.file && $0.isOf(grip.whole) && $0.session === grip.session
+            $0.file == hold.file && $0.isOf(hold.whole) && $0.session === hold.session
         }
-        if isNew { state.grips[grip.node.inode] = known + [grip] }
+        if isNew { state.holds[hold.node.inode] = known + [hold] }
         return isNew
     }
     private static func remove(
-        _ inode: InodeID, in state: inout State, where isGone: (Grip) -> Bool
-    ) -> [Grip] {
-        guard let grips = state.grips[inode] else { return [] }
-        let left = grips.filter { !isGone($0) }
-        state.grips[inode] = left.isEmpty ? nil : left
+        _ inode: InodeID, in state: inout State, where isGone: (Hold) -> Bool
+    ) -> [Hold] {
+        guard let holds = state.holds[inode] else { return [] }
+        let left = holds.filter { !isGone($0) }
+        state.holds[inode] = left.isEmpty ? nil : left
         if left.isEmpty { state.tags[inode] = nil }
-        return grips.filter(isGone)
+        return holds.filter(isGone)
     }
 
     // MARK: The right to append
@@ -289,35 +291,35 @@ final class LockKeeper: Sendable {
     /// Nobody else writes at the end of the file until `endAppend`. The node has taken over what
     /// the file was when this client got the right. To be called in the node's turn.
     /// Errors: io, stale, interrupted, timedOut.
-    func beginAppend(_ node: OpenInode, _ patience: Patience) throws(FileError) {
+    func beginAppend(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
         let session = node.session
-        let isHeld = try state.wait(patience) { state -> Bool? in
+        let isHeld = try state.wait(deadline) { state -> Bool? in
             guard let right = state.rights[node.inode], right.session === session else {
-                state.rights[node.inode] = Right(node: node, session: session)
+                state.rights[node.inode] = AppendRight(node: node, session: session)
                 return false
             }
-            if right.isMoving || right.isLeaving { return nil }
+            if right.isInTransit || right.isLeaving { return nil }
             state.rights[node.inode]?.users += 1
             return true
         }
         if isHeld { return }
-        defer { startTender() }
+        defer { startRecallThread() }
         do throws(FileError) {
             let wish = FileLock(inode: node.inode, flavour: .append, owner: 0)
-            _ = try acquire(wish, waits: true, for: node, session) { patience }
+            _ = try acquire(wish, waits: true, for: node, session) { deadline }
         } catch {
             // Without an answer it may have been granted.
-            change(node.inode, session) { ($0.isMoving, $0.isLeaving) = (false, true) }
+            change(node.inode, session) { ($0.isInTransit, $0.isLeaving) = (false, true) }
             throw error
         }
-        change(node.inode, session) { ($0.isMoving, $0.users) = (false, 1) }
+        change(node.inode, session) { ($0.isInTransit, $0.users) = (false, 1) }
     }
 
     /// What was written is in the node's buffer.
     func endAppend(_ node: OpenInode) { change(node.inode, node.session) { $0.users -= 1 } }
 
     private func change(
-        _ inode: InodeID, _ session: ClientSession, _ body: (inout Right) -> Void
+        _ inode: InodeID, _ session: ClientSession, _ body: (inout AppendRight) -> Void
     ) {
         state.update { state in
             guard var right = state.rights[inode], right.session === session else { return }
@@ -328,48 +330,48 @@ final class LockKeeper: Sendable {
 
     // MARK: Giving back in the background
 
-    func startTender() {
+    func startRecallThread() {
         state.update { state in
-            guard state.tender == nil, !state.isClosed else { return }
-            state.tender = NamedThread("recall") { [self] in tend() }
+            guard state.recallThread == nil, !state.isClosed else { return }
+            state.recallThread = NamedThread("recall") { [self] in runRecalls() }
         }
     }
 
-    private func tend() {
+    private func runRecalls() {
         while !ending.isCancelled {
             let work = state.wait(atMost: Limits.commandDeadline) { state -> ClientSession?? in
-                if let session = Self.living(state) ?? data.local.watched { return session }
-                return state.debts.isEmpty && !state.isClosed ? nil : .some(nil)
+                if let session = Self.living(state) ?? data.delegations.watched { return session }
+                return state.pendingUnlocks.isEmpty && !state.isClosed ? nil : .some(nil)
             }
-            payDebts()
+            retryUnlocks()
             guard let session = work ?? nil else {
                 // What is left was tried just now.
                 _ = state.wait(atMost: Limits.retryLast) { $0.isClosed ? () : nil }
                 continue
             }
-            let patience = Patience(
-                deadline: BootClock.now() + Self.returnTime, cancellation: ending)
+            let deadline = Deadline(at: BootClock.now() + Self.releaseTimeout, cancellation: ending)
             let asked = BootClock.now()
             let reply = try? metadata.query(
-                .wanted(data.local.backlog, leader: data.local.leader), session: session, patience)
+                .wanted(data.delegations.backlog, leader: data.delegations.leader),
+                session: session, deadline)
             var wanted: [InodeID] = []
             if case .wanted(let inodes, let shared, let leader)? = reply {
                 wanted = inodes
                 // A new leader delays changes until the next poll shows that the client follows it.
-                if leader == data.local.leader || registerWriters(session) {
-                    data.local.heard(leader, shared, asked: asked, session)
+                if leader == data.delegations.leader || registerWriters(session) {
+                    data.delegations.applyRecalls(leader, shared, asked: asked, session)
                 }
             } else if case .flush(let inodes)? = reply {
                 flush(inodes, session)
             } else {
                 _ = state.wait(atMost: Limits.retryLast) { $0.isClosed ? () : nil }
             }
-            giveBackUnknown(data.local.recall(wanted.filter { !hasRight($0) }), session)
+            returnUnknown(data.delegations.recall(wanted.filter { !hasRight($0) }), session)
             let leaving = state.update { state -> [InodeID] in
                 for inode in wanted { state.rights[inode]?.isLeaving = true }
                 return state.rights.filter { $1.isLeaving || !table.isOpen($0) }.keys.sorted()
             }
-            for inode in leaving { giveUp(inode) }
+            for inode in leaving { releaseAppendRight(inode) }
         }
     }
 
@@ -382,7 +384,7 @@ final class LockKeeper: Sendable {
             for start in stride(from: 0, to: inodes.count, by: Limits.openFiles) {
                 let page = Array(inodes[start...].prefix(Limits.openFiles))
                 _ = try metadata.query(
-                    .writing(page), session: session, Patience(Limits.requestTimeout))
+                    .writing(page), session: session, Deadline(Limits.requestTimeout))
             }
             return true
         } catch {
@@ -393,26 +395,26 @@ final class LockKeeper: Sendable {
     /// Flushes files that another client is about to truncate or write (K20). The leader repeats
     /// its request for each file that is not confirmed.
     private func flush(_ inodes: [InodeID], _ session: ClientSession) {
-        let patience = Patience(deadline: BootClock.now() + Self.returnTime, cancellation: ending)
-        data.news.dropPages(
+        let deadline = Deadline(at: BootClock.now() + Self.releaseTimeout, cancellation: ending)
+        data.invalidations.dropPages(
             of: inodes.filter { table.node($0)?.state.withLock { $0.mappers > 0 } ?? false })
         let flushed = inodes.filter { inode in
-            table.node(inode).map { (try? data.settle($0, patience)) != nil } ?? true
+            table.node(inode).map { (try? data.settle($0, deadline)) != nil } ?? true
         }
         _ = try? metadata.query(
-            .flushed(flushed), session: session, Patience(Limits.requestTimeout))
+            .flushed(flushed), session: session, Deadline(Limits.requestTimeout))
     }
 
     private func hasRight(_ inode: InodeID) -> Bool {
         state.withLock { $0.rights[inode] != nil }
     }
     /// Directories whose rights came with an answer that was lost.
-    private func giveBackUnknown(_ directories: [InodeID], _ session: ClientSession) {
+    private func returnUnknown(_ directories: [InodeID], _ session: ClientSession) {
         guard !directories.isEmpty else { return }
-        let patience = Patience(deadline: BootClock.now() + Self.returnTime, cancellation: ending)
+        let deadline = Deadline(at: BootClock.now() + Self.releaseTimeout, cancellation: ending)
         // Without an answer they are wanted again.
         _ = try? metadata.change(
-            .unlock(directories.map(FileLock.names)), session: session, patience)
+            .unlock(directories.map(FileLock.names)), session: session, deadline)
     }
 
     /// What was held in a session that is over is known until the file is closed.
@@ -420,45 +422,43 @@ final class LockKeeper: Sendable {
         state.rights.values.first { !$0.session.isDead }?.session
     }
 
-    private func payDebts() {
-        for _ in state.withLock({ $0.debts }) {
-            let debt = state.update { state -> Debt? in
-                guard !state.debts.isEmpty else { return nil }
-                state.debts[0].isMoving = true
-                return state.debts[0]
+    private func retryUnlocks() {
+        for _ in state.withLock({ $0.pendingUnlocks }) {
+            let pending = state.update { state -> PendingUnlock? in
+                guard !state.pendingUnlocks.isEmpty else { return nil }
+                state.pendingUnlocks[0].isInTransit = true
+                return state.pendingUnlocks[0]
             }
-            guard let grip = debt?.grip else { return }
-            let patience = Patience(
-                deadline: BootClock.now() + Self.returnTime, cancellation: ending)
-            let isPaid = (try? giveBack([grip.whole], grip.node, grip.session, patience)) != nil
+            guard let hold = pending?.hold else { return }
+            let deadline = Deadline(at: BootClock.now() + Self.releaseTimeout, cancellation: ending)
+            let isReleased = (try? release([hold.whole], hold.node, hold.session, deadline)) != nil
             state.update { state in
-                state.debts.removeFirst()
-                if !isPaid { state.debts.append(Debt(grip: grip)) }
+                state.pendingUnlocks.removeFirst()
+                if !isReleased { state.pendingUnlocks.append(PendingUnlock(hold: hold)) }
             }
         }
     }
 
     /// Gives the right to append back when nobody here uses it.
-    private func giveUp(_ inode: InodeID) {
-        let right = state.wait(atMost: Limits.lockPark) { state -> Right?? in
-            guard var right = state.rights[inode], !right.isMoving else { return .some(nil) }
+    private func releaseAppendRight(_ inode: InodeID) {
+        let right = state.wait(atMost: Limits.lockPark) { state -> AppendRight?? in
+            guard var right = state.rights[inode], !right.isInTransit else { return .some(nil) }
             guard right.users == 0 || right.session.isDead else { return nil }
-            right.isMoving = true
+            right.isInTransit = true
             state.rights[inode] = right
             return right
         }
         guard let right = right ?? nil else { return }
         let range = FileLock(inode: inode, flavour: .append, owner: 0)
         do throws(FileError) {
-            let patience = Patience(
-                deadline: BootClock.now() + Self.returnTime, cancellation: ending)
-            try giveBack([range], right.node, right.session, patience)
+            let deadline = Deadline(at: BootClock.now() + Self.releaseTimeout, cancellation: ending)
+            try release([range], right.node, right.session, deadline)
             state.update { state in
                 if state.rights[inode]?.session === right.session { state.rights[inode] = nil }
             }
         } catch {
             // What was written is not safe yet, or no master answers: tried again soon.
-            change(inode, right.session) { ($0.isMoving, $0.isLeaving) = (false, true) }
+            change(inode, right.session) { ($0.isInTransit, $0.isLeaving) = (false, true) }
         }
     }
 }
@@ -470,21 +470,21 @@ extension FileSystem {
     package func lock(
         _ wish: FileLock, through file: OpenFile, waits: Bool, _ cancellation: Cancellation
     ) throws(FileError) -> Bool {
-        try locks.lock(wish, through: file, waits: waits) { patience(cancellation) }
+        try locks.lock(wish, through: file, waits: waits) { deadline(cancellation) }
     }
     /// Whether dirty mapped pages may exist that other clients must see once the owner of `lock`
     /// releases or downgrades it.
     package func mayHaveMappedWrites(under lock: FileLock) -> Bool {
-        mayBeMapped(lock.inode) && locks.holds(lock) && !local.serves(lock.inode)
+        mayBeMapped(lock.inode) && locks.holds(lock) && !delegations.serves(lock.inode)
     }
     /// Gives a range back.
     package func unlock(
         _ range: FileLock, _ cancellation: Cancellation
-    ) throws(FileError) { try locks.unlock(range, patience(cancellation)) }
+    ) throws(FileError) { try locks.unlock(range, deadline(cancellation)) }
     /// What is in the way of a lock, and whether it is a lock of this client.
     package func obstacle(
         to wish: FileLock, through file: OpenFile, _ cancellation: Cancellation
     ) throws(FileError) -> (lock: FileLock, isOwn: Bool)? {
-        try locks.obstacle(to: wish, through: file, patience(cancellation))
+        try locks.obstacle(to: wish, through: file, deadline(cancellation))
     }
 }

@@ -10,14 +10,14 @@ package import Wire
 
 /// The masters that a client tries.
 struct MasterDirectory {
-    private let told: [MasterTarget]
+    private let configured: [MasterTarget]
     private var targets: [MasterTarget]
     private var membership = Membership.none
     private var index = 0
 
-    init(_ told: [MasterTarget]) {
-        self.told = told
-        targets = told
+    init(_ configured: [MasterTarget]) {
+        self.configured = configured
+        targets = configured
     }
 
     /// The one believed to lead.
@@ -30,16 +30,16 @@ struct MasterDirectory {
     }
 
     /// A master says who they are.
-    mutating func learn(_ news: Membership) {
-        guard news.number >= membership.number, news != membership else { return }
-        membership = news
+    mutating func learn(_ reported: Membership) {
+        guard reported.number >= membership.number, reported != membership else { return }
+        membership = reported
         let current = candidate
-        let voters = news.voters.map { voter in
+        let voters = reported.voters.map { voter in
             // The way that it was told of is known to work from here.
-            told.first { $0.id == voter.id && $0.address.network == voter.address.network }
+            configured.first { $0.id == voter.id && $0.address.network == voter.address.network }
                 ?? MasterTarget(id: voter.id, address: voter.address)
         }
-        targets = voters + told.filter { !voters.contains($0) }
+        targets = voters + configured.filter { !voters.contains($0) }
         index = targets.firstIndex(of: current) ?? 0
     }
 }

@@ -55,7 +55,7 @@ final class MetadataClient: Sendable {
         /// Somebody opens a session.
         var isOpening = false
         /// How often the leader may have been another one.
-        var moves = 0
+        var leaderChanges = 0
         /// The leader's time, and when this machine asked for it and got it.
         var time = (leader: Timestamp.zero, asked: Instant.zero, came: Instant.zero)
     }
@@ -69,26 +69,26 @@ final class MetadataClient: Sendable {
         + "or no replica set accepts data (see `martlet health`)"
 
     private let label: String
-    private let door: any ServerDoor
+    private let connector: any ServerConnector
     private let state: Monitor<State>
     /// What has to come before a request.
-    let order = Mutex<Hook<(MetadataRequest.Body, Patience), Void>?>(nil)
+    let order = Mutex<Hook<(MetadataRequest.Body, Deadline), Void>?>(nil)
     let waits = WaitLog()
     /// This client has a key of its own.
-    let isGuest: Bool
+    let isRestricted: Bool
     private let key = Mutex<ClientKey?>(nil)
     /// What a guest's key opens, once the leader was found.
-    var ownKey: ClientKey? { isGuest ? key.withLock { $0 } : nil }
+    var ownKey: ClientKey? { isRestricted ? key.withLock { $0 } : nil }
 
-    init(masters: [MasterTarget], label: String, door: any ServerDoor) {
-        isGuest = door.isOfGuest
+    init(masters: [MasterTarget], label: String, connector: any ServerConnector) {
+        isRestricted = connector.isRestricted
         state = Monitor(State(masters: MasterDirectory(masters)))
         self.label = label
-        self.door = door
+        self.connector = connector
     }
 
     /// Changes whenever there may be a new leader.
-    var moves: Int { state.withLock { $0.moves } }
+    var leaderChanges: Int { state.withLock { $0.leaderChanges } }
 
     /// Why the last try to reach a master failed.
     var lastError: TransportError? { state.withLock { $0.lastError } }
@@ -111,13 +111,13 @@ final class MetadataClient: Sendable {
     }
 
     /// Finds the leader.
-    func reach(_ patience: Patience) throws(FileError) {
+    func reach(_ deadline: Deadline) throws(FileError) {
         state.withLock { $0.lastError = nil }
         while true {
-            let wait = Patience(patience.bounded(Self.reachTry))
+            let wait = Deadline(deadline.bounded(Self.reachTry))
             do throws(FileError) {
                 _ = try query(.statistics, wait)
-                if isGuest, case .keys(let keys) = try query(.keys, wait) {
+                if isRestricted, case .keys(let keys) = try query(.keys, wait) {
                     key.withLock { $0 = keys.first }
                 }
                 return
@@ -125,88 +125,88 @@ final class MetadataClient: Sendable {
                 // Another cell or key does not get better by waiting.
                 if error == .accessDenied { throw error }
                 if case .refused(let reason, _)? = lastError, reason.isFinal { throw error }
-                try patience.check()
+                try deadline.check()
             }
         }
     }
 
-    private func prepare(_ body: MetadataRequest.Body, _ patience: Patience) throws(FileError) {
-        try order.withLock { $0 }?.call((body, patience))
+    private func prepare(_ body: MetadataRequest.Body, _ deadline: Deadline) throws(FileError) {
+        try order.withLock { $0 }?.call((body, deadline))
     }
 
     /// Asks a question, in the live session if none is given; without one where the leader must not
     /// remember who asked.
     func query(
-        _ query: MetadataQuery, session: ClientSession? = nil, _ patience: Patience
+        _ query: MetadataQuery, session: ClientSession? = nil, _ deadline: Deadline
     ) throws(FileError) -> MetadataReply {
-        try prepare(.query(query), patience)
+        try prepare(.query(query), deadline)
         // What this client has for itself it may ask about.
         let asking = session ?? liveSession
         let request = MetadataRequest(session: asking?.id ?? SessionID.none, query: query)
-        let (reply, _) = try exchange(request, patience)
+        let (reply, _) = try exchange(request, deadline)
         guard case .outcome(.sessionDead) = reply else { return reply }
         asking?.die()
         // What needs no session hears this when its key was revoked.
-        throw session == nil && isGuest ? .accessDenied : .io
+        throw session == nil && isRestricted ? .accessDenied : .io
     }
     /// Asks a question that is answered as a change is.
     func outcome(
-        of query: MetadataQuery, session: ClientSession? = nil, _ patience: Patience
+        of query: MetadataQuery, session: ClientSession? = nil, _ deadline: Deadline
     ) throws(FileError) -> Outcome {
-        guard case .outcome(let outcome) = try self.query(query, session: session, patience)
+        guard case .outcome(let outcome) = try self.query(query, session: session, deadline)
         else { throw .io }
         return outcome
     }
 
     /// Opens a file at the leader. A writer waits until the other writers have flushed (K20).
-    func open(_ inode: InodeID, forWriting: Bool, session: ClientSession, _ patience: Patience)
+    func open(_ inode: InodeID, forWriting: Bool, session: ClientSession, _ deadline: Deadline)
         throws(FileError) -> (Attributes, Layout)
     {
         do throws(FileError) {
             let query: MetadataQuery = forWriting ? .openForWriting(inode) : .open(inode)
             guard
                 case .opened(let attributes, let layout) = try outcome(
-                    of: query, session: session, patience)
+                    of: query, session: session, deadline)
             else { throw .io }
             return (attributes, layout)
         } catch {
             // A leader of an older release does not track writers.
             guard forWriting, error == .notSupported else { throw error }
-            return try open(inode, forWriting: false, session: session, patience)
+            return try open(inode, forWriting: false, session: session, deadline)
         }
     }
 
-    /// Sends a question that nobody waits for, soon, if a leader is connected; `hear` gets its
+    /// Sends a question that nobody waits for, soon, if a leader is connected; `completion` gets its
     /// answer, nil if there is none.
     func post(
         _ query: MetadataQuery, session: ClientSession,
-        _ hear: @escaping @Sendable (MetadataReply?) -> Void = { _ in }
+        _ completion: @escaping @Sendable (MetadataReply?) -> Void = { _ in }
     ) {
         let connection = state.withLock { $0.connections[$0.masters.candidate] }
-        guard let connection else { return hear(nil) }
+        guard let connection else { return completion(nil) }
         let request = MetadataRequest(session: session.id, query: query)
         connection.start(
             request.frame(), timeout: Limits.requestTimeout, isUrgent: false,
             isLast: { _ in true },
-            receive: { hear(try? self.decode($0.get(), in: session.id)) })
+            receive: { completion(try? self.decode($0.get(), in: session.id)) })
     }
 
     /// Makes a change in `session`, or in the one that is alive.
     func change(
-        _ change: Change, session wanted: ClientSession? = nil, _ patience: Patience
+        _ change: Change, session wanted: ClientSession? = nil, _ deadline: Deadline
     ) throws(FileError) -> Outcome {
         while true {
             let session: ClientSession
-            if let wanted { session = wanted } else { session = try self.session(patience) }
+            if let wanted { session = wanted } else { session = try self.session(deadline) }
             if session.isDead { throw .io }
-            try prepare(.change(change), patience)
-            let number = try session.window.wait(patience) { $0.take() }
+            try prepare(.change(change), deadline)
+            let number = try session.window.wait(deadline) { $0.take() }
             defer { session.window.update { $0.finish(number) } }
             let request = MetadataRequest(
                 session: session.id, number: number,
                 firstIncomplete: session.window.withLock { $0.first }, change: change)
             let sent = BootClock.now()
-            let (reply, isRepeated) = try exchange(request, patience)
+            let (reply, isRepeated) = try exchange(request, deadline)
             guard case .outcome(let outcome) = reply else { throw .io }
             switch outcome {
             case .sessionDead:
@@ -221,8 +221,8 @@ final class MetadataClient: Sendable {
     }
 
     /// The session that is alive; opens one if there is none.
-    func session(_ patience: Patience) throws(FileError) -> ClientSession {
-        let known = try state.wait(patience) { state -> ClientSession?? in
+    func session(_ deadline: Deadline) throws(FileError) -> ClientSession {
+        let known = try state.wait(deadline) { state -> ClientSession?? in
             if let session = state.session, !session.isDead { return session }
             if state.isOpening { return nil }
             state.isOpening = true
@@ -236,7 +236,7 @@ final class MetadataClient: Sendable {
             session: .none, number: RequestNumber(rawValue: 1),
             firstIncomplete: RequestNumber(rawValue: 1), change: change)
         let asked = BootClock.now()
-        guard case .outcome(.session(let id, let time)) = try exchange(request, patience).reply
+        guard case .outcome(.session(let id, let time)) = try exchange(request, deadline).reply
         else { throw .io }
         let session = ClientSession(id: id)
         session.live(at: asked)
@@ -249,9 +249,9 @@ final class MetadataClient: Sendable {
     }
 
     /// Keeps the session alive; returns the unlinked files it is said to hold open.
-    func renew(_ session: ClientSession, _ patience: Patience) throws(FileError) -> [InodeID] {
+    func renew(_ session: ClientSession, _ deadline: Deadline) throws(FileError) -> [InodeID] {
         let asked = BootClock.now()
-        let reply = try change(.renewSession, session: session, patience)
+        let reply = try change(.renewSession, session: session, deadline)
         guard case .orphans(let inodes, let time) = reply else { return [] }
         state.withLock { $0.time = (time, asked, BootClock.now()) }
         session.extendLease(from: asked)
@@ -259,8 +259,8 @@ final class MetadataClient: Sendable {
     }
 
     /// Asks who the masters are, so that they are found when those known so far are gone (M17).
-    func refresh(_ patience: Patience) throws(FileError) {
-        guard case .masters(let view) = try query(.masters, patience) else { return }
+    func refresh(_ deadline: Deadline) throws(FileError) {
+        guard case .masters(let view) = try query(.masters, deadline) else { return }
         state.update { $0.masters.learn(view.membership) }
     }
 
@@ -275,10 +275,10 @@ extension MetadataClient {
     /// Sends a request until it has an answer from a leader. `isRepeated`: a try before the last
     /// may have been executed.
     private func exchange(
-        _ request: MetadataRequest, _ patience: Patience
+        _ request: MetadataRequest, _ deadline: Deadline
     ) throws(FileError) -> (reply: MetadataReply, isRepeated: Bool) {
         let frame = request.frame()
-        var search = RetryPolicy(deadline: patience.deadline)
+        var search = RetryPolicy(deadline: deadline.end)
         var overload = search
         var isRepeated = false
         let start = BootClock.now()
@@ -288,11 +288,11 @@ extension MetadataClient {
                 for: "master \(master.address.logText)", reason)
         }
         while true {
-            try patience.check()
+            try deadline.check()
             let master: MasterTarget
             let connection: any ServerConnection
             do throws(FileError) {
-                (master, connection) = try connect(patience, &search, logWait)
+                (master, connection) = try connect(deadline, &search, logWait)
             } catch {
                 // The sessions of a revoked key have expired.
                 guard error == .accessDenied, request.session != .none else { throw error }
@@ -304,8 +304,8 @@ extension MetadataClient {
             defer { SlowRequests.note(frame, to: master.address, since: since) }
             do throws(TransportError) {
                 let answer = try connection.call(
-                    frame, timeout: patience.bounded(Limits.requestTimeout),
-                    isCancelled: { patience.isCancelled })
+                    frame, timeout: deadline.bounded(Limits.requestTimeout),
+                    isCancelled: { deadline.isCancelled })
                 reply = try decode(answer, in: request.session)
             } catch {
                 if error == .cancelled { throw .interrupted }
@@ -313,21 +313,21 @@ extension MetadataClient {
                 if case .closed = error { connection.close() }
                 logWait(master, "\(error)")
                 fail(master, error)
-                try pause(&search, patience, atMost: Self.searchPause)
+                try pause(&search, deadline, atMost: Self.searchPause)
                 continue
             }
             switch reply {
             case .notLeader(let leader, let membership):
                 follow(leader, membership, from: master)
                 if leader == nil { logWait(master, "no leader is elected") }
-                try patience.pause(leader == nil ? Self.electionPause : Limits.retryFirst)
+                try deadline.pause(leader == nil ? Self.electionPause : Limits.retryFirst)
             // A new leader, or one who waits for others, can do it soon.
             case .outcome(.retry):
                 logWait(master, Self.retryReason)
-                try pause(&search, patience, atMost: Self.searchPause)
+                try pause(&search, deadline, atMost: Self.searchPause)
             case .outcome(.failed(.busy)):
                 logWait(master, "the leader is overloaded")
-                try pause(&overload, patience, atMost: Limits.retryLast)
+                try pause(&overload, deadline, atMost: Limits.retryLast)
             case .outcome(.failed(let error)): throw error
             default: return (reply, isRepeated)
             }
@@ -349,18 +349,18 @@ extension MetadataClient {
     }
 
     private func pause(
-        _ retry: inout RetryPolicy, _ patience: Patience, atMost bound: Interval
+        _ retry: inout RetryPolicy, _ deadline: Deadline, atMost bound: Interval
     ) throws(FileError) {
         guard let pause = retry.next(now: BootClock.now()) else { throw .timedOut }
-        try patience.pause(min(pause, bound))
+        try deadline.pause(min(pause, bound))
     }
 
     /// A connection to the master believed to lead.
     private func connect(
-        _ patience: Patience, _ search: inout RetryPolicy, _ logWait: (MasterTarget, String) -> Void
+        _ deadline: Deadline, _ search: inout RetryPolicy, _ logWait: (MasterTarget, String) -> Void
     ) throws(FileError) -> (MasterTarget, any ServerConnection) {
         while true {
-            let (master, open) = try state.wait(patience) {
+            let (master, open) = try state.wait(deadline) {
                 state -> (MasterTarget, (any ServerConnection)?)? in
                 let master = state.masters.candidate
                 if let connection = state.connections[master] {
@@ -374,9 +374,9 @@ extension MetadataClient {
             if let open { return (master, open) }
             defer { state.update { $0.isConnecting = false } }
             do throws(TransportError) {
-                let connection = try door.open(
+                let connection = try connector.open(
                     master.address, expects: { master.isMeant(by: $0) },
-                    isCancelled: { patience.isCancelled })
+                    isCancelled: { deadline.isCancelled })
                 state.update { $0.connections[master] = connection }
                 return (master, connection)
             } catch {
@@ -385,7 +385,7 @@ extension MetadataClient {
                 if error == .revokedKey { throw .accessDenied }
                 logWait(master, "\(error)")
             }
-            try pause(&search, patience, atMost: Self.searchPause)
+            try pause(&search, deadline, atMost: Self.searchPause)
         }
     }
 
@@ -393,7 +393,7 @@ extension MetadataClient {
     private func fail(_ master: MasterTarget, _ error: TransportError) {
         state.update { state in
             state.lastError = error
-            state.moves += 1
+            state.leaderChanges += 1
             if state.masters.candidate == master { state.masters.turn(to: nil) }
         }
     }
@@ -403,7 +403,7 @@ extension MetadataClient {
     ) {
         state.update { state in
             let isAsked = state.masters.candidate == master
-            state.moves += 1
+            state.leaderChanges += 1
             state.masters.learn(membership)
             if isAsked { state.masters.turn(to: leader) }
         }

@@ -97,7 +97,7 @@ final class OpenInode: Sendable {
         /// The time that somebody had set, and that a write has replaced.
         var future: Timestamp?
         /// Attributes and map came in different answers.
-        var isTorn = false
+        var isInconsistent = false
         /// How often somebody else changed the file, and when that was seen last.
         var changes = 0
         var changedAt = Instant.zero
@@ -124,11 +124,11 @@ final class OpenInode: Sendable {
         /// Errors of which some handle was told; a new one hears of the others (K6).
         var heard: UInt64 = 0
         /// Who tells the kernel.
-        let news: ChangeList
+        let news: InvalidationQueue
 
         init(
             _ attributes: Attributes, _ layout: Layout, _ session: ClientSession,
-            _ news: ChangeList
+            _ news: InvalidationQueue
         ) {
             self.session = session
             self.attributes = attributes
@@ -188,7 +188,7 @@ final class OpenInode: Sendable {
         budget = data.budget
         flusher = data.flushList
         losses = data.losses
-        state = Monitor(State(attributes, layout, session, data.news), rank: .inode)
+        state = Monitor(State(attributes, layout, session, data.invalidations), rank: .inode)
     }
 
     var session: ClientSession { state.withLock { $0.session } }
@@ -238,7 +238,7 @@ final class OpenInode: Sendable {
             return state.buffer.hasReady || state.buffer.isStranded
                 || state.buffer.unsettledBytes >= budget.settleBytes
         }
-        if wantsFlusher { flusher.poke() }
+        if wantsFlusher { flusher.wake() }
     }
 
     /// Its last name went: what nobody can read any more need not be written.
@@ -256,19 +256,19 @@ final class OpenInode: Sendable {
     }
 
     /// Takes the turn to write or truncate. Errors: interrupted, timedOut.
-    func takeTurn(_ patience: Patience) throws(FileError) {
-        try state.wait(patience) { state -> Void? in
+    func beginWrite(_ deadline: Deadline) throws(FileError) {
+        try state.wait(deadline) { state -> Void? in
             guard !state.isWriting, state.loans == 0 else { return nil }
             state.isWriting = true
             return ()
         }
     }
-    func endTurn() { state.update { $0.isWriting = false } }
+    func endWrite() { state.update { $0.isWriting = false } }
 
     /// Nobody else tells the masters where the file ends, until `endExtend`. Errors: interrupted,
     /// timedOut.
-    func beginExtend(_ patience: Patience) throws(FileError) {
-        try state.wait(patience) { state -> Void? in
+    func beginExtend(_ deadline: Deadline) throws(FileError) {
+        try state.wait(deadline) { state -> Void? in
             guard !state.isExtending else { return nil }
             state.isExtending = true
             return ()
@@ -284,8 +284,8 @@ package final class OpenFile: Sendable {
     let node: OpenInode
     let options: OpenOptions
     /// How many errors of the file this handle was told at flush or sync (K6), and by write.
-    let told: Mutex<(flush: UInt64, write: UInt64)>
-    let habit = Mutex(ReadAhead())
+    let reported: Mutex<(flush: UInt64, write: UInt64)>
+    let readAhead = Mutex(ReadAhead())
     /// The last close that its overwrites follow, and the file's directory at that time (K19).
     let ordered = Mutex<(close: UInt64, directory: InodeID)?>(nil)
     /// The client's core counts it, not the leader.
@@ -297,7 +297,7 @@ package final class OpenFile: Sendable {
         self.node = node
         self.options = options
         let heard = node.state.withLock { $0.heard }
-        told = Mutex((heard, heard))
+        reported = Mutex((heard, heard))
     }
 }
 
@@ -323,11 +323,11 @@ final class WriteBudget: Sendable {
 
     /// A file whose unsettled bytes reach this is settled in the background: sooner where many
     /// files share the room, as nobody else gives any back.
-    var settleBytes: Int { isTight ? bound / 8 : bound / 8 * 3 }
+    var settleBytes: Int { isUnderPressure ? bound / 8 : bound / 8 * 3 }
 
     var used: Int { state.withLock { $0.used } }
     /// Whether old bytes should be sent to make room.
-    var isTight: Bool { state.withLock { $0.used > bound / 2 } }
+    var isUnderPressure: Bool { state.withLock { $0.used > bound / 2 } }
 
     func adjust(_ inode: InodeID, by delta: Int) {
         let body = { (state: inout State) in
@@ -342,8 +342,8 @@ final class WriteBudget: Sendable {
     func hasRoom(_ inode: InodeID) -> Bool { state.withLock { Self.allows($0, inode, bound) } }
     /// Waits until a file may hold more: a share of the bound for each file, so that one file
     /// whose set is stalled leaves room for others. Errors: interrupted, timedOut.
-    func waitForRoom(_ inode: InodeID, _ patience: Patience) throws(FileError) {
-        try state.wait(patience) { Self.allows($0, inode, bound) ? () : nil }
+    func waitForRoom(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
+        try state.wait(deadline) { Self.allows($0, inode, bound) ? () : nil }
     }
     private static func allows(_ state: State, _ inode: InodeID, _ bound: Int) -> Bool {
         let held = state.files[inode] ?? 0
@@ -356,7 +356,7 @@ final class FlushList: Sendable {
     private struct State {
         /// A file that was closed and opened again may be there twice.
         var nodes: [InodeID: [OpenInode]] = [:]
-        var isPoked = false
+        var isWoken = false
         var isClosed = false
     }
     private let state = Monitor(State(), rank: .table)
@@ -378,15 +378,15 @@ final class FlushList: Sendable {
         state.withLock { $0.nodes[node.inode, default: []].append(node) }
     }
     /// Something can go on now.
-    func poke() { state.update { $0.isPoked = true } }
+    func wake() { state.update { $0.isWoken = true } }
     func close() { state.update { $0.isClosed = true } }
     /// Waits for a poke or so long; nil when closed.
     func next(atMost interval: Interval) -> [OpenInode]? {
         state.wait(atMost: interval) { state -> Void? in
-            state.isPoked || state.isClosed ? () : nil
+            state.isWoken || state.isClosed ? () : nil
         }
         return state.withLock { state in
-            state.isPoked = false
+            state.isWoken = false
             return state.isClosed ? nil : Self.sorted(state)
         }
     }

@@ -36,7 +36,7 @@ extension MetadataClient {
     func permits(
         _ wanted: Rights, on chunks: some Sequence<ChunkID>, _ session: ClientSession
     ) -> [Permit]? {
-        guard isGuest else { return [] }
+        guard isRestricted else { return [] }
         var permits: [Permit] = []
         for chunk in chunks where chunk != permits.last?.chunk {
             guard let permit = session.permits.find(wanted, on: chunk) else { return nil }
@@ -48,13 +48,13 @@ extension MetadataClient {
     /// The same, from the masters if need be. Nil: a chunk is not, or not now, of a file which
     /// this client reaches, or the session is over. Errors: accessDenied, interrupted, timedOut.
     func permits(
-        _ wanted: Rights, on chunks: [ChunkID], _ session: ClientSession, _ patience: Patience
+        _ wanted: Rights, on chunks: [ChunkID], _ session: ClientSession, _ deadline: Deadline
     ) throws(FileError) -> [Permit]? {
         if let known = permits(wanted, on: chunks, session) { return known }
         let chunks = Set(chunks).sorted()
         let reply: MetadataReply
         do throws(FileError) {
-            reply = try query(.permits(chunks), session: session, patience)
+            reply = try query(.permits(chunks), session: session, deadline)
         } catch {
             if session.isDead { return nil }
             throw error

@@ -19,10 +19,10 @@ final class Reachability: Sendable {
     /// A server that has come back answers a probe within this time.
     private static let probeWait = Interval.milliseconds(100)
 
-    private let door: any ServerDoor
+    private let connector: any ServerConnector
     private let suspects = Monitor<[ServerID: Suspect]>([:])
 
-    init(door: any ServerDoor) { self.door = door }
+    init(connector: any ServerConnector) { self.connector = connector }
 
     func suspect(_ location: DiskLocation) {
         let now = BootClock.now()
@@ -52,7 +52,7 @@ final class Reachability: Sendable {
         }
         for location in due {
             let server = location.server
-            door.open(chunkServer: server, at: location.address) { [suspects] result in
+            connector.open(chunkServer: server, at: location.address) { [suspects] result in
                 let connection = try? result.get()
                 connection?.close()
                 suspects.update { suspects in

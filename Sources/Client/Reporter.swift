@@ -22,13 +22,13 @@ final class Reporter: Sendable {
     private static let demandTime = Interval.seconds(30)
 
     private let data: DataPath
-    private let door: any ServerDoor
+    private let connector: any ServerConnector
     private let state = Monitor(State())
     private let ending = Cancellation()
 
-    init(data: DataPath, door: any ServerDoor) {
+    init(data: DataPath, connector: any ServerConnector) {
         self.data = data
-        self.door = door
+        self.connector = connector
     }
 
     /// Requests a grant, because a file in a delegated directory is being written.
@@ -67,7 +67,7 @@ final class Reporter: Sendable {
                     || now - refreshedAt >= Self.idleInterval
                 (last, lastSession) = (report, session.id)
                 if isDue { refreshedAt = now }
-                report.wantsSets = isDue && data.local.isOn
+                report.wantsSets = isDue && data.delegations.isEnabled
                 if isDue || report.wantedBytes > 0 || !report.blockedSets.isEmpty {
                     send(report, session)
                 }
@@ -83,7 +83,7 @@ final class Reporter: Sendable {
 
     private func makeReport() -> ClientReport {
         let unreachable = data.reachability.unreachable
-        let blocked = (unreachable.isEmpty ? [] : data.lanes.busySets).filter { set in
+        let blocked = (unreachable.isEmpty ? [] : data.queues.busySets).filter { set in
             let primary = data.routes.view(of: set).flatMap(SetRoutes.primary(of:))
             return primary.map { unreachable.contains($0.server) } ?? false
         }
@@ -93,18 +93,18 @@ final class Reporter: Sendable {
             unreachable: unreachable.sorted(),
             blockedSets: Array(blocked.prefix(ClientReport.listLength)),
             lostFiles: UInt32(clamping: lost.count), lostPaths: lost.paths,
-            keyFingerprints: door.keyFingerprints,
+            keyFingerprints: connector.keyFingerprints,
             wantedBytes: isWriting ? UInt64(data.budget.bound) : 0)
     }
 
     private func send(_ report: ClientReport, _ session: ClientSession) {
         let expiry = BootClock.now() + SpaceGrant.term
         do throws(FileError) {
-            let patience = Patience(deadline: expiry, cancellation: ending)
-            let reply = try data.metadata.query(.report(report), session: session, patience)
+            let deadline = Deadline(at: expiry, cancellation: ending)
+            let reply = try data.metadata.query(.report(report), session: session, deadline)
             guard case .grant(let grant) = reply else { throw .io }
             data.routes.learn(grant.sets)
-            data.local.placeNewFiles(in: grant.sets.map(\.configuration.set))
+            data.delegations.placeNewFiles(in: grant.sets.map(\.configuration.set))
             state.withLock { state in
                 state.grantedBytes = grant.bytes
                 state.excludedDisks = Set(grant.excludedDisks)

@@ -46,19 +46,19 @@ final class SetRoutes: Sendable {
     func view(of set: SetID) -> SetView? { state.withLock { $0.sets[set] } }
 
     /// Asks the masters where sets are now.
-    func refresh(_ sets: [SetID], _ patience: Patience) throws(FileError) {
+    func refresh(_ sets: [SetID], _ deadline: Deadline) throws(FileError) {
         let asked = BootClock.now()
-        learn(try fetch(sets, patience), asked: asked)
+        learn(try fetch(sets, deadline), asked: asked)
     }
 
     /// The number of replica sets whose views always fit one frame.
     static let pageLength = 128
 
-    func fetch(_ sets: [SetID], _ patience: Patience) throws(FileError) -> [SetView] {
+    func fetch(_ sets: [SetID], _ deadline: Deadline) throws(FileError) -> [SetView] {
         var views: [SetView] = []
         for start in stride(from: 0, to: sets.count, by: Self.pageLength) {
             let query = MetadataQuery.sets(Array(sets[start...].prefix(Self.pageLength)))
-            guard case .sets(let page) = try metadata.query(query, patience) else { throw .io }
+            guard case .sets(let page) = try metadata.query(query, deadline) else { throw .io }
             views += page
         }
         return views

@@ -14,33 +14,35 @@ extension FileSystem {
 
     /// Whether a directory is here now, because it was asked for so often.
     func gets(_ directory: InodeID) -> Bool {
-        local.isWorthHaving(directory, uses: 1) && take(directory)
+        delegations.isWorthHaving(directory, uses: 1) && take(directory)
     }
 
     /// Makes a change here, if all that it touches is here or can be; nil: it is the masters', and
     /// to be tried here once more when nothing can come here any more.
-    func make(_ change: Change, _ patience: Patience) throws(FileError) -> Outcome? {
+    func make(_ change: Change, _ deadline: Deadline) throws(FileError) -> Outcome? {
         while true {
-            if let outcome = try local.make(change, patience, givesWay: false) { return outcome }
-            guard let directory = local.wish(for: change), take(directory) else { return nil }
+            if let outcome = try delegations.make(change, deadline, returnsDelegation: false) {
+                return outcome
+            }
+            guard let directory = delegations.wish(for: change), take(directory) else { return nil }
         }
     }
 
     /// Whether a copy of a directory is here now, because it was asked for so often.
     func copies(_ directory: InodeID) -> Bool {
-        local.copy(directory) { session, number, leader in
+        delegations.copy(directory) { session, number, leader in
             let query = MetadataQuery.share(directory, number: number, leader: leader)
-            let patience = Patience(Self.time)
+            let deadline = Deadline(Self.time)
             guard
                 case .entry(let attributes)? = try? metadata.outcome(
-                    of: query, session: session, patience), local.isWorthCopying(attributes)
+                    of: query, session: session, deadline), delegations.isWorthCopying(attributes)
             else { return nil }
-            return (try? names(of: directory, session, patience)).map { (attributes, $0) }
+            return (try? names(of: directory, session, deadline)).map { (attributes, $0) }
         }
     }
 
     private func take(_ directory: InodeID) -> Bool {
-        local.take { session in
+        delegations.acquire { session in
             do throws(FileError) {
                 return try ask(for: directory, session)
             } catch {
@@ -48,7 +50,7 @@ extension FileSystem {
                 // others want it.
                 let back = Change.unlock([.names(of: directory)])
                 if error != .notPermitted, error != .noLocks {
-                    _ = try? metadata.change(back, session: session, Patience(Self.time))
+                    _ = try? metadata.change(back, session: session, Deadline(Self.time))
                 }
                 return nil
             }
@@ -59,26 +61,26 @@ extension FileSystem {
     private func ask(
         for directory: InodeID, _ session: ClientSession
     ) throws(FileError) -> (Attributes, DirectoryContent) {
-        let patience = Patience(Self.time)
+        let deadline = Deadline(Self.time)
         let lock = FileLock.names(of: directory)
         let outcome = try metadata.change(
-            .lock(lock, waits: false), session: session, patience)
+            .lock(lock, waits: false), session: session, deadline)
         guard case .opened(let attributes, _) = outcome else { throw .notPermitted }
-        let content = try names(of: directory, session, patience)
+        let content = try names(of: directory, session, deadline)
         if content.names.contains(where: { table.isOpen($0.entry.inode) }) { throw .busy }
         return (attributes, content)
     }
 
     /// All that the masters know of the names in a directory that nobody changes.
     private func names(
-        of directory: InodeID, _ session: ClientSession, _ patience: Patience
+        of directory: InodeID, _ session: ClientSession, _ deadline: Deadline
     ) throws(FileError) -> DirectoryContent {
         var names: [KnownName] = []
         while true {
             let query = MetadataQuery.content(
                 directory, after: names.last?.entry.cookie ?? 0)
             guard
-                case .content(var page) = try metadata.query(query, session: session, patience)
+                case .content(var page) = try metadata.query(query, session: session, deadline)
             else { throw .io }
             names += page.names
             guard page.atEnd else { continue }

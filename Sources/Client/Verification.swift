@@ -45,7 +45,7 @@ extension FileSystem {
         var offset: UInt64 = 0
         while offset < size {
             let block = FileBlock(rawValue: UInt32(offset / UInt64(Limits.block)))
-            if let copies = try data.copies(of: block, of: file.node, patience(cancellation)) {
+            if let copies = try data.copies(of: block, of: file.node, deadline(cancellation)) {
                 body(copies)
             }
             offset += UInt64(Limits.block)
@@ -59,22 +59,22 @@ extension DataPath {
 
     /// Every copy of a block; nil for a hole.
     func copies(
-        of block: FileBlock, of node: OpenInode, _ patience: Patience
+        of block: FileBlock, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> BlockCopies? {
         var last: BlockCopies?
         for attempt in 0..<Self.tries {
-            if attempt > 0 { try patience.pause(Limits.replicaRetry) }
-            guard case .at(let place) = try locate(block.chunk, of: node, patience) else {
+            if attempt > 0 { try deadline.pause(Limits.replicaRetry) }
+            guard case .at(let place) = try locate(block.chunk, of: node, deadline) else {
                 return nil
             }
             if attempt > 0 || routes.view(of: place.set) == nil {
-                try routes.refresh([place.set], patience)
+                try routes.refresh([place.set], deadline)
             }
             guard let view = routes.view(of: place.set) else { continue }
             var found = BlockCopies(
                 offset: UInt64(block.rawValue) * UInt64(Limits.block), set: place.set, copies: [])
             for location in view.locations {
-                let answer = try ask(location, view, place, block, node, patience)
+                let answer = try ask(location, view, place, block, node, deadline)
                 let content: CopyContent =
                     switch answer {
                     case .content(let bytes): .sound(Checksum(of: bytes))

@@ -37,13 +37,13 @@ struct WriteJob: Sendable {
 }
 
 /// All lanes of a client.
-final class WriteLanes: Sendable {
+final class WriteQueues: Sendable {
     private struct Key: Hashable, Sendable {
         let session: SessionID
         let set: SetID
     }
     /// What may be in one request.
-    private enum Company: Hashable {
+    private enum Batch: Hashable {
         case chunk(ChunkID)
         /// All chunks that were never cut.
         case uncut
@@ -84,7 +84,7 @@ final class WriteLanes: Sendable {
         /// about to move.
         var timeout: Interval {
             let doublings = Int64(min(max(failures, 1) - 1, 4))
-            return min(Limits.requestTimeout * (1 << doublings), WriteLanes.longestTry)
+            return min(Limits.requestTimeout * (1 << doublings), WriteQueues.maxTimeout)
         }
         /// The set has moved, or its primary is gone.
         var needsRoute = false
@@ -95,14 +95,14 @@ final class WriteLanes: Sendable {
         let smallRequests: Int
         var jobs: [WriteJob] = []
         var bytes = 0
-        var flying = 0
+        var inFlight = 0
         /// It is in the lane's `ready`.
         var isReady = false
         /// A frame that is not full waits while others fly, so that extents travel together; one
         /// with little in it while some do.
         var hasFrame: Bool {
             let isSmall = bytes < Limits.block
-            if flying < (isSmall ? smallRequests : 1) { return !jobs.isEmpty }
+            if inFlight < (isSmall ? smallRequests : 1) { return !jobs.isEmpty }
             return bytes >= Limits.frameData || jobs.count >= WriteRequest.extents
         }
         /// How many of them go together, since truncation and cuts are said once for all.
@@ -120,39 +120,39 @@ final class WriteLanes: Sendable {
         mutating func takeFrame(_ count: Int, bytes: Int) -> [WriteJob] {
             defer { jobs.removeFirst(count) }
             self.bytes -= bytes
-            flying += 1
+            inFlight += 1
             isReady = false
             return Array(jobs.prefix(count))
         }
     }
-    private struct Lane {
+    private struct SetQueue {
         let session: ClientSession
         var window = RequestWindow(bound: Limits.duplicatesPerSession)
-        var queues: [Company: JobQueue] = [:]
+        var queues: [Batch: JobQueue] = [:]
         /// Those with a frame to send, in turn.
-        var ready: [Company] = []
-        var flyingBytes = 0
+        var ready: [Batch] = []
+        var inFlightBytes = 0
 
-        mutating func change<T>(_ company: Company, _ body: (inout JobQueue) -> T) -> T {
+        mutating func change<T>(_ batch: Batch, _ body: (inout JobQueue) -> T) -> T {
             var queue =
-                queues.removeValue(forKey: company)
-                ?? JobQueue(smallRequests: company.smallRequests)
-            defer { if queue.flying > 0 || !queue.jobs.isEmpty { queues[company] = queue } }
+                queues.removeValue(forKey: batch)
+                ?? JobQueue(smallRequests: batch.smallRequests)
+            defer { if queue.inFlight > 0 || !queue.jobs.isEmpty { queues[batch] = queue } }
             let result = body(&queue)
             if queue.hasFrame, !queue.isReady {
                 queue.isReady = true
-                ready.append(company)
+                ready.append(batch)
             }
             return result
         }
     }
     private struct State {
-        var lanes: [Key: Lane] = [:]
+        var setQueues: [Key: SetQueue] = [:]
         var waiting: [(due: Instant, request: Request)] = []
         var isClosed = false
     }
     /// The longest time for one try: the primary may hold a write while a backup is down.
-    private static let longestTry = Interval.seconds(16)
+    private static let maxTimeout = Interval.seconds(16)
     private static let log = Logger(label: "martlet.client")
 
     private let metadata: MetadataClient
@@ -170,43 +170,46 @@ final class WriteLanes: Sendable {
     func add(_ jobs: [WriteJob], to set: SetID, session: ClientSession) {
         let key = Key(session: session.id, set: set)
         let requests = state.withLock { state in
-            var lane = state.lanes.removeValue(forKey: key) ?? Lane(session: session)
+            var setQueue = state.setQueues.removeValue(forKey: key) ?? SetQueue(session: session)
             for job in jobs {
-                lane.change(Company(job)) { queue in
+                setQueue.change(Batch(job)) { queue in
                     queue.jobs.append(job)
                     queue.bytes += job.extent.payload.count
                 }
             }
-            defer { state.lanes[key] = lane }
-            return Self.take(from: &lane, key)
+            defer { state.setQueues[key] = setQueue }
+            return Self.take(from: &setQueue, key)
         }
         for request in requests { send(request) }
     }
 
     /// The replica sets with unanswered writes, in ascending order.
     var busySets: [SetID] {
-        Set(state.withLock { $0.lanes.filter { !$0.value.queues.isEmpty }.map(\.key.set) }).sorted()
+        Set(state.withLock { $0.setQueues.filter { !$0.value.queues.isEmpty }.map(\.key.set) })
+            .sorted()
     }
 
     /// Forms requests of what may fly now.
-    private static func take(from lane: inout Lane, _ key: Key) -> [Request] {
+    private static func take(from setQueue: inout SetQueue, _ key: Key) -> [Request] {
         var requests: [Request] = []
-        while let company = lane.ready.first, let request = next(company, from: &lane, key) {
+        while let batch = setQueue.ready.first, let request = next(batch, from: &setQueue, key) {
             requests.append(request)
         }
         return requests
     }
 
     /// One request. Nil while too much flies.
-    private static func next(_ company: Company, from lane: inout Lane, _ key: Key) -> Request? {
-        guard let (count, bytes) = lane.queues[company]?.frame else { return nil }
-        let fits = lane.flyingBytes == 0 || lane.flyingBytes + bytes <= Limits.preparedBytes
-        guard fits, let sequence = lane.window.take(count) else { return nil }
-        lane.flyingBytes += bytes
-        lane.ready.removeFirst()
-        let jobs = lane.change(company) { $0.takeFrame(count, bytes: bytes) }
+    private static func next(_ batch: Batch, from setQueue: inout SetQueue, _ key: Key) -> Request?
+    {
+        guard let (count, bytes) = setQueue.queues[batch]?.frame else { return nil }
+        let fits =
+            setQueue.inFlightBytes == 0 || setQueue.inFlightBytes + bytes <= Limits.preparedBytes
+        guard fits, let sequence = setQueue.window.take(count) else { return nil }
+        setQueue.inFlightBytes += bytes
+        setQueue.ready.removeFirst()
+        let jobs = setQueue.change(batch) { $0.takeFrame(count, bytes: bytes) }
         return Request(
-            key: key, session: lane.session, jobs: jobs, sequence: sequence, bytes: bytes)
+            key: key, session: setQueue.session, jobs: jobs, sequence: sequence, bytes: bytes)
     }
 
     private func send(_ request: Request) {
@@ -228,7 +231,7 @@ final class WriteLanes: Sendable {
             return wait(request, until: BootClock.now())
         }
         let first = request.jobs[0]
-        let oldest = state.withLock { $0.lanes[request.key]?.window.first ?? request.sequence }
+        let oldest = state.withLock { $0.setQueues[request.key]?.window.first ?? request.sequence }
         let message = WriteRequest(
             context: ChunkContext(
                 set: request.key.set, epoch: view.configuration.epoch,
@@ -281,23 +284,23 @@ final class WriteLanes: Sendable {
         let parts = request.parts
         guard parts.count > 1 else { return finish(request, outcome) }
         state.withLock { state in
-            state.lanes[request.key]?.change(.uncut) { $0.flying += parts.count - 1 }
+            state.setQueues[request.key]?.change(.uncut) { $0.inFlight += parts.count - 1 }
         }
         for part in parts { send(part) }
     }
 
     private func finish(_ request: Request, _ outcome: ExtentOutcome) {
         let more = state.withLock { state -> [Request] in
-            guard var lane = state.lanes.removeValue(forKey: request.key) else { return [] }
-            defer { state.lanes[request.key] = lane }
+            guard var setQueue = state.setQueues.removeValue(forKey: request.key) else { return [] }
+            defer { state.setQueues[request.key] = setQueue }
             var number = request.sequence
             for _ in request.jobs {
-                lane.window.finish(number)
+                setQueue.window.finish(number)
                 number = number.next
             }
-            lane.flyingBytes -= request.bytes
-            lane.change(Company(request.jobs[0])) { $0.flying -= 1 }
-            return Self.take(from: &lane, request.key)
+            setQueue.inFlightBytes -= request.bytes
+            setQueue.change(Batch(request.jobs[0])) { $0.inFlight -= 1 }
+            return Self.take(from: &setQueue, request.key)
         }
         // The next frames leave before the files hear of this one: the wire never idles.
         for request in more { send(request) }
@@ -319,25 +322,25 @@ final class WriteLanes: Sendable {
     }
 
     /// Sends again what waits for its time, until `close`. For a thread of its own.
-    func tend() {
-        enum Turn {
-            case closed, look
+    func runRetries() {
+        enum Step {
+            case closed, recheck
             case due([Request])
         }
         var isIdle = true
         while true {
-            let turn = state.wait(atMost: isIdle ? Limits.retryLast : Limits.retryFirst) {
-                state -> Turn? in
+            let step = state.wait(atMost: isIdle ? Limits.retryLast : Limits.retryFirst) {
+                state -> Step? in
                 if state.isClosed { return .closed }
                 let now = BootClock.now()
                 let due = state.waiting.filter { $0.due <= now }.map(\.request)
-                if due.isEmpty { return isIdle && !state.waiting.isEmpty ? .look : nil }
+                if due.isEmpty { return isIdle && !state.waiting.isEmpty ? .recheck : nil }
                 state.waiting.removeAll { $0.due <= now }
                 return .due(due)
             }
-            switch turn {
+            switch step {
             case .closed: return
-            case .look: isIdle = false
+            case .recheck: isIdle = false
             case .due(let requests): retry(requests)
             case nil: isIdle = state.withLock { $0.waiting.isEmpty }
             }
@@ -346,12 +349,12 @@ final class WriteLanes: Sendable {
     private func retry(_ requests: [Request]) {
         let moved = Set(requests.filter(\.needsRoute).map(\.key.set)).sorted()
         // A leader that does not answer is no reason not to try the old place again.
-        if !moved.isEmpty { try? routes.refresh(moved, Patience(Limits.requestTimeout)) }
-        let patience = Patience(Limits.requestTimeout)
+        if !moved.isEmpty { try? routes.refresh(moved, Deadline(Limits.requestTimeout)) }
+        let deadline = Deadline(Limits.requestTimeout)
         for request in requests {
             do throws(FileError) {
                 let permits = try metadata.permits(
-                    .write, on: request.chunks, request.session, patience)
+                    .write, on: request.chunks, request.session, deadline)
                 if permits == nil { refuse(request, .outdated) } else { send(request) }
             } catch {
                 if error == .accessDenied {
@@ -362,7 +365,7 @@ final class WriteLanes: Sendable {
             }
         }
     }
-    /// Ends `tend`; what waits is dropped.
+    /// Ends `runRetries`; what waits is dropped.
     func close() {
         state.update { state in
             state.isClosed = true

@@ -4,20 +4,20 @@ import Base
 import Platform
 
 /// How long a caller waits.
-struct Patience {
+struct Deadline {
     /// A cancelled call notices within this; one that ends sooner is never cut short.
     static let poll = Interval.poll
 
     /// Nil: for ever.
-    let deadline: Instant?
+    let end: Instant?
     private let cancellation: Cancellation?
     private let begin = BootClock.now()
 
-    init(deadline: Instant?, cancellation: Cancellation? = nil) {
-        self.deadline = deadline
+    init(at end: Instant?, cancellation: Cancellation? = nil) {
+        self.end = end
         self.cancellation = cancellation
     }
-    init(_ length: Interval) { self.init(deadline: BootClock.now() + length) }
+    init(_ length: Interval) { self.init(at: BootClock.now() + length) }
 
     /// Whether the caller wants to wait no more, and has waited for a poll already.
     var isCancelled: Bool {
@@ -28,20 +28,20 @@ struct Patience {
 
     /// The longest that one try may take.
     func bounded(_ interval: Interval) -> Interval {
-        guard let deadline else { return interval }
-        return max(.milliseconds(1), min(interval, deadline - BootClock.now()))
+        guard let end else { return interval }
+        return max(.milliseconds(1), min(interval, end - BootClock.now()))
     }
     /// Errors: interrupted, timedOut.
     func check() throws(FileError) {
         if isCancelled { throw .interrupted }
-        if let deadline, BootClock.now() >= deadline { throw .timedOut }
+        if let end, BootClock.now() >= end { throw .timedOut }
     }
     /// Sleeps. Errors as `check`.
     func pause(_ interval: Interval) throws(FileError) {
-        let end = BootClock.now() + interval
+        let wakeUp = BootClock.now() + interval
         while true {
             try check()
-            let left = end - BootClock.now()
+            let left = wakeUp - BootClock.now()
             guard left > .zero else { return }
             BootClock.sleep(min(bounded(left), Self.poll))
         }
@@ -57,11 +57,11 @@ struct Hook<Argument, Value>: Sendable {
 extension Monitor {
     /// Waits until `body` returns a value. Errors: interrupted, timedOut.
     func wait<Result>(
-        _ patience: Patience, _ body: (inout State) -> Result?
+        _ deadline: Deadline, _ body: (inout State) -> Result?
     ) throws(FileError) -> Result {
         try wait(for: body) { () throws(FileError) in
-            try patience.check()
-            return patience.bounded(Patience.poll).nanoseconds
+            try deadline.check()
+            return deadline.bounded(Deadline.poll).nanoseconds
         }
     }
 }

@@ -16,7 +16,7 @@ import Synchronization
 import Wire
 
 /// What a client answers and changes by itself.
-final class LocalNames: Sendable {
+final class DelegationCache: Sendable {
     struct State {
         var core = ClientCore()
         var copies = DirectoryCopies(of: .none)
@@ -28,31 +28,31 @@ final class LocalNames: Sendable {
         /// Changes that ended with their sessions.
         var lost = 0
         /// Directories that are being made at the masters or got from them.
-        var makes = 0
+        var pendingGrants = 0
         /// What is done at the masters, and that nothing new of it may begin.
-        var underWay = 0
-        var isStill = false
+        var remoteCalls = 0
+        var isAcquiring = false
         /// Locks that are waited for here.
         var waits: [FileLock] = []
     }
     /// While nobody waits, changes gather for so long.
     private static let pace = Interval.milliseconds(50)
     /// A directory is taken over only if all that is under way ends within this.
-    private static let quietening = Interval.milliseconds(5)
+    private static let drainTimeout = Interval.milliseconds(5)
     private static let log = Logger(label: "martlet.client")
 
     let metadata: MetadataClient
     let state = Monitor(State(), rank: .table)
     /// What the leader was told to be open here.
-    let openings = Monitor(Openings())
+    let pendingOpens = Monitor(PendingOpens())
     private let ending = Cancellation()
     /// Changes are made here at all.
-    let isOn: Bool
+    let isEnabled: Bool
 
-    init(metadata: MetadataClient, isOn: Bool) {
+    init(metadata: MetadataClient, isEnabled: Bool) {
         self.metadata = metadata
-        self.isOn = isOn
-        if isOn {
+        self.isEnabled = isEnabled
+        if isEnabled {
             metadata.order.withLock {
                 $0 = Hook { [unowned self] (request) throws(FileError) in
                     try prepare(request.0, request.1)
@@ -62,17 +62,17 @@ final class LocalNames: Sendable {
     }
 
     /// Nil: there is no session in which anything could be here.
-    private func look<Value>(_ body: (inout ClientCore, Instant) -> Value?) -> Value? {
-        guard isOn else { return nil }
+    private func withCore<Value>(_ body: (inout ClientCore, Instant) -> Value?) -> Value? {
+        guard isEnabled else { return nil }
         let now = BootClock.now()
         return state.withLock { state in
             state.session?.isDead == false ? body(&state.core, now) : nil
         }
     }
 
-    /// Like `look`, but only while the delegations cannot have passed to another client.
-    private func lookLeased<Value>(_ body: (inout ClientCore, Instant) -> Value?) -> Value? {
-        guard isOn else { return nil }
+    /// Like `withCore`, but only while the delegations cannot have passed to another client.
+    private func withLeasedCore<Value>(_ body: (inout ClientCore, Instant) -> Value?) -> Value? {
+        guard isEnabled else { return nil }
         let now = BootClock.now()
         return state.withLock { state in
             state.session?.hasLease(at: now) == true ? body(&state.core, now) : nil
@@ -81,7 +81,7 @@ final class LocalNames: Sendable {
 
     /// Whether no other client can have changed the inode.
     func isLeased(_ inode: InodeID) -> Bool {
-        lookLeased { core, _ in core.serves(inode) } ?? false
+        withLeasedCore { core, _ in core.serves(inode) } ?? false
     }
 
     // MARK: Questions
@@ -90,30 +90,31 @@ final class LocalNames: Sendable {
     func ask<Value>(
         _ body: (inout ClientCore, Instant) -> Result<Value, FileError>?
     ) throws(FileError) -> Value? {
-        guard let result = lookLeased(body) else { return nil }
+        guard let result = withLeasedCore(body) else { return nil }
         return try result.get()
     }
     func ask<Value>(
         about inode: InodeID, _ body: (Namespace) throws(FileError) -> Value
     ) throws(FileError) -> Value? { try ask { $0.ask(about: inode, now: $1, body) } }
     /// The same of what the masters said, one by one.
-    func amended(_ said: [Attributes?]) -> [Attributes?] {
-        look { core, _ in said.map { $0.flatMap(core.amended) } } ?? said
+    func amended(_ reported: [Attributes?]) -> [Attributes?] {
+        withCore { core, _ in reported.map { $0.flatMap(core.amended) } } ?? reported
     }
-    func serves(_ inode: InodeID) -> Bool { look { core, _ in core.serves(inode) } ?? false }
-    func isAlone(_ inode: InodeID) -> Bool { look { core, _ in core.isAlone(inode) } ?? false }
+    func serves(_ inode: InodeID) -> Bool { withCore { core, _ in core.serves(inode) } ?? false }
+    func isAlone(_ inode: InodeID) -> Bool { withCore { core, _ in core.isAlone(inode) } ?? false }
 
     // MARK: Changes
 
-    /// Makes a change here; nil: it is the masters', and if `givesWay` what is here of it goes back
+    /// Makes a change here; nil: it is the masters', and if `returnsDelegation` what is here of it goes back
     /// to them. Errors: those of the change, interrupted, timedOut.
     func make(
-        _ change: Change, _ patience: Patience, givesWay: Bool = true, isRecoverable: Bool = false
+        _ change: Change, _ deadline: Deadline, returnsDelegation: Bool = true,
+        isRecoverable: Bool = false
     ) throws(FileError) -> Outcome? {
-        guard isOn else { return nil }
+        guard isEnabled else { return nil }
         let time = metadata.writeTime()
         let isSquashed = metadata.ownKey?.squashesRoot ?? false
-        let made = try state.wait(patience) { state -> Local<Outcome>? in
+        let made = try state.wait(deadline) { state -> Local<Outcome>? in
             guard state.session?.isDead == false,
                 let change = isSquashed ? state.core.withoutRoot(change) : change
             else { return .masters }
@@ -131,14 +132,14 @@ final class LocalNames: Sendable {
             if case .unlock = change { state.update { _ in } } else { wake() }
             return outcome
         case .masters, .later:
-            if givesWay, state.withLock({ $0.core.giveWay(to: change) }) { wake() }
+            if returnsDelegation, state.withLock({ $0.core.giveWay(to: change) }) { wake() }
             return nil
         }
     }
     /// Waits here for a lock to be free; whether it is not, or nil: the masters know. Errors:
     /// deadlock, interrupted, timedOut.
     func isHeld(
-        _ wish: FileLock, for interval: Interval, _ patience: Patience
+        _ wish: FileLock, for interval: Interval, _ deadline: Deadline
     ) throws(FileError) -> Bool? {
         guard serves(wish.inode) else { return nil }
         let isCycle = state.withLock { state in
@@ -152,8 +153,8 @@ final class LocalNames: Sendable {
                 if let index = state.waits.firstIndex(of: wish) { state.waits.remove(at: index) }
             }
         }
-        let end = BootClock.now() + patience.bounded(interval)
-        return try state.wait(patience) { state -> Bool?? in
+        let end = BootClock.now() + deadline.bounded(interval)
+        return try state.wait(deadline) { state -> Bool?? in
             guard state.session?.isDead == false, state.core.serves(wish.inode) else {
                 return .some(nil)
             }
@@ -168,24 +169,24 @@ final class LocalNames: Sendable {
 
     /// A change that makes a directory as the masters are asked for it, with the right to it, and
     /// the session that gets that; nil for all others.
-    func asking(_ change: Change) -> (Change, ClientSession)? {
-        guard isOn, case .create(var creation) = change, creation.kind == .directory else {
+    func beginMakeDirectory(_ change: Change) -> (Change, ClientSession)? {
+        guard isEnabled, case .create(var creation) = change, creation.kind == .directory else {
             return nil
         }
         let session = state.withLock { state -> ClientSession? in
             guard let session = state.session, !session.isDead, state.core.mayHoldMore else {
                 return nil
             }
-            state.makes += 1
+            state.pendingGrants += 1
             return session
         }
         creation.isHeld = true
         return session.map { (.create(creation), $0) }
     }
     /// What became of it; nil: nobody knows.
-    func answered(_ outcome: Outcome?, _ session: ClientSession) {
+    func endMakeDirectory(_ outcome: Outcome?, _ session: ClientSession) {
         state.update { state in
-            state.makes -= 1
+            state.pendingGrants -= 1
             guard case .created(let attributes, _)? = outcome, state.session === session else {
                 return
             }
@@ -197,47 +198,47 @@ final class LocalNames: Sendable {
     }
 
     func isWorthHaving(_ directory: InodeID, uses: Int) -> Bool {
-        look { core, now in core.isWorthHaving(directory, uses: uses, now: now) } ?? false
+        withCore { core, now in core.isWorthHaving(directory, uses: uses, now: now) } ?? false
     }
     func wish(for change: Change) -> InodeID? {
-        look { core, now in core.wish(for: change, now: now) }
+        withCore { core, now in core.wish(for: change, now: now) }
     }
 
     /// Runs something that changes or opens files at the masters. Until it begins a directory may
     /// have come here; while it runs none does.
-    func outside<Value>(
-        _ patience: Patience, _ body: () throws(FileError) -> Value
+    func remotely<Value>(
+        _ deadline: Deadline, _ body: () throws(FileError) -> Value
     ) throws(FileError) -> Value {
-        guard isOn else { return try body() }
-        try state.wait(patience) { state -> Void? in
-            if state.isStill { return nil }
-            state.underWay += 1
+        guard isEnabled else { return try body() }
+        try state.wait(deadline) { state -> Void? in
+            if state.isAcquiring { return nil }
+            state.remoteCalls += 1
             return ()
         }
-        defer { state.update { $0.underWay -= 1 } }
+        defer { state.update { $0.remoteCalls -= 1 } }
         return try body()
     }
 
     /// Takes a directory over that was there already, if `ask` gets it from the masters, and nobody
     /// here is busy there.
-    func take(_ ask: (ClientSession) -> (Attributes, DirectoryContent)?) -> Bool {
+    func acquire(_ ask: (ClientSession) -> (Attributes, DirectoryContent)?) -> Bool {
         let isFirst = state.withLock { state in
-            defer { state.isStill = true }
-            return !state.isStill
+            defer { state.isAcquiring = true }
+            return !state.isAcquiring
         }
         guard isFirst else { return false }
-        defer { state.update { $0.isStill = false } }
-        let session = state.wait(atMost: Self.quietening) { state -> ClientSession? in
-            guard state.underWay == 0, let session = state.session, !session.isDead else {
+        defer { state.update { $0.isAcquiring = false } }
+        let session = state.wait(atMost: Self.drainTimeout) { state -> ClientSession? in
+            guard state.remoteCalls == 0, let session = state.session, !session.isDead else {
                 return nil
             }
-            state.makes += 1
+            state.pendingGrants += 1
             return session
         }
         guard let session else { return false }
         let got = ask(session)
         return state.update { state in
-            state.makes -= 1
+            state.pendingGrants -= 1
             guard let got, state.session === session, !session.isDead else { return false }
             state.core.granted(got.0, got.1, now: BootClock.now())
             return true
@@ -246,31 +247,31 @@ final class LocalNames: Sendable {
 
     /// Something about an inode is asked of the masters and told here, by `body`; meanwhile nobody
     /// changes it here.
-    func around<Value>(
-        _ inode: InodeID, _ patience: Patience,
+    func suspending<Value>(
+        _ inode: InodeID, _ deadline: Deadline,
         _ body: () throws(FileError) -> (Value, Attributes?, Layout?)
     ) throws(FileError) -> Value {
-        guard isOn else { return try body().0 }
-        return try outside(patience) { () throws(FileError) in
-            let isClosed = try state.wait(patience) { $0.core.close(inode) }
-            var learnt: (Attributes?, Layout?)
+        guard isEnabled else { return try body().0 }
+        return try remotely(deadline) { () throws(FileError) in
+            let isClosed = try state.wait(deadline) { $0.core.close(inode) }
+            var result: (Attributes?, Layout?)
             defer {
                 if isClosed {
-                    state.update { $0.core.open(inode, learning: learnt.0, learnt.1) }
+                    state.update { $0.core.open(inode, learning: result.0, result.1) }
                 }
             }
             let (value, attributes, layout) = try body()
-            learnt = (attributes, layout)
+            result = (attributes, layout)
             return value
         }
     }
 
     /// A call relies on having an inode for itself until it leaves the directory that this
     /// returns; nil: it has not.
-    func enter(_ inode: InodeID) -> InodeID? { look { core, _ in core.enter(inode) } }
+    func enter(_ inode: InodeID) -> InodeID? { withCore { core, _ in core.enter(inode) } }
     /// The same, and how long the kernel may believe what the call tells it.
-    func enterTelling(_ inode: InodeID) -> (directory: InodeID, belief: Interval)? {
-        lookLeased { core, now in core.enter(inode).map { ($0, core.belief(now: now)) } }
+    func enterWithTTL(_ inode: InodeID) -> (directory: InodeID, belief: Interval)? {
+        withLeasedCore { core, now in core.enter(inode).map { ($0, core.belief(now: now)) } }
     }
     func leave(_ directory: InodeID, belief: Interval = .zero) {
         let now = BootClock.now()
@@ -279,19 +280,19 @@ final class LocalNames: Sendable {
 
     /// Whether the file is gone with that.
     func closeFile(_ inode: InodeID, isRetained: Bool) -> Bool {
-        guard isOn else { return false }
+        guard isEnabled else { return false }
         defer { wake() }
         return state.withLock { $0.core.closeFile(inode, isRetained: isRetained) }
     }
 
     func isUnusedOrphan(_ inode: InodeID) -> Bool {
-        look { core, _ in core.isUnusedOrphan(inode) } ?? false
+        withCore { core, _ in core.isUnusedOrphan(inode) } ?? false
     }
 
     /// Releases removed files. Returns those that only the masters can release.
     func releaseOrphans(_ inodes: [InodeID]) -> [InodeID] {
         defer { wake() }
-        return look { core, _ in core.releaseOrphans(inodes) } ?? inodes
+        return withCore { core, _ in core.releaseOrphans(inodes) } ?? inodes
     }
 
     func placeNewFiles(in sets: [SetID]) { state.withLock { $0.core.placeNewFiles(in: sets) } }
@@ -300,50 +301,50 @@ final class LocalNames: Sendable {
 
     /// Waits until the masters have all that was done here before the call. Errors: io (it was
     /// lost), interrupted, timedOut.
-    func confirm(_ patience: Patience) throws(FileError) {
-        guard isOn else { return }
-        try confirm(patience) { $0.made }
+    func confirm(_ deadline: Deadline) throws(FileError) {
+        guard isEnabled else { return }
+        try confirm(deadline) { $0.made }
     }
     /// The same for so many changes, and for what was done to an inode since; nil: for all.
     func confirm(
-        _ inode: InodeID, _ patience: Patience, after count: UInt64?
+        _ inode: InodeID, _ deadline: Deadline, after count: UInt64?
     ) throws(FileError) {
-        guard isOn else { return }
-        try confirm(patience) { core in
+        guard isEnabled else { return }
+        try confirm(deadline) { core in
             count.map { max($0, core.lastChange(of: inode)) } ?? core.made
         }
     }
     /// A file may be newer from now on than the masters are told, or longer too; false: they have
     /// to be.
     func openEnd(
-        of inode: InodeID, isLonger: Bool, _ patience: Patience
+        of inode: InodeID, isLonger: Bool, _ deadline: Deadline
     ) throws(FileError) -> Bool {
         if isEndOpen(of: inode, isLonger: isLonger) { return true }
         let change = Change.lock(.end(of: inode, isLonger: isLonger), waits: false)
         do throws(FileError) {
-            if case .opened? = try make(change, patience, givesWay: false) { return true }
+            if case .opened? = try make(change, deadline, returnsDelegation: false) { return true }
         } catch {
             guard error == .noLocks else { throw error }
         }
         return false
     }
     func isEndOpen(of inode: InodeID, isLonger: Bool) -> Bool {
-        look { core, _ in
+        withCore { core, _ in
             core.serves(inode) && core.isEndOpen(of: inode, isLonger: isLonger)
         } ?? false
     }
     /// Somebody will wait for what was done up to now: as many changes as this returns.
     func hurry() -> UInt64 {
         // Who tells is woken only if there is something to tell.
-        let (made, isTold) = state.withLock { ($0.core.made, $0.core.untold == 0) }
-        if isTold { return made }
+        let (made, isCommitted) = state.withLock { ($0.core.made, $0.core.untold == 0) }
+        if isCommitted { return made }
         return state.update { state in
             state.core.hurry()
             return state.core.made
         }
     }
     private func confirm(
-        _ patience: Patience, _ mark: (borrowing ClientCore) -> UInt64
+        _ deadline: Deadline, _ mark: (borrowing ClientCore) -> UInt64
     ) throws(FileError) {
         let (last, session) = state.withLock { state in
             let last = mark(state.core)
@@ -351,7 +352,7 @@ final class LocalNames: Sendable {
         }
         guard let session else { return }
         state.update { $0.core.hurry() }
-        let end = try state.wait(patience) { state -> FileError?? in
+        let end = try state.wait(deadline) { state -> FileError?? in
             if state.core.session != session { return .io }
             if state.core.isRefused { return .noSpace }
             return state.core.told >= last ? .some(nil) : nil
@@ -360,38 +361,38 @@ final class LocalNames: Sendable {
     }
 
     /// The same for what was done to an inode.
-    func confirm(_ inode: InodeID, _ patience: Patience) throws(FileError) {
-        guard isOn else { return }
-        try confirm(patience) { $0.lastChange(of: inode) }
+    func confirm(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
+        guard isEnabled else { return }
+        try confirm(deadline) { $0.lastChange(of: inode) }
     }
     /// The same for the making of a file.
-    func confirmMade(_ inode: InodeID, _ patience: Patience) throws(FileError) {
-        guard isOn else { return }
-        try confirm(patience) { $0.birth(of: inode) }
+    func confirmMade(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
+        guard isEnabled else { return }
+        try confirm(deadline) { $0.birth(of: inode) }
     }
     /// The masters gave the file a place.
-    func learn(_ layout: Layout) { if isOn { state.withLock { $0.core.learn(layout) } } }
+    func learn(_ layout: Layout) { if isEnabled { state.withLock { $0.core.learn(layout) } } }
 
     /// What has to be told before the masters hear this.
     private func prepare(
-        _ body: MetadataRequest.Body, _ patience: Patience
+        _ body: MetadataRequest.Body, _ deadline: Deadline
     ) throws(FileError) {
         switch body {
         case .change(.journal), .change(.reserve), .change(.openSession), .change(.renewSession),
             .change(.releaseOrphans), .change(.closeSession), .change(.access):
             return
         case .change(let change):
-            try confirm(patience)
-            if let session { giveBackCopies(session) { $0.drop(touchedBy: change, $1) } }
+            try confirm(deadline)
+            if let session { returnCopies(session) { $0.drop(touchedBy: change, $1) } }
         case .query(let query):
             let subjects = query.subjects
             guard !subjects.isEmpty else { return }
-            try confirm(patience) { core in subjects.map { core.lastChange(of: $0) }.max() ?? 0 }
+            try confirm(deadline) { core in subjects.map { core.lastChange(of: $0) }.max() ?? 0 }
         }
     }
 
     /// Tells the masters what is done here, until `close`. For a thread of its own.
-    func tell() {
+    func runJournal() {
         while !ending.isCancelled {
             guard let session = state.withLock({ $0.session }), !session.isDead else {
                 begin()
@@ -404,8 +405,8 @@ final class LocalNames: Sendable {
             }
             guard let request else { continue }
             do throws(FileError) {
-                let patience = Patience(deadline: nil, cancellation: ending)
-                let outcome = try metadata.change(request, session: session, patience)
+                let deadline = Deadline(at: nil, cancellation: ending)
+                let outcome = try metadata.change(request, session: session, deadline)
                 if case .reserved(let reservation) = outcome {
                     try learn.withLock { $0 }?.call(reservation.sets)
                 }
@@ -425,17 +426,17 @@ final class LocalNames: Sendable {
     private func begin() {
         let end = BootClock.now() + Limits.requestTimeout
         do throws(FileError) {
-            goOn(in: try metadata.session(Patience(deadline: end, cancellation: ending)))
+            resume(in: try metadata.session(Deadline(at: end, cancellation: ending)))
         } catch {
             if error == .accessDenied, state.withLock({ $0.session != nil }) {
                 Self.log.error("client key revoked or expired; remount with a valid key")
-                goOn(in: nil)
+                resume(in: nil)
             }
             _ = state.wait(atMost: Limits.retryLast) { $0.isClosed ? () : nil }
         }
     }
     /// Reports the unconfirmed changes as lost and starts an empty journal.
-    func goOn(in session: ClientSession?) {
+    func resume(in session: ClientSession?) {
         let (untold, changed) = state.withLock { ($0.core.untold, $0.core.unconfirmed) }
         let count = changed.isEmpty ? 0 : untold
         if count > 0 {
@@ -451,7 +452,7 @@ final class LocalNames: Sendable {
         }
     }
 
-    /// Ends `tell`.
+    /// Ends `runJournal`.
     func close() {
         ending.cancel()
         state.update { $0.isClosed = true }
@@ -464,7 +465,7 @@ final class LocalNames: Sendable {
     func recall(_ directories: [InodeID]) -> [InodeID] {
         state.update { state in
             let unknown = state.core.recall(directories, now: BootClock.now())
-            return state.makes > 0 ? [] : unknown
+            return state.pendingGrants > 0 ? [] : unknown
         }
     }
     func dismiss(unusedFor interval: Interval) {
@@ -489,7 +490,7 @@ final class LocalNames: Sendable {
     }
     /// Directories that go, with their open files of which the masters do not know.
     var leaving: [(directory: InodeID, files: [InodeID])] {
-        look { core, now in
+        withCore { core, now in
             core.leaving(now: now).prefix(Limits.unlocks).map { ($0, core.openFiles(in: $0)) }
         } ?? []
     }
@@ -498,11 +499,11 @@ final class LocalNames: Sendable {
     }
     /// Open files that a change of the masters touches, and of which they do not know that.
     func openFiles(touchedBy change: Change) -> [InodeID] {
-        look { core, _ in core.openFiles(touchedBy: change) } ?? []
+        withCore { core, _ in core.openFiles(touchedBy: change) } ?? []
     }
     /// Files whose content comes before a change of names, until `moved`.
     func move(for change: Change) -> [InodeID] {
-        look { core, _ in
+        withCore { core, _ in
             let files = core.needingContent(for: change)
             core.move(files)
             return files
@@ -512,13 +513,13 @@ final class LocalNames: Sendable {
         if !files.isEmpty { state.withLock { $0.core.moved(files) } }
     }
     /// All that was written to a file was told, or is lost.
-    func closeEnd(of inode: InodeID, _ patience: Patience) throws(FileError) {
-        guard look({ core, _ in core.hasEnd(of: inode) }) ?? false else { return }
-        _ = try make(.unlock([.end(of: inode)]), patience, givesWay: false)
+    func closeEnd(of inode: InodeID, _ deadline: Deadline) throws(FileError) {
+        guard withCore({ core, _ in core.hasEnd(of: inode) }) ?? false else { return }
+        _ = try make(.unlock([.end(of: inode)]), deadline, returnsDelegation: false)
     }
-    func isOpen(_ inode: InodeID) -> Bool { look { core, _ in core.isOpen(inode) } ?? false }
+    func isOpen(_ inode: InodeID) -> Bool { withCore { core, _ in core.isOpen(inode) } ?? false }
     /// The masters know when these were read.
     func note(_ accesses: [Access]) { state.withLock { $0.core.note(accesses) } }
     func handOver(_ inode: InodeID) { state.withLock { $0.core.handOver(inode) } }
-    func gave(_ directories: [InodeID]) { state.update { $0.core.gave(directories) } }
+    func didReturn(_ directories: [InodeID]) { state.update { $0.core.gave(directories) } }
 }
