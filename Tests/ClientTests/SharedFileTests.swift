@@ -59,7 +59,7 @@ extension FakeCell {
         let two = try cell.client()
         let heard = Mutex<[InodeID]>([])
         let thread = NamedThread("test") {
-            two.followChanges { inode in heard.withLock { $0.append(inode) } }
+            two.kernelCache.forEachInvalidation { inode in heard.withLock { $0.append(inode) } }
         }
         let file = try one.make("a")
         try one.write(file, [1, 1, 1], at: 0)

@@ -1,0 +1,106 @@
+// Server-side copies of whole blocks, which do not pass through the client.
+
+import Base
+import Caching
+import Platform
+import Transport
+import Wire
+
+/// Sends copy requests to the primary of the target chunk.
+final class ChunkCopier: Sendable {
+    private let metadata: MetadataClient
+    private let files: FileMetadata
+    private let replicas: ReplicaReader
+    private let flusher: Flusher
+    private let routes: SetRoutes
+    private let pool: ConnectionPool
+    private let cache: Monitor<BlockCache>
+    private var masters: MasterSession { metadata.masters }
+
+    init(
+        metadata: MetadataClient, files: FileMetadata, replicas: ReplicaReader, flusher: Flusher,
+        routes: SetRoutes, pool: ConnectionPool, cache: Monitor<BlockCache>
+    ) {
+        self.metadata = metadata
+        self.files = files
+        self.replicas = replicas
+        self.flusher = flusher
+        self.routes = routes
+        self.pool = pool
+        self.cache = cache
+    }
+
+    /// Has whole blocks copied by the primary of the new ones; how many bytes: 0 where that is not
+    /// possible. The caller has the target's turn.
+    func copyOnServer(
+        _ source: OpenInode, _ offset: UInt64, to target: OpenInode, _ start: UInt64,
+        count: UInt64, _ deadline: Deadline
+    ) throws(FileError) -> UInt64 {
+        let block = UInt64(Limits.block)
+        guard offset % block == 0, start % block == 0, count >= block else { return 0 }
+        // What was written there before is in the cell, and the next write comes after the copy.
+        if !target.state.withLock({ $0.buffer.isClean }) { try flusher.settle(target, deadline) }
+        let (from, to) = (FileBlock(at: offset), FileBlock(at: start))
+        let left = Limits.blocksPerChunk - Int(max(from.blockInChunk, to.blockInChunk))
+        let blocks = min(Int(count / block), left, CopyRequest.blocks)
+        guard case .at(let place) = try files.locate(from.chunk, of: source, deadline) else {
+            return 0
+        }
+        let new = try files.allocate(to.chunk, of: target, deadline)
+        guard let view = routes.view(of: new.set), let primary = SetRoutes.primary(of: view),
+            let sourceView = routes.view(of: place.set),
+            sourceView.configuration.members.contains(primary.disk),
+            let reading = try metadata.permits(.read, on: [place.chunk], source.session, deadline),
+            let writing = try metadata.permits(.write, on: [new.chunk], target.session, deadline)
+        else { return 0 }
+        let parts = target.state.withLock { $0.context(of: to) }
+        let known = source.state.withLock { $0.context(of: from) }
+        var old = replicas.request(place, from, blocks, sourceView, known, source.session, reading)
+        old.backupFrom = nil
+        if let first = SetRoutes.primary(of: sourceView), first.disk != primary.disk {
+            // Another member than the old blocks' primary has to have what that one has now.
+            let answer = try replicas.ask(
+                first, sourceView, place, from, count: 0, source, deadline
+            ) {
+                $0.last?.number
+            }
+            guard case .content(let number) = answer else { return 0 }
+            old.backupFrom = number
+        }
+        let request = CopyRequest(
+            context: ChunkContext(
+                set: new.set, epoch: view.configuration.epoch, session: target.session.id,
+                truncation: parts.truncation, cuts: parts.cuts, permits: writing),
+            chunk: new.chunk, block: to.blockInChunk,
+            fileEnd: max(target.state.withLock { $0.size }, start + UInt64(blocks) * block),
+            modified: masters.writeTime(), source: old)
+        guard parts.cuts.isEmpty, let number = try ask(primary, request, deadline) else { return 0 }
+        routes.numbers { $0.wrote(new.set, number) }
+        let copied = UInt64(blocks) * block
+        target.state.withLock { state in
+            for index in 0..<UInt32(blocks) {
+                let block = FileBlock(rawValue: to.rawValue + index)
+                state.reads.poison(block)
+                cache.withLock { $0.remove(target.inode, block) }
+            }
+            state.writes.noteWrite(start..<start + copied, known: state.attributes.size)
+        }
+        return copied
+    }
+
+    /// The number of the last new record; nil: it was refused, or nobody answered.
+    private func ask(
+        _ primary: DiskLocation, _ request: CopyRequest, _ deadline: Deadline
+    ) throws(FileError) -> RecordNumber? {
+        let answer = Monitor<Result<Frame, TransportError>?>(nil)
+        pool.start(
+            request.frame(), to: primary, for: .writing,
+            timeout: deadline.bounded(Limits.requestTimeout)
+        ) { result in answer.update { $0 = result } }
+        let result = try answer.wait(deadline) { $0 }
+        guard case .success(let frame) = result, let reply = try? WriteReply(frame),
+            reply.status == .done
+        else { return nil }
+        return reply.number
+    }
+}

@@ -1,0 +1,230 @@
+// The write path: bytes are buffered, encoded as extents and queued for their replica sets.
+//
+// Invariant: compression and checksums run on the thread that writes or flushes, without a lock.
+
+import Base
+import Blocks
+import Caching
+import Platform
+import Wire
+
+/// Turns writes into extents. The `Flusher` makes them durable.
+final class ChunkWriter: Sendable {
+    private let files: FileMetadata
+    private let queues: WriteQueues
+    private let cache: Monitor<BlockCache>
+    private let budget: WriteBudget
+    private let flushList: FlushList
+
+    init(
+        files: FileMetadata, queues: WriteQueues, cache: Monitor<BlockCache>, budget: WriteBudget,
+        flushList: FlushList
+    ) {
+        self.files = files
+        self.queues = queues
+        self.cache = cache
+        self.budget = budget
+        self.flushList = flushList
+    }
+
+    /// Takes bytes to write. Returns when they are buffered; waits only for room. The caller has
+    /// the file's turn. Once some are taken, their count is the outcome, whatever comes next.
+    func write(
+        _ bytes: UnsafeRawBufferPointer, to node: OpenInode, at offset: UInt64, _ now: Timestamp,
+        _ deadline: Deadline
+    ) throws(FileError) -> Int {
+        var waits: [(SetID, WriteJob)] = []
+        defer { enqueue(waits, session: node.session) }
+        let (modified, failures) = node.state.withLock { state in
+            state.writes.noteTime(isExplicit: false)
+            return (state.date(now), state.buffer.failures)
+        }
+        var taken = 0
+        do throws(FileError) {
+            for span in FileBlock.spans(at: offset, count: bytes.count) {
+                if !budget.hasRoom(node.inode) {
+                    enqueue(waits, session: node.session)
+                    waits = []
+                    flushList.wake()
+                    try budget.waitForRoom(node.inode, deadline)
+                }
+                let part = UnsafeRawBufferPointer(
+                    rebasing: bytes[span.offset..<span.offset + span.range.count])
+                if span.isWhole,
+                    let job = try sendWhole(part, span.block, of: node, modified, deadline)
+                {
+                    waits.append(job)
+                    taken += part.count
+                } else {
+                    let isDue = buffer(part, span, of: node, modified)
+                    taken += part.count
+                    if isDue { waits += try seal(span.block, of: node, deadline) }
+                }
+                if waits.count >= 2 {
+                    enqueue(waits, session: node.session)
+                    waits = []
+                }
+            }
+        } catch {
+            if taken == 0 { throw error }
+        }
+        node.state.withLock { state in
+            guard state.buffer.failures == failures else { return }
+            state.writes.noteWrite(offset..<offset + UInt64(taken), known: state.attributes.size)
+        }
+        return taken
+    }
+
+    /// Keeps bytes of one block; whether it should be sealed now.
+    private func buffer(
+        _ bytes: UnsafeRawBufferPointer, _ span: BlockSpan, of node: OpenInode,
+        _ modified: Timestamp
+    ) -> Bool {
+        let isDue = node.change { state in
+            state.reads.poison(span.block)
+            return state.buffer.write(
+                bytes, to: span.block, at: span.range.lowerBound, now: BootClock.now(),
+                modified: modified)
+        }
+        forget(span.block, of: node)
+        return isDue
+    }
+
+    /// Makes an extent of a whole block straight out of the caller's memory; nil where earlier
+    /// bytes of the block are on their way.
+    private func sendWhole(
+        _ bytes: UnsafeRawBufferPointer, _ block: FileBlock, of node: OpenInode,
+        _ modified: Timestamp, _ deadline: Deadline
+    ) throws(FileError) -> (SetID, WriteJob)? {
+        while true {
+            let place = try files.allocate(block.chunk, of: node, deadline)
+            let claim = node.change { state -> Claim in
+                guard state.map.place(of: block.chunk) == .at(place) else { return .moved }
+                let now = BootClock.now()
+                guard state.buffer.claim(block, now: now, modified: modified) else {
+                    return .refused
+                }
+                state.reads.poison(block)
+                let end = block.offset + UInt64(bytes.count)
+                return .ticket(Ticket(state, place, block, end: end))
+            }
+            forget(block, of: node)
+            switch claim {
+            case .moved: continue
+            case .refused: return nil
+            case .ticket(var ticket):
+                let extent = BlockCodec.encode(
+                    bytes, at: ticket.place(from: 0), probe: &ticket.probe)
+                node.change { state in
+                    state.buffer.launch(block, [extent])
+                    state.writes.noteCompression(ticket.probe)
+                    // Who read since the claim got what was there before.
+                    state.reads.poison(block)
+                }
+                forget(block, of: node)
+                return (place.set, ticket.job(extent, node))
+            }
+        }
+    }
+    private enum Claim {
+        /// The file was truncated since its place was known.
+        case moved
+        case refused
+        case ticket(Ticket)
+    }
+
+    /// Makes extents of the dirty bytes of a block; none where it has none or they must wait.
+    private func seal(
+        _ block: FileBlock, of node: OpenInode, _ deadline: Deadline
+    ) throws(FileError) -> [(SetID, WriteJob)] {
+        while true {
+            let place: LayoutChunk
+            do throws(FileError) {
+                place = try files.allocate(block.chunk, of: node, deadline)
+            } catch {
+                if error == .interrupted || error == .timedOut { throw error }
+                // The masters' disks are full. Nobody could report the loss of a closed file.
+                if error == .noSpace, node.state.withLock({ $0.buffer.isDeferred }) { throw error }
+                node.change { $0.buffer.drop(block, error) }
+                return []
+            }
+            let (isMoved, sealed) = node.change { state -> (Bool, (Ticket, [Run])?) in
+                guard state.map.place(of: block.chunk) == .at(place) else { return (true, nil) }
+                guard let runs = state.buffer.seal(block) else { return (false, nil) }
+                return (false, (Ticket(state, place, block), runs))
+            }
+            if isMoved { continue }
+            guard case (var ticket, let runs)? = sealed else { return [] }
+            let extents = runs.map { run in
+                BlockCodec.encode(
+                    run.bytes, at: ticket.place(from: run.start), probe: &ticket.probe)
+            }
+            node.change { state in
+                state.buffer.launch(block, extents)
+                state.writes.noteCompression(ticket.probe)
+            }
+            return extents.map { (place.set, ticket.job($0, node)) }
+        }
+    }
+
+    /// What the extents of one block have in common.
+    private struct Ticket {
+        let chunk: ChunkID
+        let block: FileBlock
+        let truncation: UInt32
+        let cuts: [Cut]
+        let end: UInt64
+        let modified: Timestamp
+        var probe: CompressionProbe
+
+        /// `end`: of the file when they are in it.
+        init(
+            _ state: InodeState, _ place: LayoutChunk, _ block: FileBlock, end: UInt64 = 0
+        ) {
+            chunk = place.chunk
+            self.block = block
+            truncation = state.map.truncation
+            cuts = state.map.cuts(of: block.chunk)
+            self.end = max(state.size, end)
+            modified = state.shown.modified
+            probe = state.writes.probe
+        }
+        func place(from start: Int) -> ExtentPlace {
+            ExtentPlace(
+                chunk: chunk, block: block.blockInChunk, start: UInt32(start), fileEnd: end,
+                modified: modified)
+        }
+        func job(_ extent: Extent, _ node: OpenInode) -> WriteJob {
+            WriteJob(node: node, block: block, extent: extent, truncation: truncation, cuts: cuts)
+        }
+    }
+
+    /// Gives extents to the lanes of their sets.
+    private func enqueue(_ jobs: [(SetID, WriteJob)], session: ClientSession) {
+        var rest = jobs[...]
+        while let (set, _) = rest.first {
+            let same = rest.prefix { $0.0 == set }
+            queues.add(same.map { $0.1 }, to: set, session: session)
+            rest = rest.dropFirst(same.count)
+        }
+    }
+
+    /// Makes extents of blocks and sends them, front to back, so that they travel together.
+    func send(
+        _ blocks: [FileBlock], of node: OpenInode, _ deadline: Deadline
+    ) throws(FileError) {
+        var waits: [(SetID, WriteJob)] = []
+        defer { enqueue(waits, session: node.session) }
+        for block in blocks.sorted() {
+            waits += try seal(block, of: node, deadline)
+            if waits.count >= WriteRequest.extents {
+                enqueue(waits, session: node.session)
+                waits = []
+            }
+        }
+    }
+
+    private func forget(_ block: FileBlock, of node: OpenInode) {
+        cache.withLock { $0.remove(node.inode, block) }
+    }
+}

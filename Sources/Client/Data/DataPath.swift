@@ -1,0 +1,48 @@
+// Constructs the components of the data layer. Each one refers only to those built before it.
+
+import Base
+import Caching
+import Platform
+import Wire
+
+final class DataPath: Sendable {
+    let names = NameHints()
+    let flushList = FlushList()
+    let invalidations = InvalidationQueue()
+    let locks = HeldLocks()
+    let routes: SetRoutes
+    let pool: ConnectionPool
+    let losses: LossLog
+    let budget: WriteBudget
+    let queues: WriteQueues
+    let files: FileMetadata
+    let replicas: ReplicaReader
+    let reader: ChunkReader
+    let writer: ChunkWriter
+    let flusher: Flusher
+    let copier: ChunkCopier
+
+    init(metadata: MetadataClient, routes: SetRoutes, pool: ConnectionPool, options: ClientOptions)
+    {
+        let cache = Monitor(BlockCache(bound: options.cacheBytes))
+        self.routes = routes
+        self.pool = pool
+        losses = LossLog(names: names)
+        budget = WriteBudget(bound: options.writeBufferBytes)
+        queues = WriteQueues(metadata: metadata, routes: routes, pool: pool)
+        files = FileMetadata(
+            metadata: metadata, routes: routes, locks: locks, invalidations: invalidations)
+        replicas = ReplicaReader(metadata: metadata, files: files, routes: routes, pool: pool)
+        reader = ChunkReader(
+            masters: metadata.masters, files: files, replicas: replicas, routes: routes, pool: pool,
+            cache: cache)
+        writer = ChunkWriter(
+            files: files, queues: queues, cache: cache, budget: budget, flushList: flushList)
+        flusher = Flusher(
+            metadata: metadata, files: files, writer: writer, routes: routes, budget: budget,
+            flushList: flushList, losses: losses)
+        copier = ChunkCopier(
+            metadata: metadata, files: files, replicas: replicas, flusher: flusher, routes: routes,
+            pool: pool, cache: cache)
+    }
+}

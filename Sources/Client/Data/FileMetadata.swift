@@ -1,0 +1,184 @@
+// Keeps the session, the attributes and the layout of open files current.
+
+import Base
+import Caching
+import Logging
+import Platform
+import Wire
+
+/// Sends the metadata requests that reads and writes need.
+final class FileMetadata: Sendable {
+    /// Chunks whose places are asked for at once.
+    private static let layoutSpan: UInt32 = 64
+    /// How often files are looked at whose content is kept outside.
+    static let revalidationInterval = Interval.milliseconds(400)
+    /// The maximum age of a cached size or block when a call uses it.
+    private static let cacheAge = Interval.milliseconds(500)
+
+    private let metadata: MetadataClient
+    private let routes: SetRoutes
+    private let locks: HeldLocks
+    private let invalidations: InvalidationQueue
+    private var masters: MasterSession { metadata.masters }
+    private var delegations: DelegationCache { metadata.delegations }
+
+    init(
+        metadata: MetadataClient, routes: SetRoutes, locks: HeldLocks,
+        invalidations: InvalidationQueue
+    ) {
+        self.metadata = metadata
+        self.routes = routes
+        self.locks = locks
+        self.invalidations = invalidations
+    }
+
+    /// Asks the masters for the places around a chunk, unless they are known.
+    func locate(
+        _ chunk: UInt32, of node: OpenInode, _ deadline: Deadline
+    ) throws(FileError) -> FileMap.Place {
+        let known = node.state.withLock { $0.map.place(of: chunk) }
+        guard known == .unknown else { return known }
+        let first = chunk / Self.layoutSpan * Self.layoutSpan
+        try learnLayout(of: node, first: first, count: Self.layoutSpan, deadline)
+        return node.state.withLock { $0.map.place(of: chunk) }
+    }
+
+    /// Asks for places and for the truncation number, whatever is known.
+    func learnLayout(
+        of node: OpenInode, first: UInt32, count: UInt32, _ deadline: Deadline
+    ) throws(FileError) {
+        let last = UInt32(Limits.fileSize / UInt64(Limits.chunk))
+        let count = min(count, last - first)
+        let query = MetadataQuery.layout(node.inode, first: first, count: count)
+        guard case .layout(let layout) = try metadata.outcome(of: query, deadline) else {
+            throw .io
+        }
+        routes.learn(layout.sets)
+        node.state.update { $0.learn(layout, first: first, count: count) }
+    }
+
+    /// The place of a chunk that is to be written: it gets one if it has none.
+    func allocate(
+        _ chunk: UInt32, of node: OpenInode, _ deadline: Deadline
+    ) throws(FileError) -> LayoutChunk {
+        while true {
+            try reopenIfExpired(node, deadline)
+            if case .at(let place) = try locate(chunk, of: node, deadline) {
+                // Nothing is written to a file that the masters may never hear of.
+                try delegations.confirmMade(node.inode, deadline)
+                return place
+            }
+            let count = node.state.withLock { $0.allocation(at: chunk) }
+            let change = Change.allocate(node.inode, first: chunk, count: count)
+            if case .layout(let layout)? = try delegations.make(
+                change, deadline, returnsDelegation: false)
+            {
+                node.state.update { $0.learn(layout, first: chunk, count: count) }
+                continue
+            }
+            let session = node.session
+            let outcome: Outcome
+            do throws(FileError) {
+                outcome = try metadata.change(change, session: session, deadline)
+            } catch {
+                if error == .io, session.isDead { continue }
+                throw error
+            }
+            guard case .layout(let layout) = outcome else { throw .io }
+            routes.learn(layout.sets)
+            if chunk == 0 { delegations.learn(layout) }
+            node.state.update { $0.learn(layout, first: chunk, count: count) }
+            // A set that all members left behind, or a truncation just now: asked again.
+            if case .at(let place) = node.state.withLock({ $0.map.place(of: chunk) }) {
+                return place
+            }
+            try deadline.pause(Limits.retryFirst)
+        }
+    }
+
+    /// Bounds the age of the cached size and content (K2). Every call that uses either begins here.
+    func validate(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
+        try reopenIfExpired(node, deadline)
+        let now = BootClock.now()
+        guard node.state.withLock({ now - $0.validity.validatedAt > Self.cacheAge }) else { return }
+        guard delegations.isLeased(node.inode) else { return try refresh([node], deadline) }
+        node.state.withLock { $0.validity.renew(at: now) }
+    }
+
+    /// Learns what files are now, size and layout of one moment.
+    func refresh(_ nodes: [OpenInode], _ deadline: Deadline) throws(FileError) {
+        var rest = nodes[...]
+        while !rest.isEmpty {
+            let page = rest.prefix(Limits.extendedFiles)
+            rest = rest.dropFirst(page.count)
+            let marks = page.map { node in
+                node.state.withLock {
+                    FileEnd(
+                        inode: node.inode, end: $0.validity.isLayoutProven ? 0 : 1,
+                        truncation: $0.map.truncation,
+                        modified: $0.validity.validatedChange)
+                }
+            }
+            let asked = BootClock.now()
+            guard
+                case .extended(let outcomes) = try metadata.outcome(of: .look(marks), deadline),
+                outcomes.count == page.count
+            else { throw .io }
+            for (index, node) in page.enumerated() {
+                node.state.update {
+                    $0.adopt(outcomes[index], truncation: marks[index].truncation, asked: asked)
+                }
+            }
+            if nodes.count == 1, case .failed(let error) = outcomes[0] { throw error }
+        }
+    }
+
+    /// Looks at those files whose content a kernel keeps, for the news of them.
+    func revalidateCached(_ nodes: [OpenInode]) {
+        let start = BootClock.now()
+        let kept = nodes.filter { node in
+            !delegations.isLeased(node.inode)
+                && node.state.withLock { state in
+                    state.pages.deliverInvalidation()
+                    return state.pages.isCached
+                }
+        }
+        do throws(FileError) {
+            try refresh(kept, Deadline(Limits.requestTimeout))
+            invalidations.noteCheck(at: start)
+        } catch {
+            clientLog.debug("cannot revalidate open files: \(error)")
+        }
+    }
+
+    /// Before a file is used: its session is alive, or it goes on in another one. Errors: stale
+    /// (the masters do not have it any more), interrupted, timedOut.
+    func reopenIfExpired(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
+        while node.session.isDead {
+            let session: ClientSession
+            do throws(FileError) {
+                session = try masters.session(deadline)
+            } catch {
+                // The key was revoked: there will never be another.
+                if error == .accessDenied { node.change { $0.buffer.abandon(.io) } }
+                throw error
+            }
+            do throws(FileError) {
+                let (attributes, layout) = try metadata.open(
+                    node.inode, forWriting: node.state.withLock { $0.isWritable }, session: session,
+                    deadline)
+                routes.learn(layout.sets)
+                let neededRight = locks.isLocked(node)
+                let isCounted = node.change {
+                    $0.resume(in: session, attributes, layout, neededRight: neededRight)
+                }
+                // Somebody else was faster.
+                if !isCounted { masters.post(.close(node.inode), session: session) }
+            } catch {
+                if error == .io, session.isDead { continue }
+                if error == .stale { node.abandonMissing() }
+                throw error
+            }
+        }
+    }
+}

@@ -1,0 +1,66 @@
+// The files that have work for the write-back thread.
+
+import Base
+import Caching
+import Platform
+import Synchronization
+
+/// The open files that have unsafe bytes, for the flusher.
+final class FlushList: Sendable {
+    private struct State {
+        /// A file that was closed and opened again may be there twice.
+        var nodes: [InodeID: [OpenInode]] = [:]
+        var isWoken = false
+        var isClosed = false
+    }
+    private let state = Monitor(State(), rank: .table)
+
+    private let deferredFiles = Atomic<Int>(0)
+    private let progress = Atomic<Int64>(0)
+
+    /// Whether some closed file has writes that a crash would lose.
+    var hasDeferred: Bool { deferredFiles.load(ordering: .acquiring) > 0 }
+    func countDeferred(_ change: Int) { deferredFiles.add(change, ordering: .releasing) }
+
+    /// All writes to closed files from before this time are settled.
+    var settledThrough: Instant { Instant(nanoseconds: progress.load(ordering: .acquiring)) }
+    func noteSettled(through time: Instant) {
+        progress.store(time.nanoseconds, ordering: .releasing)
+    }
+
+    func add(_ node: OpenInode) {
+        state.withLock { $0.nodes[node.inode, default: []].append(node) }
+    }
+    /// Something can go on now.
+    func wake() { state.update { $0.isWoken = true } }
+    func close() { state.update { $0.isClosed = true } }
+    /// Waits for a poke or so long; nil when closed.
+    func next(atMost interval: Interval) -> [OpenInode]? {
+        state.wait(atMost: interval) { state -> Void? in
+            state.isWoken || state.isClosed ? () : nil
+        }
+        return state.withLock { state in
+            state.isWoken = false
+            return state.isClosed ? nil : Self.sorted(state)
+        }
+    }
+    /// The files now.
+    var nodes: [OpenInode] { state.withLock { Self.sorted($0) } }
+    private static func sorted(_ state: State) -> [OpenInode] {
+        state.nodes.sorted { $0.key < $1.key }.flatMap(\.value)
+    }
+    /// Takes a file off if it is clean; true then.
+    func removeClean(_ node: OpenInode) -> Bool {
+        state.withLock { list -> Bool in
+            let isClean = node.state.withLock { state -> Bool in
+                if state.buffer.isClean { state.writes.leaveFlushList() }
+                return state.buffer.isClean
+            }
+            if isClean {
+                let others = list.nodes[node.inode]?.filter { $0 !== node } ?? []
+                list.nodes[node.inode] = others.isEmpty ? nil : others
+            }
+            return isClean
+        }
+    }
+}

@@ -1,0 +1,385 @@
+// Makes buffered writes durable, on request or by background write-back. To "settle" a write is to
+// store its data on all replicas and then commit the file's size and mtime at the masters.
+//
+// Invariants:
+//  1. A size is committed only after the data is on disk at every replica (K5).
+//  2. Data that was acknowledged under an outdated truncation number is written again under the
+//     new number, so that all of it follows the truncation.
+
+import Base
+import Blocks
+import Caching
+import Logging
+import Platform
+import Wire
+
+/// What a sync is to make safe: fsync all, fdatasync no times.
+enum SyncScope { case all, data }
+
+/// Settles the writes of open files.
+final class Flusher: Sendable {
+    /// A crash of the client loses no write that is older than this.
+    static let lossWindow = Interval.seconds(1)
+    /// A write is sent at this age and settled in the next turn. That leaves time for the journal
+    /// within `lossWindow`.
+    private static let age = Interval.milliseconds(650)
+
+    /// The same for files that other clients can read; their caches add to the delay.
+    private static let sharedAge = Interval.milliseconds(250)
+    /// The same while memory is short.
+    private static let pressureAge = Interval.milliseconds(100)
+    private static let turn = Interval.milliseconds(100)
+    /// How long one file may hold up the others here.
+    private static let perFile = Interval.seconds(2)
+
+    private let metadata: MetadataClient
+    private let files: FileMetadata
+    private let writer: ChunkWriter
+    private let routes: SetRoutes
+    private let budget: WriteBudget
+    private let flushList: FlushList
+    private let losses: LossLog
+    private var masters: MasterSession { metadata.masters }
+    private var delegations: DelegationCache { metadata.delegations }
+
+    init(
+        metadata: MetadataClient, files: FileMetadata, writer: ChunkWriter, routes: SetRoutes,
+        budget: WriteBudget, flushList: FlushList, losses: LossLog
+    ) {
+        self.metadata = metadata
+        self.files = files
+        self.writer = writer
+        self.routes = routes
+        self.budget = budget
+        self.flushList = flushList
+        self.losses = losses
+    }
+
+    private enum Step {
+        case send([FileBlock])
+        case restore
+        /// The session has.
+        case ended
+        case arrived
+    }
+
+    /// Everything written before the call is on disk at every member when it returns, and the
+    /// size and mtime are chosen; or it is lost, and noted as an error of the file (K6). `sync`:
+    /// what the masters would find should this client die may follow by itself within a second.
+    func settle(
+        _ node: OpenInode, for sync: SyncScope? = nil, _ deadline: Deadline
+    ) throws(FileError) {
+        while true {
+            do throws(FileError) {
+                try files.reopenIfExpired(node, deadline)
+            } catch {
+                // The file is gone: what was written to it is noted as lost.
+                if error == .stale { return }
+                throw error
+            }
+            let (last, blocks) = node.change { $0.demandAll() }
+            let hasArrived = try node.session.extends.expecting { () throws(FileError) in
+                try writer.send(blocks, of: node, deadline)
+                return try arrive(node, through: last, deadline)
+            }
+            guard hasArrived else { continue }
+            if let sync, try isRecoverable(sync, of: node, deadline) { return }
+            if try extend(node, deadline) { return }
+        }
+    }
+
+    /// The same of several files by ascending inode, whose content travels at the same time, and of
+    /// which the masters are told together.
+    func settle(_ nodes: [OpenInode], _ deadline: Deadline) throws(FileError) {
+        var sent: [(node: OpenInode, last: UInt64)] = []
+        for node in nodes {
+            let (last, blocks) = node.change { $0.demandAll() }
+            try writer.send(blocks, of: node, deadline)
+            sent.append((node, last))
+        }
+        var arrived: [OpenInode] = []
+        for (node, last) in sent where try arrive(node, through: last, deadline) {
+            arrived.append(node)
+        }
+        try extendTogether(arrived, deadline)
+        // Those that were changed meanwhile, or that something is wrong with.
+        for node in nodes { try settle(node, deadline) }
+    }
+
+    /// Waits until the writes up to a number are answered; false if some must be done again.
+    private func arrive(
+        _ node: OpenInode, through last: UInt64, _ deadline: Deadline
+    ) throws(FileError) -> Bool {
+        while true {
+            let step = try node.state.wait(deadline) { state -> Step? in
+                if state.session.isDead { return .ended }
+                let ready = state.buffer.takeReady()
+                if !ready.isEmpty { return .send(ready) }
+                if state.buffer.isStranded, !state.buffer.hasOpenFlights { return .restore }
+                return state.buffer.isPending(through: last) ? nil : .arrived
+            }
+            switch step {
+            case .send(let blocks): try writer.send(blocks, of: node, deadline)
+            case .restore:
+                try restore(node, deadline)
+                return false
+            case .ended: return false
+            case .arrived: return true
+            }
+        }
+    }
+
+    /// Has size and mtime chosen for what is acknowledged; false if it must be written again.
+    /// `least`: the file is to be so long, with zeros at its end.
+    func extend(
+        _ node: OpenInode, to least: UInt64 = 0, _ deadline: Deadline
+    ) throws(FileError) -> Bool {
+        try node.beginExtend(deadline)
+        defer { node.endExtend() }
+        let now = least > 0 ? masters.writeTime() : .zero
+        let next = node.state.withLock { $0.nextEnd(of: node.inode, atLeast: least, now) }
+        guard let (settlement, end) = next else { return true }
+        let session = node.session
+        let outcome: FileEndOutcome
+        do throws(FileError) {
+            if let here = try extendLocally(
+                end, isSynced: settlement.isSynced && least == 0, deadline)
+            {
+                outcome = here
+            } else {
+                outcome = try session.extends.submit(end, deadline) { files throws(FileError) in
+                    try extend(files, session, deadline)
+                }
+            }
+        } catch {
+            if error == .interrupted || error == .timedOut { throw error }
+            // It is told again in the next session.
+            if session.isDead { return false }
+            outcome = .failed(error)
+        }
+        switch outcome {
+        case .done(let attributes):
+            node.change { $0.settle(settlement, end, attributes) }
+            return true
+        case .failed(let error):
+            if settlement.extents == 0 { throw error }
+            // The masters refuse it for good: the bytes will never count.
+            node.change { $0.buffer.refuse(settlement, error) }
+            return true
+        case .outdated(let attributes, let layout):
+            node.state.update { state in
+                state.adopt(attributes, layout, first: 0, count: 0)
+                state.buffer.overtake()
+            }
+            try restoreWhenAnswered(node, deadline)
+            return false
+        }
+    }
+
+    /// Tells the masters where files end that others can see, as far as their data arrived.
+    private func extendTogether(_ nodes: [OpenInode], _ deadline: Deadline) throws(FileError) {
+        guard nodes.count > 1, let session = masters.liveSession else { return }
+        var rest = nodes.filter { $0.session === session && !delegations.serves($0.inode) }[...]
+        while !rest.isEmpty {
+            try extend(batch: rest.prefix(Limits.extendedFiles), session, deadline)
+            rest = rest.dropFirst(Limits.extendedFiles)
+        }
+    }
+
+    private func extend(
+        batch arrived: ArraySlice<OpenInode>, _ session: ClientSession, _ deadline: Deadline
+    ) throws(FileError) {
+        var pending: [(node: OpenInode, settlement: Settlement, end: FileEnd)] = []
+        defer { for file in pending { file.node.endExtend() } }
+        for node in arrived {
+            try node.beginExtend(deadline)
+            if let (settlement, end) = node.state.withLock({ $0.nextEnd(of: node.inode) }) {
+                pending.append((node, settlement, end))
+            } else {
+                node.endExtend()
+            }
+        }
+        guard !pending.isEmpty, !session.isDead else { return }
+        let outcomes: [FileEndOutcome]
+        do throws(FileError) {
+            outcomes = try extend(pending.map(\.end), session, deadline)
+        } catch {
+            if error == .interrupted || error == .timedOut { throw error }
+            // Each file is told of by itself, in the next session if this one is over.
+            return
+        }
+        for (file, outcome) in zip(pending, outcomes) {
+            guard case .done(let attributes) = outcome else { continue }
+            file.node.change { $0.settle(file.settlement, file.end, attributes) }
+        }
+    }
+
+    /// The same where nobody else can see the file; nil: others can.
+    private func extendLocally(
+        _ end: FileEnd, isSynced: Bool, _ deadline: Deadline
+    ) throws(FileError) -> FileEndOutcome? {
+        guard delegations.serves(end.inode) else { return nil }
+        let numbers = routes.numbers { $0.toAnnounce }
+        let change = Change.extend([end], numbers: numbers)
+        let outcome = try delegations.make(change, deadline, isRecoverable: isSynced)
+        guard case .extended(let outcomes)? = outcome else { return nil }
+        routes.numbers { $0.announced(numbers) }
+        return outcomes.first
+    }
+
+    /// Tells the masters, while the data of a sync is on its way, that a file which nobody else can
+    /// see may be newer or longer than they know. Returns how many changes they know when they know
+    /// that; nil: they have to be told of size and time after it.
+    func announceSync(
+        _ node: OpenInode, _ what: SyncScope, _ deadline: Deadline
+    ) throws(FileError) -> UInt64? {
+        let isLonger = node.state.withLock { state -> Bool? in
+            guard !state.buffer.isStranded, state.buffer.modified != nil, state.hasPlainEnd else {
+                return nil
+            }
+            return state.size > state.attributes.size
+        }
+        guard let isLonger, delegations.serves(node.inode) else { return nil }
+        if isLonger || what == .all {
+            guard try delegations.openEnd(of: node.inode, isLonger: isLonger, deadline) else {
+                return nil
+            }
+        }
+        return delegations.hurry()
+    }
+    /// Whether the masters know what has arrived, or find it should this client die.
+    private func isRecoverable(
+        _ what: SyncScope, of node: OpenInode, _ deadline: Deadline
+    ) throws(FileError) -> Bool {
+        let (isSizeKnown, hasPlainEnd) = node.state.withLock { ($0.isSizeKnown, $0.hasPlainEnd) }
+        if isSizeKnown, what == .data { return true }
+        guard hasPlainEnd else { return false }
+        // What is being told says nothing of it, and closes the end.
+        try node.beginExtend(deadline)
+        defer { node.endExtend() }
+        return delegations.isEndOpen(of: node.inode, isLonger: !isSizeKnown)
+    }
+
+    private func extend(
+        _ files: [FileEnd], _ session: ClientSession, _ deadline: Deadline
+    ) throws(FileError) -> [FileEndOutcome] {
+        // What is settled was acknowledged, so its numbers are among these.
+        let numbers = routes.numbers { $0.toAnnounce }
+        let change = Change.extend(files, numbers: numbers)
+        let reply = try metadata.change(change, session: session, deadline)
+        guard case .extended(let outcomes) = reply, outcomes.count == files.count else {
+            throw .io
+        }
+        routes.numbers { $0.announced(numbers) }
+        return outcomes
+    }
+
+    /// The file was truncated by somebody else: learns its state and makes dirty again what was
+    /// refused or could be lost.
+    private func restore(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
+        // An Extend under way settles what it names before anything is written again.
+        try node.beginExtend(deadline)
+        defer { node.endExtend() }
+        guard node.state.withLock({ $0.buffer.isStranded }) else { return }
+        let before = node.state.withLock { $0.map.truncation }
+        do throws(FileError) {
+            try files.refresh([node], deadline)
+        } catch {
+            guard error == .stale else { throw error }
+            return node.abandonMissing()
+        }
+        if node.state.withLock({ $0.map.truncation }) == before {
+            // The chunk server heard of it first.
+            try deadline.pause(Limits.retryFirst * 5)
+        }
+        try restoreWhenAnswered(node, deadline)
+    }
+
+    /// Called with `isExtending` set.
+    private func restoreWhenAnswered(
+        _ node: OpenInode, _ deadline: Deadline
+    ) throws(FileError) {
+        // Nothing is sealed while the buffer is stranded, so this ends.
+        try node.state.wait(deadline) { $0.buffer.hasOpenFlights ? nil : () }
+        node.change { state in
+            state.buffer.restore(now: BootClock.now()) { try? BlockCodec.decode($0) }
+        }
+    }
+
+    // MARK: Write-back
+
+    /// Writes out in the background until the list is closed. For a thread of its own. `clean`
+    /// hears of every file that became clean.
+    func run(clean: (OpenInode) -> Void) {
+        while let nodes = flushList.next(atMost: Self.turn) {
+            var oldest = BootClock.now()
+            var due: [OpenInode] = []
+            for node in nodes {
+                attempt { (deadline) throws(FileError) in
+                    if try writeOut(node, deadline) { due.append(node) }
+                }
+            }
+            attempt { (deadline) throws(FileError) in try extendTogether(due, deadline) }
+            for node in due {
+                attempt { (deadline) throws(FileError) in _ = try extend(node, deadline) }
+            }
+            for node in nodes {
+                let since = node.state.withLock {
+                    $0.buffer.isDeferred ? $0.buffer.oldestWrite : nil
+                }
+                if let since {
+                    oldest = min(oldest, since)
+                } else if flushList.removeClean(node) {
+                    clean(node)
+                }
+            }
+            flushList.noteSettled(through: oldest)
+        }
+    }
+
+    private func attempt(_ body: (Deadline) throws(FileError) -> Void) {
+        do throws(FileError) {
+            try body(Deadline(Self.perFile))
+        } catch {
+            // The data stays buffered for the next turn, or for a flush.
+            clientLog.debug("write-back is delayed: \(error)")
+        }
+    }
+
+    /// Sends the file's old dirty blocks. Returns whether acknowledged data is due to be settled.
+    private func writeOut(_ node: OpenInode, _ deadline: Deadline) throws(FileError) -> Bool {
+        try files.reopenIfExpired(node, deadline)
+        let (isUnderPressure, settleBytes) = (budget.isUnderPressure, budget.settleBytes)
+        let now = BootClock.now()
+        let (blocks, isStranded, isDue) = node.change { state in
+            // The leader counts no opens of a file in a delegated directory.
+            var age =
+                isUnderPressure
+                ? Self.pressureAge : state.handles.opens > 0 ? Self.sharedAge : Self.age
+            if state.writes.isEmptied, state.handles.writers == 0 { age = .zero }
+            let old = now + age * -1
+            let blocks = state.buffer.takeReady() + state.buffer.demand(dirtySince: old)
+            let isOld = state.buffer.unsettledSince.map { $0 <= old } ?? false
+            let canRestore = state.buffer.isStranded && !state.buffer.hasOpenFlights
+            return (blocks, canRestore, isOld || state.buffer.unsettledBytes >= settleBytes)
+        }
+        try writer.send(blocks, of: node, deadline)
+        if isStranded { try restore(node, deadline) }
+        return isDue
+    }
+
+    /// Settles all closed files before a change destroys content of `victim` (K19). Their sizes
+    /// then precede the change in the journal.
+    func settleClosedFiles(before victim: InodeID?, _ deadline: Deadline) throws(FileError) {
+        guard delegations.isEnabled else { return }
+        if flushList.hasDeferred {
+            let closed = flushList.nodes.filter { node in
+                node.inode != victim && node.state.withLock { $0.buffer.isDeferred }
+            }
+            try settle(closed, deadline)
+        }
+        // The journal of a dead session is reported as lost before the change can proceed.
+        if delegations.session == nil { try delegations.confirm(deadline) }
+        try losses.checkRemoval()
+    }
+}

@@ -1,0 +1,258 @@
+// The locks of this client: those of its users (K8), and its own right to write at the end of a
+// file (K7). The masters decide each; here is what has to be given back, and when.
+//
+//   right to append   event                                          next
+//   (none)            beginAppend                                    moving: asked for
+//   moving            granted; the node takes what the file is       in use
+//   in use            endAppend                                      kept: the next use is free
+//   kept              others want it, or the file is closed here     moving: settled, given back
+//
+// Invariants:
+//  1. What was written under a lock is settled before the lock is given back, and who gets one
+//     sees what the file is as of the grant.
+//  2. An owner without a grip has no lock: giving back costs a round trip only where there is one.
+
+import Base
+import Caching
+import Platform
+
+/// The locks and append rights that this client holds or still has to release.
+final class HeldLocks: Sendable {
+    /// An owner has a lock, or may have one, that it asked for through this open file.
+    struct Hold {
+        let file: ObjectIdentifier
+        let node: OpenInode
+        let session: ClientSession
+        let flavour: LockFlavour
+        let owner: UInt64
+
+        var whole: FileLock { FileLock(inode: node.inode, flavour: flavour, owner: owner) }
+        func isOf(_ lock: FileLock) -> Bool { flavour == lock.flavour && owner == lock.owner }
+    }
+
+    struct AppendRight {
+        let node: OpenInode
+        let session: ClientSession
+        var users = 0
+        /// It is asked for, or given back.
+        var isInTransit = true
+        /// Others want it, or nobody knows whether it was granted: no new use.
+        var isLeaving = false
+    }
+
+    /// All that an owner has in a file is given back by the tender.
+    private struct PendingUnlock {
+        let hold: Hold
+        var isInTransit = false
+    }
+
+    private struct State {
+        var holds: [InodeID: [Hold]] = [:]
+        /// What files were when their pages in the kernel were last dropped.
+        var tags: [InodeID: CacheTag] = [:]
+        var pendingUnlocks: [PendingUnlock] = []
+        var rights: [InodeID: AppendRight] = [:]
+        var recallThread: NamedThread?
+        var isClosed = false
+    }
+
+    private let state = Monitor(State(), rank: .fileLocks)
+
+    // MARK: Locks of applications
+
+    /// Whether an open file's locks were lost with their session: nothing may be written or read
+    /// through it any more as if it had them.
+    func hasLost(_ file: OpenFile) -> Bool {
+        state.withLock { state in
+            guard !state.holds.isEmpty, let holds = state.holds[file.inode] else { return false }
+            return holds.contains { $0.file == ObjectIdentifier(file) && $0.session.isDead }
+        }
+    }
+
+    /// Whether a lock or the right to append was held on the file in the node's session, which is
+    /// over: what was written under it must not be written late, under somebody else's.
+    func isLocked(_ node: OpenInode) -> Bool {
+        let session = node.session
+        return state.withLock { state in
+            state.rights[node.inode]?.session === session
+                || state.holds[node.inode]?.contains { $0.session === session } ?? false
+        }
+    }
+
+    /// Whether the owner of `lock` may hold a lock of that flavour on the file.
+    func holds(_ lock: FileLock) -> Bool {
+        state.withLock { $0.holds[lock.inode]?.contains { $0.isOf(lock) } ?? false }
+    }
+
+    /// Records a lock before it is requested. Returns whether the owner had none yet.
+    func willAcquire(_ hold: Hold, _ deadline: Deadline) throws(FileError) -> Bool {
+        try state.wait(deadline) { state -> Bool? in
+            // A pending unlock must not release the new lock.
+            let isPending = { (pending: PendingUnlock) in
+                pending.hold.node.inode == hold.node.inode && pending.hold.isOf(hold.whole)
+            }
+            if state.pendingUnlocks.contains(where: { isPending($0) && $0.isInTransit }) {
+                return nil
+            }
+            state.pendingUnlocks.removeAll(where: isPending)
+            return Self.add(hold, to: &state)
+        }
+    }
+
+    /// Records a granted lock. Returns whether the kernel's pages may be older than the lock.
+    func didAcquire(_ hold: Hold, isRemote: Bool) -> Bool {
+        let tag = hold.node.state.withLock { $0.validity.tag }
+        return state.withLock { state in
+            _ = Self.add(hold, to: &state)
+            return isRemote && state.tags.updateValue(tag, forKey: hold.node.inode) != tag
+        }
+    }
+
+    /// Returns the owner's hold, and removes it if `range` is the whole file.
+    func willRelease(_ range: FileLock) -> Hold? {
+        state.withLock { state in
+            let hold = state.holds[range.inode]?.first { $0.isOf(range) }
+            guard range.isWhole else { return hold }
+            // A lost lock stays recorded until its file is closed.
+            _ = Self.remove(range.inode, in: &state) { $0.isOf(range) && !$0.session.isDead }
+            return hold
+        }
+    }
+
+    @discardableResult func remove(_ inode: InodeID, where isGone: (Hold) -> Bool) -> [Hold] {
+        state.withLock { Self.remove(inode, in: &$0, where: isGone) }
+    }
+
+    private static func add(_ hold: Hold, to state: inout State) -> Bool {
+        let known = state.holds[hold.node.inode] ?? []
+        let isNew = !known.contains {
+            $0.file == hold.file && $0.isOf(hold.whole) && $0.session === hold.session
+        }
+        if isNew { state.holds[hold.node.inode] = known + [hold] }
+        return isNew
+    }
+
+    private static func remove(
+        _ inode: InodeID, in state: inout State, where isGone: (Hold) -> Bool
+    ) -> [Hold] {
+        guard let holds = state.holds[inode] else { return [] }
+        let left = holds.filter { !isGone($0) }
+        state.holds[inode] = left.isEmpty ? nil : left
+        if left.isEmpty { state.tags[inode] = nil }
+        return holds.filter(isGone)
+    }
+
+    // MARK: Pending unlocks
+
+    func queueUnlock(_ hold: Hold) {
+        state.update { $0.pendingUnlocks.append(PendingUnlock(hold: hold)) }
+    }
+
+    /// Calls `release` once for each pending unlock. If it returns false, the unlock stays queued.
+    func retryUnlocks(_ release: (Hold) -> Bool) {
+        for _ in state.withLock({ $0.pendingUnlocks }) {
+            let hold = state.update { state -> Hold? in
+                guard !state.pendingUnlocks.isEmpty else { return nil }
+                state.pendingUnlocks[0].isInTransit = true
+                return state.pendingUnlocks[0].hold
+            }
+            guard let hold else { return }
+            let isReleased = release(hold)
+            state.update { state in
+                state.pendingUnlocks.removeFirst()
+                if !isReleased { state.pendingUnlocks.append(PendingUnlock(hold: hold)) }
+            }
+        }
+    }
+
+    // MARK: Append rights
+
+    /// Starts an append. Returns false if the caller must first request the right.
+    func beginAppend(_ node: OpenInode, _ session: ClientSession, _ deadline: Deadline)
+        throws(FileError) -> Bool
+    {
+        try state.wait(deadline) { state -> Bool? in
+            guard let right = state.rights[node.inode], right.session === session else {
+                state.rights[node.inode] = AppendRight(node: node, session: session)
+                return false
+            }
+            if right.isInTransit || right.isLeaving { return nil }
+            state.rights[node.inode]?.users += 1
+            return true
+        }
+    }
+    func appendGranted(_ inode: InodeID, _ session: ClientSession) {
+        change(inode, session) { ($0.isInTransit, $0.users) = (false, 1) }
+    }
+    /// A request or a release of the right has failed. The recall thread will release it.
+    func appendUncertain(_ inode: InodeID, _ session: ClientSession) {
+        change(inode, session) { ($0.isInTransit, $0.isLeaving) = (false, true) }
+    }
+    /// What was written is in the node's buffer.
+    func endAppend(_ node: OpenInode) { change(node.inode, node.session) { $0.users -= 1 } }
+    private func change(
+        _ inode: InodeID, _ session: ClientSession, _ body: (inout AppendRight) -> Void
+    ) {
+        state.update { state in
+            guard var right = state.rights[inode], right.session === session else { return }
+            body(&right)
+            state.rights[inode] = right
+        }
+    }
+
+    func hasRight(_ inode: InodeID) -> Bool {
+        state.withLock { $0.rights[inode] != nil }
+    }
+
+    /// Marks recalled rights. Returns the files whose right is recalled or no longer needed.
+    func recall(_ wanted: [InodeID], isOpen: (InodeID) -> Bool) -> [InodeID] {
+        state.update { state in
+            for inode in wanted { state.rights[inode]?.isLeaving = true }
+            return state.rights.filter { $1.isLeaving || !isOpen($0) }.keys.sorted()
+        }
+    }
+    /// Waits briefly until no append uses the right. Returns nil if it cannot be released now.
+    func beginRelease(ofRight inode: InodeID) -> AppendRight? {
+        state.wait(atMost: Limits.lockPark) { state -> AppendRight?? in
+            guard var right = state.rights[inode], !right.isInTransit else { return .some(nil) }
+            guard right.users == 0 || right.session.isDead else { return nil }
+            right.isInTransit = true
+            state.rights[inode] = right
+            return right
+        } ?? nil
+    }
+    func didRelease(_ right: AppendRight) {
+        let inode = right.node.inode
+        state.update { if $0.rights[inode]?.session === right.session { $0.rights[inode] = nil } }
+    }
+
+    // MARK: The recall thread
+
+    /// Starts the thread, unless it runs already or the client has closed.
+    func startThread(_ body: @escaping @Sendable () -> Void) {
+        state.update { state in
+            guard state.recallThread == nil, !state.isClosed else { return }
+            state.recallThread = NamedThread("recall", body)
+        }
+    }
+
+    /// Waits for work. Returns the session in which to poll for recalls, if there is one.
+    func waitForWork(watched: () -> ClientSession?) -> ClientSession? {
+        state.wait(atMost: Limits.commandDeadline) { state -> ClientSession?? in
+            // The rights of a dead session stay recorded until their files are closed.
+            let live = state.rights.values.first { !$0.session.isDead }?.session
+            if let session = live ?? watched() { return session }
+            return state.pendingUnlocks.isEmpty && !state.isClosed ? nil : .some(nil)
+        } ?? nil
+    }
+    func pauseBeforeRetry() { _ = state.wait(atMost: Limits.retryLast) { $0.isClosed ? () : nil } }
+
+    /// Wakes the thread and waits for its end.
+    func close() {
+        let thread = state.update { state in
+            state.isClosed = true
+            return state.recallThread
+        }
+        thread?.join()
+    }
+}

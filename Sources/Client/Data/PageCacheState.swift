@@ -1,0 +1,133 @@
+// What the kernel's page cache may hold of open files, and which files it must drop.
+//
+// Invariant: the kernel learns of a change within a second, so it may serve cached pages without a
+// request for each read.
+
+import Base
+import Caching
+import Platform
+
+/// The kernel's cache of one file.
+struct PageCacheState {
+    private let inode: InodeID
+    private let invalidations: InvalidationQueue
+    /// The kernel may have pages of the file.
+    private(set) var isCached = false
+    /// The pages have been stale since this time, and the invalidation is not yet queued.
+    private var staleSince: Instant?
+    /// Reads of the kernel that have no reply yet.
+    private var reads = 0
+    /// The size in the last attributes that a caller got, and when it first got that size.
+    private(set) var reportedSize = (bytes: UInt64.max, at: Instant.zero)
+    private var scatter = Scatter()
+    /// Ranges that are being fetched for a prefill.
+    private var planned: [Range<UInt64>] = []
+    /// Prefills that are writing to the page cache now.
+    private(set) var prefills = 0
+
+    init(of inode: InodeID, _ invalidations: InvalidationQueue) {
+        self.inode = inode
+        self.invalidations = invalidations
+    }
+
+    mutating func markCached() { isCached = true }
+    /// The kernel drops the pages of a file that it empties.
+    mutating func markEmptied() { isCached = false }
+    mutating func noteReported(size: UInt64) {
+        if reportedSize.bytes != size { reportedSize = (size, BootClock.now()) }
+    }
+
+    /// Makes the kernel drop its pages of the file.
+    mutating func invalidate() {
+        if isCached { staleSince = staleSince ?? BootClock.now() }
+        isCached = false
+        deliverInvalidation()
+    }
+    /// If an invalidation arrives during a read, the kernel treats a short reply as outdated: it
+    /// keeps the old size and fills it with zeros. An invalidation therefore waits for a moment
+    /// without reads, but no longer than the revalidation interval.
+    mutating func deliverInvalidation() {
+        guard let since = staleSince,
+            reads == 0 || BootClock.now() - since > FileMetadata.revalidationInterval
+        else { return }
+        staleSince = nil
+        invalidations.add(inode)
+    }
+    mutating func beginRead() { reads += 1 }
+    mutating func endRead() {
+        reads -= 1
+        deliverInvalidation()
+    }
+
+    /// Reserves the range to prefill after a read of `count` bytes. Returns nil if there is none.
+    mutating func planPrefill(around offset: UInt64, count: Int, size: UInt64) -> Range<UInt64>? {
+        guard size > offset, !planned.contains(where: { $0.contains(offset) }) else { return nil }
+        let range = scatter.surroundings(of: offset, size: size)
+        guard range.count > count else { return nil }
+        planned.append(range)
+        return range
+    }
+    mutating func endPlan(_ range: Range<UInt64>) { planned.removeAll { $0 == range } }
+    mutating func beginPrefill() {
+        prefills += 1
+        isCached = true
+    }
+    mutating func endPrefill() { prefills -= 1 }
+}
+
+/// Files that somebody else changed, for whoever keeps their content.
+final class InvalidationQueue: Sendable {
+    private struct State {
+        var inodes: [InodeID] = []
+        /// Files whose pages the kernel is dropping now.
+        var dropping: [InodeID] = []
+        var isFollowed = false
+        var checkedAt = Instant.zero
+        var isClosed = false
+    }
+    private let state = Monitor(State())
+
+    /// Whether anybody wants to know.
+    var isFollowed: Bool { state.withLock { $0.isFollowed } }
+
+    /// When the last complete check of all files in the kernel's cache began.
+    var checkedAt: Instant { state.withLock { $0.checkedAt } }
+    func noteCheck(at time: Instant) { state.withLock { $0.checkedAt = time } }
+
+    func add(_ inode: InodeID) {
+        state.update { state in
+            guard state.isFollowed, !state.inodes.contains(inode) else { return }
+            state.inodes.append(inode)
+        }
+    }
+    /// Waits for the next one; nil when closed.
+    func next() -> InodeID? {
+        state.withLock { $0.isFollowed = true }
+        while true {
+            let next = state.wait(atMost: .seconds(60)) { state -> InodeID?? in
+                if state.isClosed { return .some(nil) }
+                guard !state.inodes.isEmpty else { return nil }
+                state.dropping.append(state.inodes[0])
+                return .some(state.inodes.removeFirst())
+            }
+            if let next { return next }
+        }
+    }
+    func finish(_ inode: InodeID) {
+        state.update { state in
+            if let index = state.dropping.firstIndex(of: inode) { state.dropping.remove(at: index) }
+        }
+    }
+
+    /// Makes the kernel write and drop its pages of these files. The wait is bounded, because a
+    /// page can be locked by a call that waits for the caller.
+    func dropPages(of inodes: [InodeID]) {
+        for inode in inodes { add(inode) }
+        let files = Set(inodes)
+        state.wait(atMost: Limits.lockPark) {
+            files.isDisjoint(with: $0.inodes + $0.dropping) ? () : nil
+        }
+    }
+
+    func close() { state.update { $0.isClosed = true } }
+}

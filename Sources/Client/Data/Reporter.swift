@@ -1,0 +1,120 @@
+// Sends this client's reports to the leader and holds the space grant from the last reply (K18).
+
+import Base
+import Caching
+import Logging
+import Platform
+import Wire
+
+final class Reporter: Sendable {
+    private struct State {
+        var grantedBytes: UInt64 = 0
+        var excludedDisks: Set<DiskID> = []
+        var expiry = Instant.zero
+        /// The client requests a grant until then.
+        var demandEnd = Instant.zero
+        var isWoken = false
+    }
+
+    private static let interval = SpaceGrant.term / 4
+    /// The interval of unchanged reports, and of requests for replica sets.
+    private static let idleInterval = Interval.seconds(5)
+    private static let demandTime = Interval.seconds(30)
+
+    private let metadata: MetadataClient
+    private let data: DataPath
+    private let connector: any ServerConnector
+    private let state = Monitor(State())
+    private let ending = Cancellation()
+
+    init(metadata: MetadataClient, data: DataPath, connector: any ServerConnector) {
+        self.metadata = metadata
+        self.data = data
+        self.connector = connector
+    }
+
+    /// Requests a grant, because a file in a delegated directory is being written.
+    func demandSpace() {
+        let now = BootClock.now()
+        let wasIdle = state.withLock { exchange(&$0.demandEnd, with: now + Self.demandTime) <= now }
+        if wasIdle { state.update { $0.isWoken = true } }
+    }
+
+    /// Whether the grant covers all buffered data and the disks that this file is written to.
+    func covers(_ node: OpenInode) -> Bool {
+        let grant = state.withLock { $0 }
+        guard BootClock.now() < grant.expiry, data.budget.used <= grant.grantedBytes else {
+            return false
+        }
+        if grant.excludedDisks.isEmpty { return true }
+        let (size, place) = node.state.withLock { ($0.size, $0.map.place(of: 0)) }
+        guard size <= Limits.chunk, case .at(let chunk) = place,
+            let view = data.routes.view(of: chunk.set)
+        else { return false }
+        return grant.excludedDisks.isDisjoint(with: view.configuration.members)
+    }
+
+    /// Reports until `close`. Runs on its own thread.
+    func run() {
+        var last = ClientReport()
+        var lastSession = SessionID.none
+        var refreshedAt = Instant.zero
+        while !ending.isCancelled {
+            data.pool.reachability.probe()
+            var report = makeReport()
+            let now = BootClock.now()
+            if let session = metadata.masters.liveSession {
+                let isDue =
+                    report != last || session.id != lastSession
+                    || now - refreshedAt >= Self.idleInterval
+                (last, lastSession) = (report, session.id)
+                if isDue { refreshedAt = now }
+                report.wantsSets = isDue && metadata.delegations.isEnabled
+                if isDue || report.wantedBytes > 0 || !report.blockedSets.isEmpty {
+                    send(report, session)
+                }
+            }
+            state.wait(atMost: Self.interval) { exchange(&$0.isWoken, with: false) ? () : nil }
+        }
+    }
+
+    func close() {
+        ending.cancel()
+        state.update { $0.isWoken = true }
+    }
+
+    private func makeReport() -> ClientReport {
+        let unreachable = data.pool.reachability.unreachable
+        let blocked = (unreachable.isEmpty ? [] : data.queues.busySets).filter { set in
+            let primary = data.routes.view(of: set).flatMap(SetRoutes.primary(of:))
+            return primary.map { unreachable.contains($0.server) } ?? false
+        }
+        let lost = data.losses.summary
+        let isWriting = state.withLock { $0.demandEnd } > BootClock.now()
+        return ClientReport(
+            unreachable: unreachable.sorted(),
+            blockedSets: Array(blocked.prefix(ClientReport.listLength)),
+            lostFiles: UInt32(clamping: lost.count), lostPaths: lost.paths,
+            keyFingerprints: connector.keyFingerprints,
+            wantedBytes: isWriting ? UInt64(data.budget.bound) : 0)
+    }
+
+    private func send(_ report: ClientReport, _ session: ClientSession) {
+        let expiry = BootClock.now() + SpaceGrant.term
+        do throws(FileError) {
+            let deadline = Deadline(at: expiry, cancellation: ending)
+            let reply = try metadata.query(.report(report), session: session, deadline)
+            guard case .grant(let grant) = reply else { throw .io }
+            data.routes.learn(grant.sets)
+            metadata.delegations.placeNewFiles(in: grant.sets.map(\.configuration.set))
+            state.withLock { state in
+                state.grantedBytes = grant.bytes
+                state.excludedDisks = Set(grant.excludedDisks)
+                state.expiry = expiry
+            }
+        } catch {
+            // Without a grant, `close` waits for the data.
+            clientLog.debug("the leader did not accept the client report: \(error)")
+        }
+    }
+}

@@ -1,0 +1,375 @@
+// Sends extents to the primaries of their sets: one lane for each set and session, and in it a
+// queue for each chunk that was cut, and one for all others: small files travel together.
+//
+// A request on its way:
+//
+//  state     event                                 next
+//  flying    done                                  gone, its extents are answered
+//  flying    outdated, no space, invalid           gone, its extents are answered so; one with
+//                                                  several chunks goes again for each of them
+//  any       its session ended                     gone, outdated: the file goes on in another one
+//  flying    not primary, stale epoch, unknown     waiting, for the set's new place
+//  any       a guest has no permit that holds      waiting, for the masters' word: a new one, or
+//                                                  gone as above, outdated or denied
+//  flying    not serving, busy, no answer          waiting, longer each time, for ever (hard mount)
+//  waiting   its time came                         flying, with the same numbers (C15); not while
+//                                                  its primary is down and another is to come
+//
+// Invariants:
+//  1. A request keeps its sequence numbers over every try.
+//  2. At most `Limits.preparedBytes` of a lane fly, and no more numbers than a server remembers.
+//  3. Nothing here compresses, sums blocks or blocks an event loop.
+
+import Base
+import Caching
+import Logging
+import Platform
+import Transport
+import Wire
+
+/// An extent on its way, and what its primary must know of the file.
+struct WriteJob: Sendable {
+    let node: OpenInode
+    let block: FileBlock
+    var extent: Extent
+    let truncation: UInt32
+    let cuts: [Cut]
+}
+
+/// All lanes of a client.
+final class WriteQueues: Sendable {
+    private struct Key: Hashable, Sendable {
+        let session: SessionID
+        let set: SetID
+    }
+    /// What may be in one request.
+    private enum Batch: Hashable {
+        case chunk(ChunkID)
+        /// All chunks that were never cut.
+        case uncut
+
+        init(_ job: WriteJob) {
+            self = job.cuts.isEmpty ? .uncut : .chunk(job.extent.chunk)
+        }
+        /// So many small requests may be on their way.
+        var smallRequests: Int { self == .uncut ? 4 : 1 }
+    }
+    private struct Request: Sendable {
+        let key: Key
+        let session: ClientSession
+        var jobs: [WriteJob]
+        var sequence: RequestNumber
+        var bytes: Int
+
+        /// One for each chunk, with the numbers that their extents have.
+        var parts: [Request] {
+            var parts: [Request] = []
+            var rest = jobs[...]
+            while let chunk = rest.first?.extent.chunk {
+                var part = self
+                part.jobs = Array(rest.prefix { $0.extent.chunk == chunk })
+                part.bytes = part.jobs.reduce(0) { $0 + $1.extent.payload.count }
+                part.sequence = RequestNumber(
+                    rawValue: sequence.rawValue + UInt64(jobs.count - rest.count))
+                rest = rest.dropFirst(part.jobs.count)
+                parts.append(part)
+            }
+            return parts
+        }
+        let since = BootClock.now()
+        var retry = RetryPolicy(deadline: nil)
+        /// Tries that have failed.
+        var failures = 0
+        /// How long the next try may take. The second no longer than the first: its set may be
+        /// about to move.
+        var timeout: Interval {
+            let doublings = Int64(min(max(failures, 1) - 1, 4))
+            return min(Limits.requestTimeout * (1 << doublings), WriteQueues.maxTimeout)
+        }
+        /// The set has moved, or its primary is gone.
+        var needsRoute = false
+        var chunks: [ChunkID] { jobs.map(\.extent.chunk) }
+    }
+    /// What waits to travel together, and how many of its requests are on their way.
+    private struct JobQueue {
+        let smallRequests: Int
+        var jobs: [WriteJob] = []
+        var bytes = 0
+        var inFlight = 0
+        /// It is in the lane's `ready`.
+        var isReady = false
+        /// A frame that is not full waits while others fly, so that extents travel together; one
+        /// with little in it while some do.
+        var hasFrame: Bool {
+            let isSmall = bytes < Limits.block
+            if inFlight < (isSmall ? smallRequests : 1) { return !jobs.isEmpty }
+            return bytes >= Limits.frameData || jobs.count >= WriteRequest.extents
+        }
+        /// How many of them go together, since truncation and cuts are said once for all.
+        var frame: (count: Int, bytes: Int) {
+            var frame = (count: 0, bytes: 0)
+            for job in jobs.prefix(WriteRequest.extents) {
+                let bytes = frame.bytes + job.extent.payload.count
+                guard job.truncation == jobs[0].truncation,
+                    frame.count == 0 || bytes <= Limits.frameData
+                else { break }
+                frame = (frame.count + 1, bytes)
+            }
+            return frame
+        }
+        mutating func takeFrame(_ count: Int, bytes: Int) -> [WriteJob] {
+            defer { jobs.removeFirst(count) }
+            self.bytes -= bytes
+            inFlight += 1
+            isReady = false
+            return Array(jobs.prefix(count))
+        }
+    }
+    private struct SetQueue {
+        let session: ClientSession
+        var window = RequestWindow(bound: Limits.duplicatesPerSession)
+        var queues: [Batch: JobQueue] = [:]
+        /// Those with a frame to send, in turn.
+        var ready: [Batch] = []
+        var inFlightBytes = 0
+
+        mutating func change<T>(_ batch: Batch, _ body: (inout JobQueue) -> T) -> T {
+            var queue =
+                queues.removeValue(forKey: batch)
+                ?? JobQueue(smallRequests: batch.smallRequests)
+            defer { if queue.inFlight > 0 || !queue.jobs.isEmpty { queues[batch] = queue } }
+            let result = body(&queue)
+            if queue.hasFrame, !queue.isReady {
+                queue.isReady = true
+                ready.append(batch)
+            }
+            return result
+        }
+    }
+    private struct State {
+        var setQueues: [Key: SetQueue] = [:]
+        var waiting: [(due: Instant, request: Request)] = []
+        var isClosed = false
+    }
+    /// The longest time for one try: the primary may hold a write while a backup is down.
+    private static let maxTimeout = Interval.seconds(16)
+
+    private let metadata: MetadataClient
+    private let routes: SetRoutes
+    private let pool: ConnectionPool
+    private let state = Monitor(State())
+    private var masters: MasterSession { metadata.masters }
+
+    init(metadata: MetadataClient, routes: SetRoutes, pool: ConnectionPool) {
+        self.metadata = metadata
+        self.routes = routes
+        self.pool = pool
+    }
+
+    /// Queues extents of one set and sends what is worth a frame. Does not block.
+    func add(_ jobs: [WriteJob], to set: SetID, session: ClientSession) {
+        let key = Key(session: session.id, set: set)
+        let requests = state.withLock { state in
+            var setQueue = state.setQueues.removeValue(forKey: key) ?? SetQueue(session: session)
+            for job in jobs {
+                setQueue.change(Batch(job)) { queue in
+                    queue.jobs.append(job)
+                    queue.bytes += job.extent.payload.count
+                }
+            }
+            defer { state.setQueues[key] = setQueue }
+            return Self.take(from: &setQueue, key)
+        }
+        for request in requests { send(request) }
+    }
+
+    /// The replica sets with unanswered writes, in ascending order.
+    var busySets: [SetID] {
+        Set(state.withLock { $0.setQueues.filter { !$0.value.queues.isEmpty }.map(\.key.set) })
+            .sorted()
+    }
+
+    /// Forms requests of what may fly now.
+    private static func take(from setQueue: inout SetQueue, _ key: Key) -> [Request] {
+        var requests: [Request] = []
+        while let batch = setQueue.ready.first, let request = next(batch, from: &setQueue, key) {
+            requests.append(request)
+        }
+        return requests
+    }
+
+    /// One request. Nil while too much flies.
+    private static func next(_ batch: Batch, from setQueue: inout SetQueue, _ key: Key) -> Request?
+    {
+        guard let (count, bytes) = setQueue.queues[batch]?.frame else { return nil }
+        let fits =
+            setQueue.inFlightBytes == 0 || setQueue.inFlightBytes + bytes <= Limits.preparedBytes
+        guard fits, let sequence = setQueue.window.take(count) else { return nil }
+        setQueue.inFlightBytes += bytes
+        setQueue.ready.removeFirst()
+        let jobs = setQueue.change(batch) { $0.takeFrame(count, bytes: bytes) }
+        return Request(
+            key: key, session: setQueue.session, jobs: jobs, sequence: sequence, bytes: bytes)
+    }
+
+    private func send(_ request: Request) {
+        if request.session.isDead { return finish(request, .outdated) }
+        guard let view = routes.view(of: request.key.set),
+            let primary = SetRoutes.primary(of: view)
+        else { return wait(request, needsRoute: true) }
+        // Who waits here for an answer hears late of the member that takes its place.
+        guard primary.isUp || !view.locations.contains(where: \.isUp) else {
+            logWait(request, primary, "the server is down and the set has no new primary yet")
+            return wait(request, needsRoute: true, hasFailed: false)
+        }
+        // The set has probably moved away from an unreachable primary; ask before timing out.
+        if request.failures == 0, pool.reachability.unreachable.contains(primary.server) {
+            return wait(request, needsRoute: true)
+        }
+        let chunks = request.jobs.lazy.map(\.extent.chunk)
+        guard let permits = masters.cachedPermits(.write, on: chunks, request.session) else {
+            return wait(request, until: BootClock.now())
+        }
+        let first = request.jobs[0]
+        let oldest = state.withLock { $0.setQueues[request.key]?.window.first ?? request.sequence }
+        let message = WriteRequest(
+            context: ChunkContext(
+                set: request.key.set, epoch: view.configuration.epoch,
+                session: request.session.id, truncation: first.truncation, cuts: first.cuts,
+                permits: permits),
+            sequence: request.sequence, firstUnacked: oldest,
+            extents: request.jobs.map(\.extent))
+        pool.start(message.frame(), to: primary, for: .writing, timeout: request.timeout) {
+            self.receive($0, from: primary, to: request)
+        }
+    }
+
+    private func logWait(_ request: Request, _ primary: DiskLocation, _ reason: String) {
+        masters.waits.note(
+            "a write to set \(request.key.set)", since: request.since,
+            for: "chunk server \(primary.address.logText)", reason)
+    }
+
+    private func receive(
+        _ result: Result<Frame, TransportError>, from primary: DiskLocation, to request: Request
+    ) {
+        guard case .success(let frame) = result, let reply = try? WriteReply(frame) else {
+            if case .failure(let error) = result { logWait(request, primary, "\(error)") }
+            if case .failure(.overloaded) = result { return wait(request, needsRoute: false) }
+            return wait(request, needsRoute: true)
+        }
+        if reply.status != .done { logWait(request, primary, "the server answers \(reply.status)") }
+        switch reply.status {
+        case .done:
+            routes.numbers { $0.wrote(request.key.set, reply.number) }
+            finish(request, .done)
+        case .outdated: refuse(request, .outdated)
+        case .invalid:
+            clientLog.error("set \(request.key.set): a write was refused as invalid")
+            refuse(request, .failed(.io))
+        case .unpermitted:
+            request.session.permits.forget(request.chunks)
+            wait(request, needsRoute: false)
+        case .noSpace: finish(request, .failed(.noSpace))
+        case .fenced:
+            request.session.die()
+            finish(request, .outdated)
+        case .notPrimary, .staleEpoch, .unknownSet: wait(request, needsRoute: true)
+        case .notServing, .busy, .damaged: wait(request, needsRoute: reply.status != .busy)
+        }
+    }
+
+    /// Something of it was refused: each chunk is asked for by itself.
+    private func refuse(_ request: Request, _ outcome: ExtentOutcome) {
+        let parts = request.parts
+        guard parts.count > 1 else { return finish(request, outcome) }
+        state.withLock { state in
+            state.setQueues[request.key]?.change(.uncut) { $0.inFlight += parts.count - 1 }
+        }
+        for part in parts { send(part) }
+    }
+
+    private func finish(_ request: Request, _ outcome: ExtentOutcome) {
+        let more = state.withLock { state -> [Request] in
+            guard var setQueue = state.setQueues.removeValue(forKey: request.key) else { return [] }
+            defer { state.setQueues[request.key] = setQueue }
+            var number = request.sequence
+            for _ in request.jobs {
+                setQueue.window.finish(number)
+                number = number.next
+            }
+            setQueue.inFlightBytes -= request.bytes
+            setQueue.change(Batch(request.jobs[0])) { $0.inFlight -= 1 }
+            return Self.take(from: &setQueue, request.key)
+        }
+        // The next frames leave before the files hear of this one: the wire never idles.
+        for request in more { send(request) }
+        for job in request.jobs { job.node.answer(job.block, outcome) }
+    }
+
+    private func wait(_ request: Request, needsRoute: Bool, hasFailed: Bool = true) {
+        var request = request
+        request.needsRoute = needsRoute
+        if hasFailed { request.failures += 1 }
+        let now = BootClock.now()
+        let pause = request.retry.next(now: now) ?? Limits.retryLast
+        wait(request, until: now + pause)
+    }
+    private func wait(_ request: Request, until due: Instant) {
+        state.update { state in
+            if !state.isClosed { state.waiting.append((due, request)) }
+        }
+    }
+
+    /// Sends again what waits for its time, until `close`. For a thread of its own.
+    func runRetries() {
+        enum Step {
+            case closed, recheck
+            case due([Request])
+        }
+        var isIdle = true
+        while true {
+            let step = state.wait(atMost: isIdle ? Limits.retryLast : Limits.retryFirst) {
+                state -> Step? in
+                if state.isClosed { return .closed }
+                let now = BootClock.now()
+                let due = state.waiting.filter { $0.due <= now }.map(\.request)
+                if due.isEmpty { return isIdle && !state.waiting.isEmpty ? .recheck : nil }
+                state.waiting.removeAll { $0.due <= now }
+                return .due(due)
+            }
+            switch step {
+            case .closed: return
+            case .recheck: isIdle = false
+            case .due(let requests): retry(requests)
+            case nil: isIdle = state.withLock { $0.waiting.isEmpty }
+            }
+        }
+    }
+    private func retry(_ requests: [Request]) {
+        let moved = Set(requests.filter(\.needsRoute).map(\.key.set)).sorted()
+        // A leader that does not answer is no reason not to try the old place again.
+        if !moved.isEmpty { try? routes.refresh(moved, Deadline(Limits.requestTimeout)) }
+        let deadline = Deadline(Limits.requestTimeout)
+        for request in requests {
+            do throws(FileError) {
+                let permits = try metadata.permits(
+                    .write, on: request.chunks, request.session, deadline)
+                if permits == nil { refuse(request, .outdated) } else { send(request) }
+            } catch {
+                if error == .accessDenied {
+                    refuse(request, .failed(error))
+                } else {
+                    wait(request, needsRoute: false, hasFailed: false)
+                }
+            }
+        }
+    }
+    /// Ends `runRetries`; what waits is dropped.
+    func close() {
+        state.update { state in
+            state.isClosed = true
+            state.waiting = []
+        }
+    }
+}

@@ -1,0 +1,90 @@
+// The state of the writes to one open file, apart from the bytes in its `WriteBuffer`.
+
+import Base
+import Blocks
+import Caching
+import Wire
+
+struct WriteState {
+    private(set) var probe = CompressionProbe()
+    private(set) var tail = FileTail()
+    /// When the file was last known to have no stale data beyond its end (K21).
+    private(set) var tailCheckedAt: Instant?
+    /// Existing content was replaced by zeros.
+    private var isPunched = false
+    /// The mtime was set explicitly after the last write.
+    private var isDated = false
+    /// This client emptied the file. The new content is sent as soon as its last writer closes, so
+    /// that a crash is unlikely to lose both the old and the new content.
+    private(set) var isEmptied = false
+    /// The last size and mtime that were sent to the masters.
+    private var lastEnd: FileEnd?
+    /// An mtime that was set into the future, and that a write has replaced.
+    private(set) var replacedTime: Timestamp?
+    /// The number of errors that some handle has reported. A new handle reports the rest (K6).
+    private(set) var reportedFailures: UInt64 = 0
+    /// A call is writing or truncating.
+    private(set) var isWriting = false
+    /// A call is committing the size and mtime.
+    private var isExtending = false
+    /// The file is in the `FlushList`.
+    private var isListed = false
+
+    var isSparse: Bool { tail.isSparse || isPunched }
+
+    /// Whether the replica set can recover the file's end, and the mtime is that of the last write.
+    func hasPlainEnd(size: UInt64, known: UInt64) -> Bool {
+        !isDated && tail.isPlain(to: size, known: known)
+    }
+    /// Whether this client's last commit accounts for new attributes of a file that had `size`.
+    func explains(_ new: Attributes, after size: UInt64) -> Bool {
+        guard let lastEnd else { return false }
+        return new.modified == lastEnd.modified && new.size == max(size, lastEnd.end)
+    }
+
+    mutating func noteWrite(_ range: Range<UInt64>, known size: UInt64) {
+        tail.note(range, known: size)
+    }
+    mutating func noteCompression(_ probe: CompressionProbe) { self.probe = probe }
+    mutating func noteCommit(_ end: FileEnd) { lastEnd = end }
+    mutating func noteTruncation() { tail = FileTail() }
+    mutating func noteLoss() { (tail, tailCheckedAt) = (FileTail(), nil) }
+    mutating func noteTailChecked(at time: Instant) { tailCheckedAt = time }
+    mutating func notePunch() { isPunched = true }
+    mutating func noteEmptied() { isEmptied = true }
+    mutating func noteTime(isExplicit: Bool) { isDated = isExplicit }
+    mutating func noteReplaced(_ time: Timestamp) { replacedTime = time }
+    mutating func noteReported(_ failures: UInt64) { reportedFailures = failures }
+
+    /// Each of these three returns false if the flag was set already.
+    mutating func beginWrite() -> Bool { !exchange(&isWriting, with: true) }
+    mutating func beginExtend() -> Bool { !exchange(&isExtending, with: true) }
+    mutating func enterFlushList() -> Bool { !exchange(&isListed, with: true) }
+
+    mutating func endWrite() { isWriting = false }
+    mutating func endExtend() { isExtending = false }
+    mutating func leaveFlushList() { isListed = false }
+}
+
+/// The references to one open file.
+struct HandleCounts {
+    /// Handles, and calls that use the file without one.
+    private(set) var users = 0
+    /// Handles that may write.
+    private(set) var writers = 0
+    /// Handles through which the kernel can map the file and dirty its pages.
+    private(set) var mappers = 0
+    /// Opens that the leader counts.
+    private(set) var opens = 0
+
+    mutating func retain() { users += 1 }
+    mutating func release() { users -= 1 }
+    /// Counts a handle in or out, if it may write.
+    mutating func countWriter(_ options: OpenOptions, by delta: Int) {
+        if options.write { writers += delta }
+        if options.write, options.read { mappers += delta }
+    }
+    mutating func countOpen() { opens += 1 }
+    /// Returns the number of opens, and resets it.
+    @discardableResult mutating func takeOpens() -> Int { exchange(&opens, with: 0) }
+}

@@ -1,0 +1,228 @@
+// The administration interface of a cell: status, queries, operations and verification.
+
+package import Base
+import Caching
+import Platform
+package import Wire
+
+/// Available as `FileSystem.admin`. Calls block like those of the file system.
+package struct AdminClient: Sendable {
+    private let metadata: MetadataClient
+    private let data: DataPath
+    private let timeout: Interval?
+
+    init(metadata: MetadataClient, data: DataPath, timeout: Interval?) {
+        self.metadata = metadata
+        self.data = data
+        self.timeout = timeout
+    }
+
+    private func deadline(_ cancellation: Cancellation?) -> Deadline {
+        Deadline(timeout, cancellation)
+    }
+
+    /// The state of the cell, as the leader sees it.
+    package func status(_ cancellation: Cancellation? = nil) throws(FileError) -> CellStatus {
+        do throws(FileError) {
+            guard case .status(let status) = try metadata.query(.status, deadline(cancellation))
+            else { throw .io }
+            return status
+        } catch {
+            // The status of a large cell does not fit one frame.
+            guard error == .invalid else { throw error }
+        }
+        var earlier: CellStatus?
+        while true {
+            let reply = try query(.status(after: earlier?.servers.last?.id), cancellation)
+            guard case .status(var page, let isLast) = reply else { throw .io }
+            page.servers = (earlier?.servers ?? []) + page.servers
+            if isLast { return page }
+            earlier = page
+        }
+    }
+
+    /// Sends an operator's query. Errors: notSupported, if the leader runs an older release.
+    package func query(_ query: CellQuery, _ cancellation: Cancellation? = nil) throws(FileError)
+        -> CellReply
+    {
+        guard case .cell(let reply) = try metadata.query(.cell(query), deadline(cancellation))
+        else { throw .io }
+        return reply
+    }
+
+    /// Where sets are.
+    package func sets(
+        _ ids: [SetID], _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> [SetView] {
+        try data.routes.fetch(ids, deadline(cancellation))
+    }
+
+    /// Every set of the cell with its copies, as the leader sees them; page by page, so sets that
+    /// change meanwhile may be seen as before or after.
+    package func map(_ cancellation: Cancellation? = nil) throws(FileError) -> [SetStatus] {
+        var sets: [SetStatus] = []
+        while true {
+            let after = sets.last?.id ?? SetID(rawValue: 0)
+            let reply = try metadata.query(.map(after: after), deadline(cancellation))
+            guard case .map(let page) = reply else { throw .io }
+            sets += page.sets
+            if page.isLast || page.sets.isEmpty { return sets }
+        }
+    }
+
+    /// The chunks of a file of this size that have a place, by ascending index.
+    package func places(
+        of inode: InodeID, size: UInt64, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> [LayoutChunk] {
+        let count = UInt32((size + UInt64(Limits.chunk) - 1) / UInt64(Limits.chunk))
+        var chunks: [LayoutChunk] = []
+        for first in stride(from: 0, to: count, by: SetRoutes.pageLength) {
+            let page = min(count - first, UInt32(SetRoutes.pageLength))
+            let query = MetadataQuery.layout(inode, first: first, count: page)
+            let outcome = try metadata.outcome(of: query, deadline(cancellation))
+            guard case .layout(let layout) = outcome else { throw .io }
+            chunks += layout.chunks
+        }
+        return chunks
+    }
+
+    /// What operators have asked for, and how far copying is.
+    package func operations(
+        _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> CellOperations {
+        let reply = try metadata.query(.operations, deadline(cancellation))
+        guard case .operations(let operations) = reply else { throw .io }
+        return operations
+    }
+
+    /// Settings of the cell, and what is in force for a while. Errors: notSupported, of masters of
+    /// an older release.
+    package func facts(
+        _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> CellFacts {
+        let reply = try metadata.query(.facts, deadline(cancellation))
+        guard case .facts(let facts) = reply else { throw .io }
+        return facts
+    }
+
+    /// Keys of clients, and tokens: all, or the one that this client has. Errors as `facts`.
+    package func keys(_ cancellation: Cancellation? = nil) throws(FileError) -> [ClientKey] {
+        let deadline = deadline(cancellation)
+        // A token opens one session, and tells nobody else what it has.
+        let session = try metadata.masters.session(deadline)
+        let reply = try metadata.query(.keys, session: session, deadline)
+        guard case .keys(let keys) = reply else { throw .io }
+        return keys
+    }
+    /// The time of the masters' log.
+    package func now(_ cancellation: Cancellation? = nil) throws(FileError) -> Timestamp {
+        _ = try metadata.masters.session(deadline(cancellation))
+        return metadata.masters.writeTime()
+    }
+    /// Who the masters are.
+    package func masters(_ cancellation: Cancellation? = nil) throws(FileError) -> Membership {
+        guard case .masters(let view) = try metadata.query(.masters, deadline(cancellation)) else {
+            throw .io
+        }
+        return view.membership
+    }
+
+    /// What happened after an event. Errors as `facts`.
+    package func events(
+        after last: UInt64 = 0, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> [CellEvent] {
+        var all: [CellEvent] = []
+        while true {
+            let query = MetadataQuery.events(after: all.last?.number ?? last)
+            let reply = try metadata.query(query, deadline(cancellation))
+            guard case .events(let page) = reply else { throw .io }
+            guard !page.isEmpty else { return all }
+            all += page
+        }
+    }
+
+    /// All clients that have a session, in ascending order of these.
+    package func clients(
+        _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> [ClientView] {
+        var all: [ClientView] = []
+        while true {
+            let last = all.last?.session ?? .none
+            let reply = try metadata.query(.clients(after: last), deadline(cancellation))
+            guard case .clients(let page) = reply else { throw .io }
+            guard !page.isEmpty else { return all }
+            all += page
+        }
+    }
+
+    /// Orders a change of the masters (M17); how it ends, `status` tells. A refusal says why;
+    /// nothing changed then. Repeated where no answer came: the second try of an order that was
+    /// taken may be refused.
+    package func order(
+        _ order: MasterOrder, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> Refusal? {
+        switch try metadata.outcome(of: .order(order), deadline(cancellation)) {
+        case .done: return nil
+        case .refused(let refusal): return refusal
+        default: throw .io
+        }
+    }
+
+    /// A snapshot of the masters' state with everything that was done before the call.
+    package func snapshot(
+        _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> SnapshotMark {
+        let now = try status(cancellation).applied
+        let reply = try metadata.query(.snapshot(since: now), deadline(cancellation))
+        guard case .snapshot(let mark) = reply else { throw .io }
+        return mark
+    }
+
+    /// A part of a snapshot, piece by piece. Errors: stale, if the leader let it go meanwhile.
+    package func part(
+        _ part: SnapshotPart, of mark: SnapshotMark, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> [UInt8] {
+        var bytes: [UInt8] = []
+        while true {
+            let query = MetadataQuery.part(mark, part, offset: UInt32(bytes.count))
+            switch try metadata.query(query, deadline(cancellation)) {
+            case .part(let length, let page):
+                guard !page.isEmpty, length <= UInt32(Limits.snapshotBlock) else { throw .io }
+                bytes += page
+                if bytes.count >= Int(length) { return bytes }
+            case .outcome(.failed(let error)): throw error
+            default: throw .io
+            }
+        }
+    }
+
+    /// Changes the cell, exactly once (M12). A refusal says why; nothing changed then.
+    package func operate(
+        _ operation: Operation, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> Refusal? {
+        switch try metadata.change(.operate(operation), deadline(cancellation)) {
+        case .done: return nil
+        case .refused(let refusal): return refusal
+        default: throw .io
+        }
+    }
+
+    /// Calls `body` for each block of a file that has copies. What others write meanwhile may
+    /// make copies differ: those are read again.
+    package func verify(
+        _ file: OpenFile, _ cancellation: Cancellation? = nil,
+        _ body: (BlockCopies) -> Void
+    ) throws(FileError) {
+        let size = file.node.state.withLock { $0.size }
+        var offset: UInt64 = 0
+        while offset < size {
+            let block = FileBlock(rawValue: UInt32(offset / UInt64(Limits.block)))
+            if let copies = try data.replicas.copies(
+                of: block, of: file.node, deadline(cancellation))
+            {
+                body(copies)
+            }
+            offset += UInt64(Limits.block)
+        }
+    }
+}

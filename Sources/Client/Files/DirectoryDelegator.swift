@@ -1,0 +1,149 @@
+// Acquires and returns directory delegations (K1). The client requests an existing directory that it
+// uses heavily, and receives all of its entries and attributes. To return a directory, it settles
+// the files first, then commits the journal, then releases the delegation.
+//
+// Invariant: while a directory is being acquired, this client has no request in progress there and
+// none of its files open. The received content therefore stays current.
+
+import Base
+import Logging
+import Namespace
+import Platform
+import Wire
+
+/// Moves directories into and out of the `DelegationCache`.
+final class DirectoryDelegator: Sendable {
+    private static let timeout = Interval.seconds(1)
+    /// Directories that are not used for so long go back, so that nobody has to wait for them.
+    private static let idle = Interval.seconds(60)
+    private static let turn = Interval.seconds(1)
+
+    private let metadata: MetadataClient
+    private let data: DataPath
+    private let table: OpenTable
+    private var delegations: DelegationCache { metadata.delegations }
+
+    init(metadata: MetadataClient, data: DataPath, table: OpenTable) {
+        self.metadata = metadata
+        self.data = data
+        self.table = table
+    }
+
+    /// Whether a directory is here now, because it was asked for so often.
+    func acquireIfHot(_ directory: InodeID) -> Bool {
+        delegations.isWorthHaving(directory, uses: 1) && acquire(directory)
+    }
+
+    /// Makes a change here, if all that it touches is here or can be; nil: it is the masters', and
+    /// to be tried here once more when nothing can come here any more.
+    func make(_ change: Change, _ deadline: Deadline) throws(FileError) -> Outcome? {
+        while true {
+            if let outcome = try delegations.make(change, deadline, returnsDelegation: false) {
+                return outcome
+            }
+            guard let directory = delegations.wish(for: change), acquire(directory) else {
+                return nil
+            }
+        }
+    }
+
+    /// Whether a copy of a directory is here now, because it was asked for so often.
+    func cacheIfHot(_ directory: InodeID) -> Bool {
+        delegations.copy(directory) { session, number, leader in
+            let query = MetadataQuery.share(directory, number: number, leader: leader)
+            let deadline = Deadline(Self.timeout)
+            guard
+                case .entry(let attributes)? = try? metadata.outcome(
+                    of: query, session: session, deadline), delegations.isWorthCopying(attributes)
+            else { return nil }
+            return (try? names(of: directory, session, deadline)).map { (attributes, $0) }
+        }
+    }
+
+    private func acquire(_ directory: InodeID) -> Bool {
+        delegations.acquire { session in
+            do throws(FileError) {
+                return try request(for: directory, session)
+            } catch {
+                // It may have been granted all the same. What is not given back now goes when
+                // others want it.
+                let back = Change.unlock([.names(of: directory)])
+                if error != .notPermitted, error != .noLocks {
+                    _ = try? metadata.change(back, session: session, Deadline(Self.timeout))
+                }
+                return nil
+            }
+        }
+    }
+
+    /// Errors: notPermitted (somebody has or uses it), and as any question.
+    private func request(
+        for directory: InodeID, _ session: ClientSession
+    ) throws(FileError) -> (Attributes, DirectoryContent) {
+        let deadline = Deadline(Self.timeout)
+        let lock = FileLock.names(of: directory)
+        let outcome = try metadata.change(
+            .lock(lock, waits: false), session: session, deadline)
+        guard case .opened(let attributes, _) = outcome else { throw .notPermitted }
+        let content = try names(of: directory, session, deadline)
+        if content.names.contains(where: { table.isOpen($0.entry.inode) }) { throw .busy }
+        return (attributes, content)
+    }
+
+    /// All that the masters know of the names in a directory that nobody changes.
+    private func names(
+        of directory: InodeID, _ session: ClientSession, _ deadline: Deadline
+    ) throws(FileError) -> DirectoryContent {
+        var names: [KnownName] = []
+        while true {
+            let query = MetadataQuery.content(
+                directory, after: names.last?.entry.cookie ?? 0)
+            guard
+                case .content(var page) = try metadata.query(query, session: session, deadline)
+            else { throw .io }
+            names += page.names
+            guard page.atEnd else { continue }
+            page.names = names
+            return page
+        }
+    }
+
+    /// Waits until others want some, or they are not used any more, and gives them back.
+    func returnLeaving() {
+        delegations.waitForLeaving(atMost: Self.turn)
+        delegations.dismiss(unusedFor: Self.idle)
+        let leaving = delegations.leaving
+        guard !leaving.isEmpty, let session = delegations.session else { return }
+        let deadline = Deadline(Limits.commandDeadline)
+        do throws(FileError) {
+            let directories = leaving.map(\.directory)
+            let gone = Set(directories)
+            let files = data.flushList.nodes.filter { node in
+                delegations.home(of: node.inode).map(gone.contains) ?? false
+            }
+            try data.flusher.settle(files, deadline)
+            for inode in leaving.flatMap(\.files) { try registerOpen(inode, deadline) }
+            _ = try metadata.change(
+                .unlock(directories.map(FileLock.names)), session: session, deadline)
+            delegations.didReturn(directories)
+        } catch {
+            clientLog.debug("directories are not given back yet: \(error)")
+            _ = try? Deadline(Limits.requestTimeout).pause(Limits.retryFirst * 5)
+        }
+    }
+
+    /// The masters know from now on that the file is open here (K13).
+    func registerOpen(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
+        while delegations.isOpen(inode) {
+            guard let node = table.node(inode), let session = delegations.session else {
+                // Somebody is opening or closing it.
+                try deadline.pause(.milliseconds(1))
+                continue
+            }
+            let isWritable = node.state.withLock { $0.isWritable }
+            _ = try metadata.open(inode, forWriting: isWritable, session: session, deadline)
+            node.state.withLock { $0.handles.countOpen() }
+            delegations.handOver(inode)
+        }
+    }
+}

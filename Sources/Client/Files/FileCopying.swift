@@ -1,0 +1,112 @@
+// Copies of a part of one file into another (copy_file_range). Whole blocks that go to where nobody
+// wrote are copied inside the cell; the rest, and what the cell refuses, goes through this client.
+//
+// Invariant: what a call says it copied is in the file, as long as that is then.
+
+package import Base
+import Caching
+import Platform
+
+extension FileSystem {
+    /// One call copies no more: its caller may be killed after it.
+    private static let most: UInt64 = 64 << 20
+    private static let piece = 1 << 20
+
+    /// Copies up to `count` bytes; how many: 0 at the end of the source. Errors: badHandle, and
+    /// those of reading and writing if nothing was copied.
+    package func copy(
+        _ source: OpenFile, from offset: UInt64, to target: OpenFile, at start: UInt64,
+        count: UInt64, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> UInt64 {
+        guard source.options.read, target.options.write else { throw .badHandle }
+        guard start < Limits.fileSize else { throw .tooLarge }
+        let deadline = deadline(cancellation)
+        try data.files.validate(source.node, deadline)
+        try data.files.validate(target.node, deadline)
+        if target.node.flags.contains(.immutable) { throw .notPermitted }
+        // The cell copies what it has.
+        try data.flusher.settle(source.node, deadline)
+        let size = source.node.state.withLock { $0.size }
+        guard offset < size else { return 0 }
+        let count = min(count, size - offset, Limits.fileSize - start, Self.most)
+        var done: UInt64 = 0
+        do throws(FileError) {
+            while done < count {
+                done += try copyBlocks(
+                    source, offset + done, to: target, start + done, count: count - done, deadline)
+                guard done < count else { break }
+                done += try copyThroughClient(
+                    source, offset + done, to: target, start + done, count: count - done,
+                    cancellation)
+            }
+        } catch {
+            if done == 0 { throw error }
+        }
+        return done
+    }
+
+    /// Copies as many whole blocks as possible inside the cell. Returns the number of bytes.
+    private func copyBlocks(
+        _ source: OpenFile, _ offset: UInt64, to target: OpenFile, _ start: UInt64, count: UInt64,
+        _ deadline: Deadline
+    ) throws(FileError) -> UInt64 {
+        let node = target.node
+        try node.beginWrite(deadline)
+        defer { node.endWrite() }
+        try prepareWrite(through: target, at: start, deadline)
+        let truncation = node.state.withLock { $0.map.truncation }
+        var done: UInt64 = 0
+        do throws(FileError) {
+            while done < count {
+                let copied = try data.copier.copyOnServer(
+                    source.node, offset + done, to: node, start + done, count: count - done,
+                    deadline)
+                if copied == 0 { break }
+                done += copied
+            }
+        } catch {
+            if done == 0 { throw error }
+        }
+        guard done > 0 else { return 0 }
+        // The cell does not copy holes.
+        if source.node.flags.contains(.sparse) { node.state.withLock { $0.writes.notePunch() } }
+        try end(node, at: start + done)
+        // A truncation by another client may have discarded the blocks.
+        return node.state.withLock { $0.map.truncation } == truncation ? done : 0
+    }
+
+    /// The file is at least so long, and changed now; also if the caller is being killed.
+    private func end(_ node: OpenInode, at end: UInt64) throws(FileError) {
+        let deadline = Deadline(Limits.commandDeadline)
+        while try !data.flusher.extend(node, to: end, deadline) {
+            try data.flusher.settle(node, deadline)
+        }
+    }
+
+    /// Up to the next block of the source, or a piece where the cell did not help.
+    private func copyThroughClient(
+        _ source: OpenFile, _ offset: UInt64, to target: OpenFile, _ start: UInt64, count: UInt64,
+        _ cancellation: Cancellation?
+    ) throws(FileError) -> UInt64 {
+        let rest = offset % UInt64(Limits.block)
+        let next = rest == 0 ? UInt64(Self.piece) : UInt64(Limits.block) - rest
+        var failure: FileError?
+        let bytes = [UInt8](unsafeUninitializedCapacity: Int(min(count, next))) { buffer, filled in
+            do throws(FileError) {
+                let room = UnsafeMutableRawBufferPointer(buffer)
+                filled = try read(source, at: offset, into: room, cancellation)
+            } catch {
+                failure = error
+            }
+        }
+        if let failure { throw failure }
+        // Somebody cut the source meanwhile.
+        guard !bytes.isEmpty else { throw .io }
+        let written = bytes.withUnsafeBytes { raw in
+            Result { () throws(FileError) in
+                try writeSome(target, at: start, raw, appends: false, cancellation).count
+            }
+        }
+        return UInt64(try written.get())
+    }
+}

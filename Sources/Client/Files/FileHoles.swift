@@ -1,0 +1,101 @@
+// Files with holes: how much is stored of them, and where something is.
+//
+// A hole is a block that nobody wrote to, or of which all bytes are zeros. The masters know which
+// files may have holes; of the others nobody is asked.
+
+package import Base
+import Caching
+import Logging
+import Platform
+import Synchronization
+
+/// What was found out of files with holes, as long as they do not change.
+final class StoredSizes: Sendable {
+    private static let most = 4_096
+    private let known = Mutex<[InodeID: (changed: Timestamp, bytes: UInt64)]>([:])
+
+    func find(_ file: Attributes) -> UInt64? {
+        known.withLock { known in
+            known[file.inode].flatMap { $0.changed == file.changed ? $0.bytes : nil }
+        }
+    }
+    func note(_ bytes: UInt64, of file: Attributes) {
+        known.withLock { known in
+            if known.count >= Self.most { known = [:] }
+            known[file.inode] = (file.changed, bytes)
+        }
+    }
+}
+
+extension FileSystem {
+    /// Chunks of one file that are asked about: 64 GiB. What follows counts in full.
+    private static let countedChunks = 1_024
+
+    /// So long the sets may take to say it.
+    private static let countingTime = Interval.seconds(1)
+
+    /// How many bytes of a file are stored, one copy of it, with what was written here; its size if
+    /// its sets do not answer.
+    package func storedBytes(of file: Attributes, _ cancellation: Cancellation? = nil) -> UInt64 {
+        guard file.flags.contains(.sparse), file.kind == .file else { return file.size }
+        if let known = storedSizes.find(file) { return known }
+        do throws(FileError) {
+            return try countBytes(of: file, cancellation)
+        } catch {
+            clientLog.debug("inode \(file.inode): its holes are not known: \(error)")
+            return file.size
+        }
+    }
+
+    private func countBytes(
+        of file: Attributes, _ cancellation: Cancellation?
+    ) throws(FileError) -> UInt64 {
+        let (open, _) = try self.open(file.inode, options: OpenOptions(read: true), cancellation)
+        defer { release(open) }
+        let deadline = Deadline(at: BootClock.now() + Self.countingTime, cancellation: cancellation)
+        let unsent = open.node.state.withLock { $0.buffer.bytes - $0.buffer.unsettledBytes }
+        var bytes = UInt64(unsent)
+        let chunk = UInt64(Limits.chunk)
+        let count = (file.size + chunk - 1) / chunk
+        for index in 0..<min(count, UInt64(Self.countedChunks)) {
+            let stored = try data.replicas.stored(UInt32(index), of: open.node, deadline)
+            bytes += stored?.reduce(0) { $0 + UInt64($1) } ?? 0
+        }
+        bytes += file.size - min(file.size, UInt64(Self.countedChunks) * chunk)
+        if unsent == 0 { storedSizes.note(min(bytes, file.size), of: file) }
+        return min(bytes, file.size)
+    }
+
+    /// Where the next data, or the next hole, begins: `offset` itself if it lies in one. The end of
+    /// the file is a hole. Errors: noSuchOffset (there is none).
+    package func seek(
+        _ file: OpenFile, from offset: UInt64, toHole: Bool, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> UInt64 {
+        let deadline = deadline(cancellation)
+        try data.files.validate(file.node, deadline)
+        let shown = file.node.state.withLock { $0.shown }
+        guard offset < shown.size else { throw .noSuchOffset }
+        guard shown.flags.contains(.sparse) else { return toHole ? shown.size : offset }
+        // The cell is asked, so it has to have everything.
+        if !file.node.state.withLock({ $0.buffer.isClean }) {
+            try data.flusher.settle(file.node, deadline)
+        }
+        let chunk = UInt64(Limits.chunk)
+        var position = offset
+        while position < shown.size {
+            let index = UInt32(position / chunk)
+            let found = try data.replicas.stored(index, of: file.node, deadline)
+            let end = min(shown.size, (UInt64(index) + 1) * chunk)
+            while position < end {
+                let block = FileBlock(at: position)
+                let stored = found?[Int(block.blockInChunk)] ?? 0
+                let isHole = try data.replicas.isHole(
+                    block, stored: stored, of: file.node, deadline)
+                if isHole == toHole { return position }
+                position = found == nil ? end : block.next.offset
+            }
+        }
+        guard toHole else { throw .noSuchOffset }
+        return shown.size
+    }
+}

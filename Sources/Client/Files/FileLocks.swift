@@ -1,0 +1,181 @@
+// Acquires and releases the locks of applications (K8) and the right to append (K7).
+
+package import Base
+import Namespace
+import Platform
+import Wire
+
+/// Requests locks from a delegated directory or from the masters.
+final class FileLocks: Sendable {
+    /// An open file's flock goes with its last close, of which the kernel tells a little later.
+    private static let lateRelease = Interval.milliseconds(50)
+
+    private let metadata: MetadataClient
+    private let data: DataPath
+    private let recalls: RecallListener
+    private var delegations: DelegationCache { metadata.delegations }
+    private var held: HeldLocks { data.locks }
+
+    init(metadata: MetadataClient, data: DataPath, recalls: RecallListener) {
+        self.metadata = metadata
+        self.data = data
+        self.recalls = recalls
+    }
+
+    /// Asks until it is granted, or once; each question has a patience of its own, for a lock may
+    /// be waited for as long as another has it. Whether the masters decided. Errors: busy (another
+    /// has it), noLocks, stale, io, interrupted, timedOut.
+    private func acquire(
+        _ wish: FileLock, waits: Bool, for node: OpenInode, _ session: ClientSession,
+        _ deadline: () -> Deadline
+    ) throws(FileError) -> Bool {
+        // The leader answers when it is this owner's turn, and now and then for nothing.
+        func isHeld(for interval: Interval) throws(FileError) -> Bool {
+            if let isHeld = try delegations.isHeld(wish, for: interval, deadline()) {
+                return isHeld
+            }
+            let query = MetadataQuery.awaitLock(wish, atMost: interval)
+            guard case .held = try metadata.outcome(of: query, session: session, deadline())
+            else { return false }
+            return true
+        }
+        var mayBeLate = wish.flavour == .flock
+        while true {
+            let change = Change.lock(wish, waits: waits)
+            var outcome = try delegations.make(change, deadline())
+            let isLocal = outcome != nil
+            if !isLocal { outcome = try metadata.change(change, session: session, deadline()) }
+            switch outcome {
+            case .opened(let attributes, let layout):
+                if isLocal { return false }
+                data.routes.learn(layout.sets)
+                node.state.update { $0.adopt(attributes, layout, first: 0, count: 0) }
+                return true
+            case .held: break
+            default: throw .io
+            }
+            if waits {
+                while try isHeld(for: Limits.lockPark) {}
+            } else {
+                guard mayBeLate, try !isHeld(for: Self.lateRelease) else { throw .busy }
+                mayBeLate = false
+            }
+        }
+    }
+
+    /// True: the kernel's pages of the file may be older than the lock.
+    func lock(
+        _ wish: FileLock, through file: OpenFile, waits: Bool, _ deadline: () -> Deadline
+    ) throws(FileError) -> Bool {
+        if held.hasLost(file) { throw .io }
+        let node = file.node
+        try data.files.reopenIfExpired(node, deadline())
+        let hold = HeldLocks.Hold(
+            file: ObjectIdentifier(file), node: node, session: node.session,
+            flavour: wish.flavour, owner: wish.owner)
+        // A shared lock can replace an exclusive one, which lets other clients read the range.
+        if !wish.isExclusive, held.holds(wish), !delegations.serves(node.inode) {
+            try data.flusher.settle(node, deadline())
+        }
+        let isNew = try held.willAcquire(hold, deadline())
+        let isRemote: Bool
+        do throws(FileError) {
+            isRemote = try acquire(wish, waits: waits, for: node, hold.session, deadline)
+        } catch {
+            guard isNew else { throw error }
+            held.remove(node.inode) { $0.file == hold.file && $0.isOf(wish) }
+            // Without an answer it may have been granted.
+            if error == .interrupted || error == .timedOut { recalls.unlockLater(hold) }
+            throw error
+        }
+        return held.didAcquire(hold, isRemote: isRemote)
+    }
+
+    /// A range that nobody has is no error.
+    func unlock(_ range: FileLock, _ deadline: Deadline) throws(FileError) {
+        guard let hold = held.willRelease(range) else { return }
+        do throws(FileError) {
+            try recalls.release([range], hold.node, hold.session, deadline)
+        } catch {
+            if range.isWhole { recalls.unlockLater(hold) }
+            throw error
+        }
+    }
+
+    /// The first lock that is in the way of this one, and whether it is this client's.
+    func obstacle(
+        to wish: FileLock, through file: OpenFile, _ deadline: Deadline
+    ) throws(FileError) -> (lock: FileLock, isOwn: Bool)? {
+        let session = file.node.session
+        let local = try delegations.ask(about: wish.inode) { (part) throws(FileError) in
+            part.obstacle(to: wish, of: session.id)
+        }
+        if let local { return local.map { ($0.lock, true) } }
+        let outcome = try metadata.outcome(of: .obstacle(to: wish), session: session, deadline)
+        guard case .held(let holder, let lock) = outcome else { return nil }
+        return (lock, holder == session.id)
+    }
+
+    /// A process closed a descriptor of the file: its POSIX locks there go, through whichever
+    /// descriptor it got them.
+    func flushed(_ file: OpenFile, owner: UInt64) {
+        let range = FileLock(inode: file.inode, flavour: .posix, owner: owner)
+        drop(held.remove(file.inode) { $0.isOf(range) })
+    }
+
+    /// An open file is closed for good: what it had itself goes.
+    func released(_ file: OpenFile) {
+        let id = ObjectIdentifier(file)
+        drop(held.remove(file.inode) { $0.file == id })
+    }
+
+    private func drop(_ holds: [HeldLocks.Hold]) {
+        let living = holds.filter { !$0.session.isDead }
+        guard let first = living.first else { return }
+        do throws(FileError) {
+            let deadline = Deadline(RecallListener.releaseTimeout)
+            try recalls.release(living.map(\.whole), first.node, first.session, deadline)
+        } catch {
+            for hold in living { recalls.unlockLater(hold) }
+        }
+    }
+
+    /// Nobody else writes at the end of the file until `endAppend`. The node has taken over what
+    /// the file was when this client got the right. To be called in the node's turn.
+    /// Errors: io, stale, interrupted, timedOut.
+    func beginAppend(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
+        let session = node.session
+        if try held.beginAppend(node, session, deadline) { return }
+        defer { recalls.start() }
+        do throws(FileError) {
+            let wish = FileLock(inode: node.inode, flavour: .append, owner: 0)
+            _ = try acquire(wish, waits: true, for: node, session) { deadline }
+        } catch {
+            // Without an answer it may have been granted.
+            held.appendUncertain(node.inode, session)
+            throw error
+        }
+        held.appendGranted(node.inode, session)
+    }
+}
+
+// For Mount.
+extension FileSystem {
+    /// Takes a lock. True: the kernel's pages of the file may be older than it. Errors: busy
+    /// (another has it), noLocks, io (a lock was lost), interrupted, timedOut.
+    package func lock(
+        _ wish: FileLock, through file: OpenFile, waits: Bool, _ cancellation: Cancellation
+    ) throws(FileError) -> Bool {
+        try locks.lock(wish, through: file, waits: waits) { deadline(cancellation) }
+    }
+    /// Gives a range back.
+    package func unlock(
+        _ range: FileLock, _ cancellation: Cancellation
+    ) throws(FileError) { try locks.unlock(range, deadline(cancellation)) }
+    /// What is in the way of a lock, and whether it is a lock of this client.
+    package func obstacle(
+        to wish: FileLock, through file: OpenFile, _ cancellation: Cancellation
+    ) throws(FileError) -> (lock: FileLock, isOwn: Bool)? {
+        try locks.obstacle(to: wish, through: file, deadline(cancellation))
+    }
+}

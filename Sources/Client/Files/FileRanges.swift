@@ -1,0 +1,77 @@
+// Parts of files that are reserved or become zeros (fallocate).
+
+package import Base
+import Caching
+import Platform
+import Wire
+
+extension FileSystem {
+    private static let zeros = [UInt8](repeating: 0, count: 1 << 20)
+
+    /// Makes room for a part of a file, which the cell must have now, or makes it zeros; and the
+    /// file longer if it ends before, unless `keepsSize`. Errors: badHandle, noSpace, interrupted,
+    /// and those of writing.
+    package func allocate(
+        _ file: OpenFile, _ range: Range<UInt64>, isZeroed: Bool, keepsSize: Bool,
+        _ cancellation: Cancellation? = nil
+    ) throws(FileError) {
+        guard file.options.write else { throw .badHandle }
+        try data.files.validate(file.node, deadline(cancellation))
+        if !file.node.flags.isDisjoint(with: isZeroed ? .settable : .immutable) {
+            throw .notPermitted
+        }
+        if isZeroed {
+            file.node.state.withLock { $0.writes.notePunch() }
+            try clear(file, range, cancellation)
+        } else {
+            let size = file.node.state.withLock { $0.size }
+            let new = range.clamped(to: min(size, range.upperBound)..<range.upperBound).count
+            if new > 0, try statistics(cancellation).free < UInt64(new) { throw .noSpace }
+        }
+        if !keepsSize { try lengthen(file, to: range.upperBound, deadline(cancellation)) }
+    }
+
+    /// Writes zeros where there is something. They take next to no space.
+    private func clear(
+        _ file: OpenFile, _ range: Range<UInt64>, _ cancellation: Cancellation?
+    ) throws(FileError) {
+        let deadline = deadline(cancellation)
+        // What is not on its way yet may have no place.
+        try data.flusher.settle(file.node, deadline)
+        try orderOverwrite(through: file, at: range.lowerBound, isPunch: true, deadline)
+        let end = min(range.upperBound, file.node.state.withLock { $0.size })
+        let chunk = UInt64(Limits.chunk)
+        var offset = range.lowerBound
+        while offset < end {
+            let next = min(end, (offset / chunk + 1) * chunk)
+            if try data.files.locate(UInt32(offset / chunk), of: file.node, deadline) == .absent {
+                offset = next
+                continue
+            }
+            let count = min(Int(next - offset), Self.zeros.count)
+            // A typed throw can't pass through the closure.
+            let written = Self.zeros.withUnsafeBytes { zeros in
+                Result { () throws(FileError) in
+                    try writeSome(
+                        file, at: offset, UnsafeRawBufferPointer(rebasing: zeros[..<count]),
+                        appends: false, cancellation
+                    ).count
+                }
+            }
+            offset += UInt64(try written.get())
+        }
+    }
+
+    private func lengthen(
+        _ file: OpenFile, to size: UInt64, _ deadline: Deadline
+    ) throws(FileError) {
+        let node = file.node
+        try node.beginWrite(deadline)
+        defer { node.endWrite() }
+        try prepareGap(in: node, upTo: size, deadline)
+        while node.state.withLock({ $0.size < size }) {
+            try data.flusher.settle(node, deadline)
+            _ = try data.flusher.extend(node, to: size, deadline)
+        }
+    }
+}

@@ -1,0 +1,195 @@
+// The file system as Mount and the command line use it. All calls block the calling thread, which
+// must be an ordinary one; they are safe from many threads.
+//
+// Invariants:
+//  1. No call waits for another file's data: nothing is locked while a call waits.
+//  2. Every call but `close` ends with `interrupted` soon after its cancellation, unless it ends
+//     by itself, and with `timedOut` at the client's deadline, if there is one.
+
+package import Base
+import Caching
+import Logging
+import Synchronization
+import Transport
+package import Wire
+
+/// A cell, connected to.
+package final class FileSystem: Sendable {
+    /// How long `close` tries to bring unsafe bytes into safety.
+    private static let closingTime = Interval.seconds(30)
+
+    /// Cache control for a kernel in front of this client.
+    package let kernelCache: KernelCache
+    let metadata: MetadataClient
+    let data: DataPath
+    let table: OpenTable
+    let delegator: DirectoryDelegator
+    let locks: FileLocks
+    let accesses: AccessTimes
+    let storedSizes = StoredSizes()
+    let references = InodeReferences()
+    let closes = CloseLog()
+    let reporter: Reporter
+    private let recalls: RecallListener
+    private let timeout: Interval?
+    private let threads = BackgroundThreads()
+    private let isStarted = Atomic<Bool>(false)
+
+    /// The administration calls of the cell.
+    package var admin: AdminClient { AdminClient(metadata: metadata, data: data, timeout: timeout) }
+    var masters: MasterSession { metadata.masters }
+    var delegations: DelegationCache { metadata.delegations }
+
+    /// Nothing is connected before `connect`.
+    package convenience init(target: CellTarget, options: ClientOptions) {
+        self.init(
+            masters: target.masters, options: options,
+            connector: Dialer(clientOf: target.cell, target.keys))
+    }
+    /// Creates a client that connects through `connector`, as the simulator does.
+    package init(masters: [MasterTarget], options: ClientOptions, connector: any ServerConnector) {
+        precondition(!masters.isEmpty, "a cell without masters")
+        let masters = MasterSession(masters: masters, label: options.label, connector: connector)
+        let reachability = Reachability(connector: connector)
+        let routes = SetRoutes(masters: masters, reachability: reachability)
+        let pool = ConnectionPool(connector: connector, reachability: reachability)
+        let delegations = DelegationCache(
+            masters: masters, routes: routes, isEnabled: options.usesJournal)
+        metadata = MetadataClient(masters: masters, delegations: delegations)
+        accesses = AccessTimes(options.accessRule)
+        data = DataPath(metadata: metadata, routes: routes, pool: pool, options: options)
+        reporter = Reporter(metadata: metadata, data: data, connector: connector)
+        table = OpenTable(masters: masters)
+        delegator = DirectoryDelegator(metadata: metadata, data: data, table: table)
+        recalls = RecallListener(metadata: metadata, data: data, table: table)
+        locks = FileLocks(metadata: metadata, data: data, recalls: recalls)
+        kernelCache = KernelCache(
+            delegations: delegations, data: data, table: table, references: references)
+        timeout = options.deadline
+    }
+
+    /// Finds the leader. Must succeed before anything else is called, and may be tried again.
+    package func connect() throws(ClientError) {
+        start()
+        let deadline = Deadline(timeout ?? Limits.commandDeadline)
+        do throws(FileError) {
+            _ = try masters.reach(deadline)
+        } catch {
+            if error == .accessDenied { throw .revoked }
+            switch masters.lastError {
+            case .refused(let reason, let text)?: throw .refused(reason, text)
+            case let reason?: throw .unreachable("\(reason)")
+            case nil: throw .unreachable("no master leads: a majority must be up")
+            }
+        }
+    }
+
+    /// Starts the background threads. They retain the client until `close`.
+    private func start() {
+        guard !isStarted.exchange(true, ordering: .acquiringAndReleasing) else { return }
+        threads.start("write-back") { [self] in data.flusher.run { table.release($0) } }
+        threads.start("write-retry") { [self] in data.queues.runRetries() }
+        threads.start("revalidate") { [self] in
+            while threads.pause(FileMetadata.revalidationInterval) { kernelCache.revalidate() }
+        }
+        threads.start("page-expiry") { [self] in
+            while threads.pause(Deadline.poll) { kernelCache.expirePages() }
+        }
+        threads.start("report") { [self] in reporter.run() }
+        if delegations.isEnabled {
+            threads.start("journal") { [self] in
+                delegations.runJournal(reportLoss: reportJournalLoss)
+            }
+            threads.start("delegation") { [self] in
+                while threads.pause(.zero) { delegator.returnLeaving() }
+            }
+            recalls.start()
+        } else {
+            // A new leader waits for this client's poll. Short commands end before it starts.
+            threads.start("recall-start") { [self] in
+                if threads.pause(.seconds(1)) { recalls.start() }
+            }
+        }
+        threads.start("session") { [self] in
+            var keeper = SessionKeeper(
+                metadata: metadata, data: data, table: table, references: references,
+                accesses: accesses)
+            keeper.run(in: threads)
+        }
+    }
+
+    /// Unconfirmed changes to these inodes were lost with their session.
+    private func reportJournalLoss(_ inodes: [InodeID]) {
+        for inode in inodes {
+            data.losses.record(inode, .io, "unconfirmed changes are lost with the session")
+        }
+        table.noteLoss(of: inodes)
+        data.budget.noteLoss()
+    }
+
+    /// Brings all unsafe bytes into safety, within 30 s, and ends the session and all threads.
+    package func close() {
+        let deadline = Deadline(timeout ?? Self.closingTime)
+        var isSettled = true
+        if (try? data.flusher.settle(data.flushList.nodes, deadline)) == nil {
+            for node in data.flushList.nodes {
+                do throws(FileError) {
+                    try data.flusher.settle(node, deadline)
+                } catch {
+                    isSettled = false
+                    node.change { $0.buffer.abandon(error) }
+                }
+            }
+        }
+        reporter.close()
+        recalls.close()
+        do throws(FileError) {
+            try delegations.confirm(deadline)
+        } catch {
+            isSettled = false
+            clientLog.warning("the masters did not confirm the journal: \(error)")
+        }
+        delegations.close()
+        // A session that expires is fenced, so that no write of it comes late; a closed one is not.
+        if isSettled, let session = masters.liveSession {
+            try? accesses.send(through: metadata, session)
+            // Without an answer the session expires by itself.
+            _ = try? metadata.change(
+                .closeSession, session: session, Deadline(Limits.requestTimeout))
+        }
+        data.invalidations.close()
+        data.flushList.close()
+        data.queues.close()
+        threads.close()
+        delegations.resume(in: nil, reportJournalLoss)
+        data.pool.close()
+        masters.close()
+    }
+
+    func deadline(_ cancellation: Cancellation?) -> Deadline {
+        Deadline(timeout, cancellation)
+    }
+
+    /// Describes the changes that were lost after their calls had succeeded; nil if none were.
+    package var lossSummary: String? {
+        let (count, paths) = data.losses.summary
+        guard count > 0 else { return nil }
+        let list = (paths + (count > paths.count ? ["…"] : [])).joined(separator: ", ")
+        return "changes to \(count) file\(count == 1 ? "" : "s") were lost: \(list)"
+    }
+
+    /// What this client's key opens; nil: it has the cell's.
+    package var ownKey: ClientKey? { masters.ownKey }
+
+    /// Changes that this client made by itself and the masters do not have.
+    package var backlog: Backlog { delegations.backlog }
+
+    /// Capacity and use.
+    package func statistics(
+        _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> CellStatistics {
+        let reply = try metadata.query(.statistics, deadline(cancellation))
+        guard case .statistics(let statistics) = reply else { throw .io }
+        return statistics
+    }
+}

@@ -1,0 +1,561 @@
+// Open files: handles, reading, writing, flushing, truncation.
+
+package import Base
+import Caching
+import Platform
+import Wire
+
+extension FileSystem {
+    /// Makes and opens a file; opens the one that is there, unless `exclusive`. Without a name it
+    /// has none until it gets one by `link`, and is gone with its last handle.
+    /// Errors: exists, isDirectory, notFound, noSpace.
+    package func create(
+        _ parent: InodeID, _ name: [UInt8], mode: UInt16, umask: UInt16 = 0, user: UInt32,
+        group: UInt32, exclusive: Bool, options: OpenOptions, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> (OpenFile, Attributes) {
+        if name.count > Limits.nameLength { throw .nameTooLong }
+        let deadline = deadline(cancellation)
+        let change = Change.create(
+            Creation(
+                parent: parent, name: name, kind: .file, mode: mode, umask: umask, user: user,
+                group: group, isOpen: true))
+        while true {
+            let session = try masters.session(deadline)
+            do throws(FileError) {
+                return try self.change(change, deadline) { () throws(FileError) in
+                    try metadata.change(change, session: session, deadline)
+                } use: { (outcome, isLocal) throws(FileError) in
+                    guard case .created(let attributes, let layout) = outcome else { throw .io }
+                    let made = handle(attributes, layout, options, session, isLocal: isLocal)
+                    made.0.node.state.withLock {
+                        $0.validity.noteCapability(isAbsent: true)
+                        $0.writes.noteTailChecked(at: $0.validity.validatedAt)
+                    }
+                    data.names.record(attributes, in: parent, name)
+                    return made
+                }
+            } catch {
+                // New work gets a new session.
+                if error == .io, session.isDead { continue }
+                guard error == .exists, !exclusive else { throw error }
+            }
+            do throws(FileError) {
+                let found = try lookup(parent, name, cancellation)
+                switch found.kind {
+                case .file: return try open(found.inode, options: options, cancellation)
+                case .directory: throw FileError.isDirectory
+                default: throw FileError.exists
+                }
+            } catch {
+                // Somebody removed it between the two questions.
+                guard error == .notFound || error == .stale else { throw error }
+                try deadline.check()
+            }
+        }
+    }
+
+    /// Opens a file. Errors: isDirectory, stale.
+    package func open(
+        _ inode: InodeID, options: OpenOptions, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> (OpenFile, Attributes) {
+        let deadline = deadline(cancellation)
+        let (file, shown) = try table.opening(inode) { () throws(FileError) in
+            try open(inode, options, deadline)
+        }
+        do throws(FileError) {
+            if shown.flags.forbids(options) { throw FileError.notPermitted }
+            if let key = ownKey, !key.rights(on: shown).contains(options.rights) {
+                throw key.isReadOnly && options.write ? FileError.readOnly : .accessDenied
+            }
+            if options.write {
+                try file.node.state.wait(deadline) { $0.pages.prefills > 0 ? nil : () }
+            }
+            guard options.truncate, shown.size > 0 || !file.isLocal else { return (file, shown) }
+            return (file, try truncate(file.node, to: 0, deadline))
+        } catch {
+            release(file)
+            throw error
+        }
+    }
+
+    private func open(
+        _ inode: InodeID, _ options: OpenOptions, _ deadline: Deadline
+    ) throws(FileError) -> (OpenFile, Attributes) {
+        while true {
+            if let node = table.node(inode) { try data.files.reopenIfExpired(node, deadline) }
+            let session = try masters.session(deadline)
+            if let (attributes, layout) = try delegations.ask({ $0.openFile(inode, now: $1) }) {
+                return handle(attributes, layout, options, session, isLocal: true)
+            }
+            if !options.write, let (session, attributes, layout) = delegations.openCopy(of: inode) {
+                return handle(attributes, layout, options, session, isLocal: false)
+            }
+            do throws(FileError) {
+                let opened = try delegations.remotely(deadline) {
+                    () throws(FileError) -> (OpenFile, Attributes)? in
+                    if delegations.serves(inode) { return nil }
+                    let (attributes, layout) = try metadata.open(
+                        inode, forWriting: options.write, session: session, deadline)
+                    return handle(attributes, layout, options, session, isLocal: false)
+                }
+                if let opened { return opened }
+                // The file is delegated to this client, but the session awaits its renewal.
+                if !delegations.isLeased(inode) { try deadline.pause(Limits.retryFirst) }
+            } catch {
+                // New work gets a new session.
+                guard error == .io, session.isDead else { throw error }
+            }
+        }
+    }
+
+    private func handle(
+        _ attributes: Attributes, _ layout: Layout, _ options: OpenOptions,
+        _ session: ClientSession, isLocal: Bool
+    ) -> (OpenFile, Attributes) {
+        data.routes.learn(layout.sets)
+        let (node, isNew) = table.open(attributes.inode) {
+            OpenInode(
+                attributes, layout, session: session, data: data)
+        }
+        if isLocal, options.write { reporter.demandSpace() }
+        let (shown, isCounted) = node.change { state -> (Attributes, Bool) in
+            state.handles.countWriter(options, by: 1)
+            if isLocal {
+                if !isNew { state.adopt(attributes, own: attributes.size) }
+                return (state.shown, true)
+            }
+            if !isNew { state.adopt(attributes, layout, first: 0, count: 1) }
+            // The next read must check whether an own change has hidden another client's write.
+            if state.validity.validatedChange < state.attributes.changed { state.validity.expire() }
+            let isCounted = state.session === session
+            if isCounted { state.handles.countOpen() }
+            return (state.shown, isCounted)
+        }
+        if !isCounted { masters.post(.close(attributes.inode), session: session) }
+        return (OpenFile(node: node, options: options, isLocal: isLocal), shown)
+    }
+
+    /// Reads; 0 bytes at the end of the file. Errors: badHandle, io, interrupted, timedOut.
+    package func read(
+        _ file: OpenFile, at offset: UInt64, into buffer: UnsafeMutableRawBufferPointer,
+        _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> Int {
+        guard file.options.read else { throw .badHandle }
+        if data.locks.hasLost(file) { throw .io }
+        return try data.reader.read(file, at: offset, into: buffer, deadline(cancellation))
+    }
+
+    /// A program read an open file.
+    package func noteAccess(_ file: OpenFile) {
+        noteAccess(file.node.state.withLock { $0.shown })
+    }
+
+    /// The same of what is known of it.
+    package func noteAccess(_ found: Attributes) {
+        accesses.note(found, now: masters.writeTime())
+    }
+
+    /// Buffers all of some bytes to be written; an appending handle ignores `offset`. After an
+    /// error some of them may be written. Errors: as `writeSome`.
+    package func write(
+        _ file: OpenFile, at offset: UInt64, _ bytes: UnsafeRawBufferPointer,
+        _ cancellation: Cancellation? = nil
+    ) throws(FileError) {
+        var done = 0
+        while done < bytes.count {
+            done += try writeSome(
+                file, at: offset + UInt64(done), UnsafeRawBufferPointer(rebasing: bytes[done...]),
+                appends: file.options.append, cancellation
+            ).count
+        }
+    }
+
+    /// Buffers bytes to be written, at the end of the file if it `appends`; how many were taken,
+    /// and where they begin. What ends the call after the first of them, the next one tells.
+    /// Errors: badHandle, tooLarge, noSpace, io, interrupted, timedOut; and what was lost since
+    /// the last error this handle was told (K6).
+    package func writeSome(
+        _ file: OpenFile, at offset: UInt64, _ bytes: UnsafeRawBufferPointer, appends: Bool,
+        _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> (count: Int, start: UInt64) {
+        guard file.options.write else { throw .badHandle }
+        guard !bytes.isEmpty else { return (0, offset) }
+        if data.locks.hasLost(file) { throw .io }
+        let node = file.node
+        let modified = masters.writeTime()
+        let deadline = deadline(cancellation)
+        try data.files.reopenIfExpired(node, deadline)
+        // Somebody may have made it immutable since it was opened.
+        if node.flags.contains(.immutable) { throw .notPermitted }
+        if let failure = file.takeWriteError() { throw failure }
+        try node.beginWrite(deadline)
+        defer { node.endWrite() }
+        // Nobody else can append to what is here.
+        let home = appends ? delegations.enter(node.inode) : nil
+        if appends, home == nil {
+            try data.files.validate(node, deadline)
+            try beginAppend(node, deadline)
+        }
+        defer {
+            if let home { delegations.leave(home) } else if appends { data.locks.endAppend(node) }
+        }
+        let start = appends ? node.state.withLock { $0.size } : offset
+        guard start < Limits.fileSize, UInt64(bytes.count) <= Limits.fileSize - start else {
+            throw .tooLarge
+        }
+        if !appends { try prepareWrite(through: file, at: start, deadline) }
+        return (try data.writer.write(bytes, to: node, at: start, modified, deadline), start)
+    }
+
+    /// Prepares a write that leaves a gap or overwrites stored content. The caller has the turn.
+    func prepareWrite(through file: OpenFile, at start: UInt64, _ deadline: Deadline)
+        throws(FileError)
+    {
+        if start > file.node.state.withLock({ $0.size }) {
+            try prepareGap(in: file.node, upTo: start, deadline)
+        }
+        try orderOverwrite(through: file, at: start, isPunch: false, deadline)
+    }
+
+    /// Makes closed files durable before a descriptor destroys durable content (K19). After its
+    /// first overwrite, only closes in the file's own directory delay a write. Otherwise every
+    /// write of a database would wait for the files of unrelated programs.
+    func orderOverwrite(
+        through file: OpenFile, at start: UInt64, isPunch: Bool, _ deadline: Deadline
+    ) throws(FileError) {
+        let (size, stored) = file.node.state.withLock { ($0.size, $0.attributes.size) }
+        guard start < size else { return }
+        if let ordered = file.overwriteOrder,
+            closes.last(in: isPunch ? nil : ordered.directory) <= ordered.close
+        {
+            return
+        }
+        // After `fsync`, content is durable before the masters know its size.
+        guard start < stored || delegations.isEndOpen(of: file.inode, isLonger: true) else {
+            return
+        }
+        let close = closes.last()
+        try data.flusher.settleClosedFiles(before: file.inode, deadline)
+        // Data does not pass through the journal, so it could overtake the sizes.
+        try delegations.confirm(deadline)
+        // The root is never delegated, so no close is recorded for it.
+        let directory =
+            delegations.home(of: file.inode) ?? data.names.parent(of: file.inode) ?? .root
+        file.orderOverwrites(after: close, in: directory)
+    }
+
+    /// Ensures that the range from the end of the file to `end` reads as zeros once the file
+    /// covers it. Lost writes can leave data there (K21). The caller has the turn.
+    func prepareGap(in node: OpenInode, upTo end: UInt64, _ deadline: Deadline) throws(FileError) {
+        try data.files.validate(node, deadline)
+        let now = BootClock.now()
+        let (size, checked, failures) = node.state.withLock {
+            ($0.size, $0.writes.tailCheckedAt, $0.buffer.failures)
+        }
+        if end <= size || failures == 0 && delegations.isAlone(node.inode) { return }
+        if let checked, now - checked < Flusher.lossWindow || delegations.serves(node.inode) {
+            return
+        }
+        try data.flusher.settle(node, deadline)
+        let trimmed = try trimTail(of: node.inode, deadline)
+        node.state.update { state in
+            if let (attributes, layout) = trimmed {
+                state.adopt(attributes, layout, first: 0, count: 1)
+            }
+            state.writes.noteTailChecked(at: now)
+        }
+    }
+
+    /// Discards any data beyond the end of a file. Returns nil if the layout did not change.
+    private func trimTail(of inode: InodeID, _ deadline: Deadline) throws(FileError) -> (
+        Attributes, Layout
+    )? {
+        do throws(FileError) {
+            return try truncateAtMasters(inode, to: Change.currentSize, deadline)
+        } catch {
+            // Masters of an older release cannot do it.
+            guard error == .notSupported else { throw error }
+            return nil
+        }
+    }
+
+    private func truncateAtMasters(_ inode: InodeID, to size: UInt64, _ deadline: Deadline)
+        throws(FileError) -> (Attributes, Layout)?
+    {
+        try delegations.suspending(inode, deadline) {
+            () throws(FileError) -> ((Attributes, Layout)?, Attributes?, Layout?) in
+            let outcome = try metadata.change(.truncate(inode, size: size), deadline)
+            guard case .opened(let attributes, let layout) = outcome else { return (nil, nil, nil) }
+            data.routes.learn(layout.sets)
+            return ((attributes, layout), attributes, layout)
+        }
+    }
+
+    /// Gets the right to write to the end of a file, in whatever session it goes on.
+    private func beginAppend(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
+        while true {
+            try data.files.reopenIfExpired(node, deadline)
+            let session = node.session
+            do throws(FileError) {
+                return try locks.beginAppend(node, deadline)
+            } catch {
+                guard error == .io, session.isDead else { throw error }
+            }
+        }
+    }
+
+    /// Everything written so far is durable, its size and mtime too. Errors: what was lost
+    /// since the last error this handle was told (K6); io, interrupted, timedOut.
+    package func flush(
+        _ file: OpenFile, _ cancellation: Cancellation? = nil
+    ) throws(FileError) { try flush(file, for: nil, deadline(cancellation)) }
+    private func flush(
+        _ file: OpenFile, for sync: SyncScope?, _ deadline: Deadline
+    ) throws(FileError) {
+        if !file.node.state.withLock({ $0.buffer.isClean }) {
+            try data.flusher.settle(file.node, for: sync, deadline)
+        }
+        try reportFailures(file)
+    }
+    /// Throws a loss that the handle has not reported yet (K6).
+    private func reportFailures(_ file: OpenFile, isClose: Bool = false) throws(FileError) {
+        if let failure = file.takeFlushError(isClose: isClose) {
+            // A shell ignores the result of `close` after a redirection.
+            if isClose, failure == .noSpace { data.losses.failNextSync(failure) }
+            throw failure
+        }
+        if data.locks.hasLost(file) { throw .io }
+    }
+    /// fsync; as `flush`, but that the masters may find size and mtime only when this client dies.
+    /// `dataOnly`, fdatasync: the mtime of bytes within the file's size may be lost then.
+    package func sync(
+        _ file: OpenFile, dataOnly: Bool = false, _ cancellation: Cancellation? = nil
+    ) throws(FileError) {
+        let deadline = deadline(cancellation)
+        let what = dataOnly ? SyncScope.data : .all
+        let last = file.node.state.withLock { $0.buffer.tick }
+        let reported = try data.flusher.announceSync(file.node, what, deadline)
+        try flush(file, for: what, deadline)
+        try delegations.confirm(file.inode, deadline, after: reported)
+        // What the masters did not have may have been lost with the session since.
+        try reportFailures(file)
+        file.node.change { $0.buffer.markSynced(through: last) }
+    }
+
+    /// fsync of a directory: all names and attributes that were changed here are durable.
+    /// Errors: io or noSpace, once after a loss (K6).
+    package func syncNames(in directory: InodeID = .root, _ cancellation: Cancellation? = nil)
+        throws(FileError)
+    {
+        try reportingLoss(in: directory) { () throws(FileError) in
+            try delegations.confirm(deadline(cancellation))
+        }
+    }
+
+    /// Everything that was written or changed before the call is durable. Errors as `syncNames`.
+    package func syncAll(_ cancellation: Cancellation? = nil) throws(FileError) {
+        try reportingLoss(in: nil) { () throws(FileError) in
+            try data.flusher.settle(data.flushList.nodes, deadline(cancellation))
+            try delegations.confirm(deadline(cancellation))
+        }
+        guard data.budget.hasLosses else { return }
+        for node in table.nodes {
+            if let error = node.state.withLock({ $0.handles.writers > 0 ? $0.unreportedLoss : nil })
+            {
+                throw error
+            }
+        }
+    }
+
+    private func reportingLoss(in directory: InodeID?, _ sync: () throws(FileError) -> Void)
+        throws(FileError)
+    {
+        let result = Result(catching: sync)
+        if case .failure(let error) = result, error != .io { throw error }
+        if let error = data.losses.takeSyncError(of: directory) { throw error }
+        try result.get()
+    }
+
+    /// A process closed a descriptor of the file. Its locks are released (K8). The call waits like
+    /// `flush` unless the writes may be deferred.
+    package func close(
+        _ file: OpenFile, by owner: UInt64, _ cancellation: Cancellation? = nil
+    ) throws(FileError) {
+        defer { locks.flushed(file, owner: owner) }
+        // A barrier that sees the number must also see the deferred writes.
+        defer {
+            if file.options.write, let home = delegations.home(of: file.inode) {
+                closes.record(in: home)
+            }
+        }
+        if !deferWrites(of: file), !file.node.state.withLock({ $0.buffer.isClean }) {
+            try data.flusher.settle(file.node, deadline(cancellation))
+        }
+        try reportFailures(file, isClose: true)
+    }
+
+    /// Writes are deferred only if no other client can see the file, the leader has granted space
+    /// for them, and write-back keeps within the loss window (K18).
+    private func deferWrites(of file: OpenFile) -> Bool {
+        guard delegations.serves(file.inode) else { return false }
+        guard file.options.write,
+            file.node.state.withLock({ $0.buffer.hasUnsynced && !$0.isRemoved })
+        else { return true }
+        guard reporter.covers(file.node),
+            BootClock.now() - data.flushList.settledThrough < Flusher.lossWindow
+        else { return false }
+        file.node.change { $0.buffer.deferWrites() }
+        return true
+    }
+
+    /// The last close of a handle, which must not be used afterwards. What is not safe yet is
+    /// still written in the background.
+    package func release(_ file: OpenFile) {
+        locks.released(file)
+        if file.options.write { releaseWriter(file) }
+        table.close(file.node)
+        if file.isLocal,
+            delegations.closeFile(file.inode, isRetained: references.isRetained(file.inode))
+        {
+            file.node.discardIfUnused()
+        }
+    }
+
+    /// The kernel writes mapped pages after the last `close`, and ignores errors of a release.
+    private func releaseWriter(_ file: OpenFile) {
+        let loss = file.node.change { state -> FileError? in
+            state.handles.countWriter(file.options, by: -1)
+            if !state.isRemoved { state.buffer.deferWrites() }
+            return state.handles.writers == 0 ? state.unreportedLoss : nil
+        }
+        if let loss { data.losses.record(file.inode, loss, "writes failed after the last close") }
+    }
+
+    /// Changes attributes, and the size if one is given, after making own data safe.
+    /// Errors: tooLarge, stale, invalid (size of what is no file).
+    package func setAttributes(
+        _ inode: InodeID, _ changes: AttributeChanges, size: UInt64?,
+        _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> Attributes {
+        let deadline = deadline(cancellation)
+        var attributes: Attributes?
+        if let size {
+            guard size <= Limits.fileSize else { throw .tooLarge }
+            attributes = try truncate(inode, to: size, deadline)
+        } else if changes.modified != nil, let node = table.node(inode) {
+            // A later Extend must not take the time back, nor who finds the end of the file.
+            if !delegations.serves(inode) {
+                try data.flusher.settle(node, deadline)
+            } else if delegations.isEndOpen(of: inode, isLonger: false) {
+                _ = try data.flusher.extend(node, deadline)
+            }
+        }
+        if changes.accessed != nil { accesses.forget(inode) }
+        if changes != AttributeChanges() {
+            let change = Change.setAttributes(inode, changes)
+            guard case .entry(let changed) = try self.change(change, deadline) else { throw .io }
+            attributes = changed
+            if let node = table.node(inode) {
+                attributes = node.state.update { state in
+                    state.adopt(changed, own: 0)
+                    if changes.modified != nil {
+                        state.buffer.date(changed.modified)
+                        state.writes.noteTime(isExplicit: true)
+                    }
+                    return state.shown
+                }
+            }
+        }
+        if let attributes { return attributes }
+        return try self.attributes(inode, cancellation)
+    }
+
+    /// Takes set-uid and set-gid off a file that someone without privileges writes to or empties,
+    /// where the kernel leaves that to the file system. `isMember`: whether he is in a group. True:
+    /// the mode is another one now.
+    @discardableResult package func dropPrivileges(
+        _ inode: InodeID, _ known: Attributes? = nil, _ cancellation: Cancellation? = nil,
+        isMember: (UInt32) -> Bool
+    ) throws(FileError) -> Bool {
+        guard let file = known ?? table.node(inode)?.state.withLock({ $0.attributes }),
+            file.mode & 0o6000 != 0
+        else { return false }
+        // Set-gid without group execution is a privilege to those who are not in the group.
+        let keepsGroup = file.mode & 0o2010 == 0o2000 && isMember(file.group)
+        let mode = file.mode & ~(keepsGroup ? 0o4000 : 0o6000)
+        guard mode != file.mode else { return false }
+        var changes = AttributeChanges()
+        changes.mode = mode
+        _ = try setAttributes(inode, changes, size: nil, cancellation)
+        return true
+    }
+
+    private func truncate(
+        _ inode: InodeID, to size: UInt64, _ deadline: Deadline
+    ) throws(FileError) -> Attributes {
+        if let node = table.node(inode) { return try truncate(node, to: size, deadline) }
+        let old = try attributes(of: inode, deadline).size
+        if size < old { try data.flusher.settleClosedFiles(before: inode, deadline) }
+        if size > old, !delegations.isAlone(inode) { _ = try trimTail(of: inode, deadline) }
+        return try applyTruncation(inode, to: size, deadline).0
+    }
+
+    /// A file becomes longer here, or empty; shorter at the masters only.
+    private func applyTruncation(
+        _ inode: InodeID, to size: UInt64, _ deadline: Deadline
+    ) throws(FileError) -> (Attributes, Layout) {
+        let change = Change.truncate(inode, size: size)
+        if case .opened(let attributes, let layout)? = try delegations.make(
+            change, deadline, returnsDelegation: false)
+        {
+            return (attributes, layout)
+        }
+        guard let truncated = try truncateAtMasters(inode, to: size, deadline) else { throw .io }
+        return truncated
+    }
+
+    /// Truncates a file that is open here: own data is safe before, so that the truncation comes
+    /// after it.
+    private func truncate(
+        _ node: OpenInode, to size: UInt64, _ deadline: Deadline
+    ) throws(FileError) -> Attributes {
+        try node.beginWrite(deadline)
+        defer { node.endWrite() }
+        if size > 0 { try prepareGap(in: node, upTo: size, deadline) }
+        if !delegations.serves(node.inode) || node.state.withLock({ size < $0.size }) {
+            try data.flusher.settleClosedFiles(before: node.inode, deadline)
+        }
+        if size == 0, let emptied = try empty(node, deadline) { return emptied }
+        try data.flusher.settle(node, deadline)
+        let (attributes, layout) = try applyTruncation(node.inode, to: size, deadline)
+        return node.state.update { $0.adopt(attributes, layout, cutAt: size) }
+    }
+
+    /// Empties a file that nobody else can see, with what was written to it, on its way or not;
+    /// nil: others can.
+    private func empty(
+        _ node: OpenInode, _ deadline: Deadline
+    ) throws(FileError) -> Attributes? {
+        guard delegations.serves(node.inode) else { return nil }
+        // An Extend under way would tell of what is gone.
+        try node.beginExtend(deadline)
+        defer { node.endExtend() }
+        let change = Change.truncate(node.inode, size: 0)
+        guard
+            case .opened(let attributes, var layout)? = try delegations.make(
+                change, deadline, returnsDelegation: false)
+        else { return nil }
+        // The masters are told of the new place before there is anything to send.
+        let beginning = Change.allocate(node.inode, first: 0, count: 1)
+        if case .layout(let found)? = try delegations.make(
+            beginning, deadline, returnsDelegation: false)
+        {
+            layout = found
+        }
+        return node.change { state in
+            state.buffer.abandon(nil)
+            state.writes.noteEmptied()
+            return state.adopt(attributes, layout, cutAt: 0)
+        }
+    }
+}

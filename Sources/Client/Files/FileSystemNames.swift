@@ -1,0 +1,478 @@
+// Names and attributes: one request to the leader each.
+
+package import Base
+import Caching
+import Namespace
+import Platform
+import Wire
+
+extension FileSystem {
+    /// What is written here and the masters do not know yet is laid over what they say.
+    func overlaid(_ attributes: Attributes) -> Attributes {
+        let node = table.node(attributes.inode)
+        let shown = node?.state.update { state in
+            state.adopt(attributes)
+            state.pages.noteReported(size: state.size)
+            return state.shown
+        }
+        return accesses.overlaid(shown ?? attributes)
+    }
+
+    /// The same of what nobody else can have changed.
+    func overlaid(own attributes: Attributes) -> Attributes {
+        let node = table.node(attributes.inode)
+        let shown = node?.state.update { state in
+            state.adopt(attributes, own: attributes.size)
+            return state.shown
+        }
+        return accesses.overlaid(shown ?? attributes)
+    }
+
+    /// Makes a change here, or has the masters make it.
+    func change(_ change: Change, _ deadline: Deadline) throws(FileError) -> Outcome {
+        try self.change(change, deadline) { () throws(FileError) in
+            try askFor(change, deadline)
+        } use: { outcome, _ in
+            outcome
+        }
+    }
+    /// The same, with a way of one's own to ask; `use` also hears whether it was made here.
+    func change<Value>(
+        _ change: Change, _ deadline: Deadline, ask: () throws(FileError) -> Outcome,
+        use: (Outcome, Bool) throws(FileError) -> Value
+    ) throws(FileError) -> Value {
+        if let outcome = try delegator.make(change, deadline) { return try use(outcome, true) }
+        return try delegations.remotely(deadline) { () throws(FileError) in
+            if let outcome = try delegations.make(change, deadline) {
+                return try use(outcome, true)
+            }
+            // What loses its last name stays for who has it open (K13).
+            for inode in delegations.openFiles(touchedBy: change) {
+                try delegator.registerOpen(inode, deadline)
+            }
+            return try use(ask(), false)
+        }
+    }
+    private func askFor(_ change: Change, _ deadline: Deadline) throws(FileError) -> Outcome {
+        guard let (held, session) = delegations.beginMakeDirectory(change) else {
+            return try metadata.change(change, deadline)
+        }
+        var outcome: Outcome?
+        defer { delegations.endMakeDirectory(outcome, session) }
+        do throws(FileError) {
+            let answer = try metadata.change(held, session: session, deadline)
+            outcome = answer
+            return answer
+        } catch {
+            // New work gets a new session, unless somebody can have seen this.
+            guard error == .io, session.isDead else { throw error }
+            return try metadata.change(change, deadline)
+        }
+    }
+
+    private func entry(_ outcome: Outcome) throws(FileError) -> Attributes {
+        switch outcome {
+        case .entry(let attributes): return overlaid(attributes)
+        case .created(let attributes, let layout), .opened(let attributes, let layout):
+            data.routes.learn(layout.sets)
+            return overlaid(attributes)
+        default: throw .io
+        }
+    }
+    private func done(_ outcome: Outcome) throws(FileError) {
+        guard case .done = outcome else { throw .io }
+    }
+    private func check(_ name: [UInt8]) throws(FileError) {
+        if name.count > Limits.nameLength { throw .nameTooLong }
+        if name.isEmpty { throw .notFound }
+    }
+
+    /// An answer from here, if the directory is here or comes now; nil: the masters know.
+    private func ask<Value>(
+        in directory: InodeID, _ body: (inout ClientCore, Instant) -> Result<Value, FileError>?
+    ) throws(FileError) -> Value? {
+        repeat {
+            if let own = try delegations.ask(body) { return own }
+        } while delegator.acquireIfHot(directory)
+        return nil
+    }
+
+    /// The same from a copy.
+    private func askCopy<Value>(
+        of directory: InodeID,
+        _ body: (inout DirectoryCopies, Instant) -> Result<Value, FileError>?
+    ) throws(FileError) -> Value? {
+        repeat {
+            if let known = try delegations.askCopies(body) { return known }
+        } while delegator.cacheIfHot(directory)
+        return nil
+    }
+
+    /// The same of an inode, from either.
+    private func known<Value>(
+        about inode: InodeID, _ body: (Namespace) throws(FileError) -> Value
+    ) throws(FileError) -> Value? {
+        if let own = try delegations.ask(about: inode, body) { return own }
+        return try delegations.askCopies(about: inode, body)
+    }
+
+    /// What a name in a directory stands for. Errors: notFound, notDirectory.
+    package func lookup(
+        _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> Attributes {
+        while true {
+            let (found, isCurrent) = try lookupName(parent, name, cancellation)
+            do throws(FileError) {
+                return isCurrent ? found : try attributes(found.inode, cancellation)
+            } catch {
+                guard error == .stale else { throw error }
+            }
+        }
+    }
+
+    /// Like `lookup`, but does not wait for the recall of a directory that is delegated to another
+    /// client. Unless `isCurrent`, only the inode number and the kind are valid.
+    package func lookupName(
+        _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> (attributes: Attributes, isCurrent: Bool) {
+        try check(name)
+        if let own = try ask(in: parent, { $0.lookup(parent, name, now: $1) }) {
+            data.names.record(own, in: parent, name)
+            return (overlaid(own: own), true)
+        }
+        var result: Attributes?
+        defer { data.names.recordLookup(result, in: parent, name) }
+        let found = try lookupShared(parent, name, deadline(cancellation))
+        result = found.attributes
+        data.names.record(found.attributes, in: parent, name)
+        return found
+    }
+
+    private func lookupShared(_ parent: InodeID, _ name: [UInt8], _ deadline: Deadline)
+        throws(FileError) -> (attributes: Attributes, isCurrent: Bool)
+    {
+        if let known = try askCopy(of: parent, { $0.lookup(parent, name, now: $1) }) {
+            return (overlaid(known), true)
+        }
+        while true {
+            let reply = try metadata.query(.lookup(parent: parent, name: name), deadline)
+            if case .delegated(let directory) = reply { return (directory, false) }
+            guard case .outcome(let outcome) = reply else { throw .io }
+            let found = try entry(outcome)
+            if let found = delegations.amended([found])[0] { return (found, true) }
+            try delegations.confirm(found.inode, deadline)
+        }
+    }
+    /// Attributes, with size and mtime of what was written here. Errors: stale.
+    package func attributes(
+        _ inode: InodeID, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> Attributes {
+        try attributes(of: inode, deadline(cancellation))
+    }
+
+    func attributes(of inode: InodeID, _ deadline: Deadline) throws(FileError) -> Attributes {
+        let own = try delegations.ask(about: inode) { (part) throws(FileError) in
+            try part.attributes(of: inode)
+        }
+        if let own { return overlaid(own: own) }
+        let known = try delegations.askCopies(about: inode) { (part) throws(FileError) in
+            try part.attributes(of: inode)
+        }
+        if let known { return overlaid(known) }
+        return try entry(metadata.outcome(of: .attributes(inode), deadline))
+    }
+    /// Where a symbolic link leads. Errors: invalid.
+    package func readLink(
+        _ inode: InodeID, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> [UInt8] {
+        let known = try known(about: inode) { (part) throws(FileError) in
+            try part.readLink(inode)
+        }
+        if let known { return known }
+        guard case .bytes(let target) = try metadata.query(.readLink(inode), deadline(cancellation))
+        else { throw .io }
+        return target
+    }
+
+    /// Makes a directory, an empty file or a special file. Errors: exists, notFound, noSpace.
+    package func makeNode(
+        _ parent: InodeID, _ name: [UInt8], kind: FileKind, mode: UInt16, umask: UInt16 = 0,
+        user: UInt32, group: UInt32, device: UInt32, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> Attributes {
+        try check(name)
+        return try create(
+            Creation(
+                parent: parent, name: name, kind: kind, mode: mode, umask: umask, user: user,
+                group: group, device: device), cancellation)
+    }
+
+    private func create(_ creation: Creation, _ cancellation: Cancellation?) throws(FileError)
+        -> Attributes
+    {
+        let made = try entry(change(.create(creation), deadline(cancellation)))
+        data.names.record(made, in: creation.parent, creation.name)
+        return made
+    }
+    /// Makes a symbolic link. Errors: exists, notFound, nameTooLong (target over 4,095 bytes).
+    package func makeSymlink(
+        _ parent: InodeID, _ name: [UInt8], target: [UInt8], user: UInt32, group: UInt32,
+        _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> Attributes {
+        try check(name)
+        if target.count > Limits.symlinkTarget { throw .nameTooLong }
+        return try create(
+            Creation(
+                parent: parent, name: name, kind: .symlink, mode: 0o777, user: user, group: group,
+                target: target), cancellation)
+    }
+    /// Gives a file one more name. Errors: exists, tooManyLinks, notPermitted (a directory).
+    package func link(
+        _ inode: InodeID, _ parent: InodeID, _ name: [UInt8],
+        _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> Attributes {
+        try check(name)
+        let change = Change.link(inode, parent: parent, name: name)
+        let deadline = deadline(cancellation)
+        return try entry(
+            afterContent(of: change, deadline) { () throws(FileError) in
+                try self.change(change, deadline)
+            })
+    }
+    /// Makes a change of names when the masters know the content that comes before it.
+    private func afterContent(
+        of change: Change, _ deadline: Deadline, _ body: () throws(FileError) -> Outcome
+    ) throws(FileError) -> Outcome {
+        let files = delegations.move(for: change)
+        defer { delegations.moved(files) }
+        for inode in files {
+            if let node = table.node(inode), !node.state.withLock({ $0.buffer.isClean }) {
+                try data.flusher.settle(node, deadline)
+            }
+            try delegations.closeEnd(of: inode, deadline)
+        }
+        return try body()
+    }
+    /// Takes a name away. Errors: notFound, isDirectory.
+    package func unlink(
+        _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
+    ) throws(FileError) {
+        try check(name)
+        let deadline = deadline(cancellation)
+        try replacing(parent, name, deadline) { (holders) throws(FileError) in
+            try change(.unlink(parent: parent, name: name, holders: holders), deadline)
+        }
+    }
+
+    /// Runs a change that takes a name from its present file. `body` receives the holders to
+    /// request. `isUnlinked` is false if the file gets another name in exchange.
+    private func replacing(
+        _ parent: InodeID, _ name: [UInt8], isUnlinked: Bool = true, _ deadline: Deadline,
+        _ body: ([SessionID]) throws(FileError) -> Outcome
+    ) throws(FileError) {
+        let (victim, isDelegated) = target(parent, name)
+        let doomed = victim.flatMap {
+            isUnlinked && $0.kind != .directory && $0.links == 1 ? $0.inode : nil
+        }
+        if !isDelegated || victim.map(hasDurableContent) == true {
+            try data.flusher.settleClosedFiles(before: doomed, deadline)
+        }
+        guard let doomed else { return try done(body([])) }
+        let isRetained = references.retainRemoved(doomed)
+        do throws(FileError) {
+            try done(body(isRetained ? [masters.session(deadline).id] : []))
+        } catch {
+            references.cancelRemoval(doomed)
+            throw error
+        }
+        guard isDelegated, let node = table.node(doomed) else { return }
+        node.change { state in
+            state.markRemoved()
+            state.buffer.endDeferral()
+        }
+        if !isRetained { node.discardIfUnused() }
+    }
+
+    /// The inode that a name refers to. Unless `isDelegated`, the result is only a hint.
+    private func target(_ parent: InodeID, _ name: [UInt8]) -> (
+        attributes: Attributes?, isDelegated: Bool
+    ) {
+        do throws(FileError) {
+            if let own = try delegations.ask({ $0.lookup(parent, name, now: $1) }) {
+                return (own, true)
+            }
+            return (data.names.lastLookup(in: parent, name), false)
+        } catch {
+            return (nil, true)
+        }
+    }
+
+    /// Whether a crash now could leave content in a file of a delegated directory.
+    private func hasDurableContent(_ file: Attributes) -> Bool {
+        file.size > 0 || delegations.isEndOpen(of: file.inode, isLonger: true)
+    }
+    /// Removes an empty directory. Errors: notFound, notDirectory, notEmpty.
+    package func removeDirectory(
+        _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
+    ) throws(FileError) {
+        try check(name)
+        let change = Change.removeDirectory(parent: parent, name: name)
+        try done(self.change(change, deadline(cancellation)))
+    }
+    /// Moves a name, atomically. Errors: as rename(2); io (content of the file is lost).
+    package func rename(
+        _ parent: InodeID, _ name: [UInt8], _ newParent: InodeID, _ newName: [UInt8],
+        flags: RenameFlags, whiteout: Whiteout? = nil, _ cancellation: Cancellation? = nil
+    ) throws(FileError) {
+        try check(name)
+        try check(newName)
+        let deadline = deadline(cancellation)
+        let moved = target(parent, name).attributes
+        // Renaming a name to itself removes nothing.
+        let isUnlinked = !flags.contains(.exchange) && (parent != newParent || name != newName)
+        try replacing(newParent, newName, isUnlinked: isUnlinked, deadline) {
+            (holders) throws(FileError) in
+            let change = Change.rename(
+                parent: parent, name: name, newParent: newParent, newName: newName, flags: flags,
+                holders: holders, whiteout: whiteout)
+            return try afterContent(of: change, deadline) { () throws(FileError) in
+                try checkLoss(of: parent, name, cancellation)
+                return try self.change(change, deadline) { () throws(FileError) in
+                    // Its session may have ended since, with the journal.
+                    try delegations.confirm(deadline)
+                    try checkLoss(of: parent, name, cancellation)
+                    return try askFor(change, deadline)
+                } use: { outcome, _ in
+                    outcome
+                }
+            }
+        }
+        if let moved { data.names.record(moved, in: newParent, newName) }
+    }
+
+    /// What was written to a file and lost must not take the place of what is there.
+    private func checkLoss(
+        of parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation?
+    ) throws(FileError) {
+        guard data.budget.hasLosses else { return }
+        let moved = try lookup(parent, name, cancellation)
+        if table.reportLoss(of: moved.inode) { throw .io }
+    }
+
+    /// Names of a directory after a cookie (0: from the start), in the order of their cookies,
+    /// which are 3 or more; `.` and `..` are not among them.
+    package func readDirectory(
+        _ inode: InodeID, after cookie: UInt64, limit: Int, withAttributes: Bool,
+        _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> (entries: [DirectoryEntry], atEnd: Bool) {
+        let limit = UInt32(max(1, min(limit, Limits.directoryPage)))
+        let own = try ask(in: inode) {
+            $0.readDirectory(
+                inode, after: cookie, limit: limit, withAttributes: withAttributes, now: $1)
+        }
+        if let own { return overlaid(own) { $0.map { $0.map(overlaid(own:)) } } }
+        let known = try askCopy(of: inode) {
+            $0.readDirectory(
+                inode, after: cookie, limit: limit, withAttributes: withAttributes, now: $1)
+        }
+        if let known { return overlaid(known) { $0.map { $0.map { overlaid($0) } } } }
+        let query = MetadataQuery.readDirectory(
+            inode, after: cookie, limit: limit, withAttributes: withAttributes)
+        guard
+            case .directory(let entries, let atEnd) = try metadata.query(
+                query, deadline(cancellation))
+        else { throw .io }
+        return overlaid((entries, atEnd)) {
+            delegations.amended($0.map { $0.map { overlaid($0) } })
+        }
+    }
+    private func overlaid(
+        _ page: (entries: [DirectoryEntry], atEnd: Bool),
+        _ overlay: ([Attributes?]) -> [Attributes?]
+    ) -> (entries: [DirectoryEntry], atEnd: Bool) {
+        var page = page
+        for (index, attributes) in overlay(page.entries.map(\.attributes)).enumerated() {
+            page.entries[index].attributes = attributes
+        }
+        return page
+    }
+
+    /// The value of an extended attribute. Errors: noAttribute.
+    package func extendedAttribute(
+        _ inode: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> [UInt8] {
+        let known = try known(about: inode) { (part) throws(FileError) in
+            try part.extendedAttribute(inode, name)
+        }
+        if let known { return known }
+        let query = MetadataQuery.extendedAttribute(inode, name: name)
+        guard case .bytes(let value) = try metadata.query(query, deadline(cancellation))
+        else { throw .io }
+        return value
+    }
+    private static let capability = Array("security.capability".utf8)
+
+    /// What a file lets a program do that runs it; nil: nothing. The kernel asks before each write,
+    /// so it is remembered of an open file until somebody changes that.
+    package func capability(
+        _ inode: InodeID, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> [UInt8]? {
+        let node = table.node(inode)
+        let (isAbsent, changes) =
+            node?.state.withLock { ($0.validity.lacksCapability, $0.validity.changes) } ?? (
+                false, 0
+            )
+        if isAbsent { return nil }
+        do throws(FileError) {
+            return try extendedAttribute(inode, Self.capability, cancellation)
+        } catch {
+            guard error == .noAttribute else { throw error }
+            node?.state.withLock {
+                if $0.validity.changes == changes { $0.validity.noteCapability(isAbsent: true) }
+            }
+            return nil
+        }
+    }
+    /// Takes it from a file that is written, where the kernel leaves that to the file system.
+    package func dropCapability(
+        _ inode: InodeID, _ cancellation: Cancellation? = nil
+    ) throws(FileError) {
+        guard try capability(inode, cancellation) != nil else { return }
+        do throws(FileError) {
+            try removeExtendedAttribute(inode, Self.capability, cancellation)
+        } catch {
+            guard error == .noAttribute else { throw error }
+        }
+    }
+    /// The names of all extended attributes.
+    package func extendedAttributes(
+        _ inode: InodeID, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> [[UInt8]] {
+        let known = try known(about: inode) { (part) throws(FileError) in
+            try part.extendedAttributes(inode)
+        }
+        if let known { return known }
+        let query = MetadataQuery.extendedAttributes(inode)
+        guard case .names(let names) = try metadata.query(query, deadline(cancellation))
+        else { throw .io }
+        return names
+    }
+    /// Sets an extended attribute. Errors: exists, noAttribute (by the flags), range, noSpace.
+    package func setExtendedAttribute(
+        _ inode: InodeID, _ name: [UInt8], _ value: [UInt8], flags: ExtendedFlags,
+        _ cancellation: Cancellation? = nil
+    ) throws(FileError) {
+        if name.isEmpty || name.count > Limits.attributeName { throw .range }
+        if value.count > Limits.attributeValue { throw .listTooLong }
+        let change = Change.setExtendedAttribute(
+            inode, name: name, value: value, flags: flags)
+        defer { table.node(inode)?.state.withLock { $0.validity.noteCapability(isAbsent: false) } }
+        try done(self.change(change, deadline(cancellation)))
+    }
+    /// Removes an extended attribute. Errors: noAttribute.
+    package func removeExtendedAttribute(
+        _ inode: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
+    ) throws(FileError) {
+        let change = Change.removeExtendedAttribute(inode, name: name)
+        try done(self.change(change, deadline(cancellation)))
+    }
+}

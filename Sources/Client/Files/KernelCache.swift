@@ -1,0 +1,191 @@
+// Controls the caches of the kernel in front of a mount: inode references, the TTL of attributes and
+// names, page invalidation, and prefill. After a small random read, a prefill gives the kernel the
+// rest of the fetched blocks, and larger ranges if much of the file is read that way.
+//
+// Invariants:
+//  1. A prefill never overwrites pages while this client may write or truncate the file. Written
+//     bytes reach the kernel's pages before they reach the client.
+//  2. A prefill that is outdated when it completes is invalidated.
+//  3. A prefill may wait for a page that another thread is reading, so only a limited number of
+//     threads prefill at a time.
+
+package import Base
+import Caching
+import Platform
+import Synchronization
+
+/// What a file was when something of it was read; nil while it may be changed from here.
+private struct ContentVersion: Equatable {
+    let tag: CacheTag
+    let writes: UInt64
+    let size: UInt64
+
+    init?(_ state: InodeState) {
+        guard state.handles.writers == 0, !state.writes.isWriting, !state.validity.isInconsistent,
+            state.buffer.isClean
+        else {
+            return nil
+        }
+        (tag, writes, size) = (state.validity.tag, state.buffer.tick, state.size)
+    }
+}
+
+/// The interface through which a mount keeps the kernel coherent.
+package final class KernelCache: Sendable {
+    /// The time that the kernel gets to apply a reply with a new size.
+    private static let replyTime = Interval.milliseconds(50)
+    /// The kernel's pages are dropped if the leader has not confirmed them for this long.
+    private static let pageAge = Interval.milliseconds(900)
+    private static let maxPrefills = 32
+    /// For the content of one loan.
+    private static let timeout = Interval.seconds(1)
+
+    private let delegations: DelegationCache
+    private let data: DataPath
+    private let table: OpenTable
+    private let references: InodeReferences
+    /// The number of threads that are prefilling.
+    private let prefills = Mutex(0)
+
+    init(
+        delegations: DelegationCache, data: DataPath, table: OpenTable, references: InodeReferences
+    ) {
+        self.delegations = delegations
+        self.data = data
+        self.table = table
+        self.references = references
+    }
+
+    /// Counts a reference of the kernel to an inode other than a directory.
+    package func retain(_ inode: InodeID) { references.add(inode) }
+    /// Drops references that `retain` has counted.
+    package func forget(_ inode: InodeID, count: UInt64) {
+        guard references.drop(inode, count: count) else { return }
+        if let node = table.node(inode), delegations.isUnusedOrphan(inode) {
+            node.discardIfUnused()
+        }
+        references.queueRelease(inode)
+    }
+
+    /// Runs what tells the kernel of an inode, or of names in it: how long it may believe that,
+    /// because nobody else can change it so long; nil: others can.
+    package func withCacheTTL<Value>(_ inode: InodeID, _ reply: (Interval?) -> Value) -> Value {
+        guard let (directory, belief) = delegations.enterWithTTL(inode) else { return reply(nil) }
+        defer { delegations.leave(directory, belief: belief) }
+        return reply(belief)
+    }
+
+    /// Calls `drop` for each file whose pages the kernel must drop, until the client closes. From
+    /// the first call on, open files are checked for changes of other clients.
+    package func forEachInvalidation(_ drop: (InodeID) -> Void) {
+        while let inode = data.invalidations.next() {
+            // An invalidation makes the kernel discard attributes that are on their way to it.
+            // A read would then end at the old size.
+            if let reported = table.node(inode)?.state.withLock({ $0.pages.reportedSize.at }) {
+                try? Deadline(at: nil).pause(reported + Self.replyTime - BootClock.now())
+            }
+            drop(inode)
+            data.invalidations.finish(inode)
+        }
+    }
+
+    /// Around a read for a kernel, and the answer to it.
+    package func serveRead(_ file: OpenFile, _ read: () -> Void) {
+        file.node.state.withLock { $0.pages.beginRead() }
+        read()
+        file.node.state.withLock { $0.pages.endRead() }
+    }
+
+    /// Whether only this client can change the file, since it was made.
+    package func isExclusive(_ file: OpenFile) -> Bool { delegations.isAlone(file.inode) }
+    /// A kernel keeps what it is about to write.
+    package func markCached(_ file: OpenFile) { file.node.state.withLock { $0.pages.markCached() } }
+    /// Whether a kernel may keep content of the file that was read or written here.
+    package func isCached(_ file: OpenFile) -> Bool {
+        file.node.state.withLock { $0.pages.isCached }
+    }
+    /// What a kernel keeps of the file is wrong: `forEachInvalidation` tells it.
+    package func invalidate(_ file: OpenFile) { data.invalidations.add(file.inode) }
+
+    /// Whether the kernel may have dirty mapped pages of the file, which this client has not seen.
+    package func mayBeMapped(_ inode: InodeID) -> Bool {
+        table.node(inode)?.state.withLock { $0.handles.mappers > 0 } ?? false
+    }
+
+    /// Drops the kernel's pages while the leader does not confirm them. Never blocks.
+    func expirePages() {
+        let oldest = BootClock.now() + Self.pageAge * -1
+        guard data.invalidations.isFollowed, data.invalidations.checkedAt < oldest else { return }
+        for node in table.nodes where !delegations.isLeased(node.inode) {
+            node.state.withLock { if $0.validity.validatedAt < oldest { $0.pages.invalidate() } }
+        }
+    }
+
+    /// Looks at open files until the client closes. For a thread of its own.
+    func revalidate() {
+        if data.invalidations.isFollowed { data.files.revalidateCached(table.nodes) }
+    }
+
+    /// Whether dirty mapped pages may exist that other clients must see once the owner of `lock`
+    /// releases or downgrades it.
+    package func mayHaveMappedWrites(under lock: FileLock) -> Bool {
+        mayBeMapped(lock.inode) && data.locks.holds(lock) && !delegations.serves(lock.inode)
+    }
+
+    /// A kernel has just had a part of the file, and keeps it. `give` is called with the offset and
+    /// the bytes of what it is to have too, if there is anything.
+    package func prefill(
+        of file: OpenFile, around offset: UInt64, count: Int,
+        _ give: (UInt64, UnsafeRawBufferPointer) -> Void
+    ) {
+        guard count > 0, count < Limits.block, file.readsRandomly else {
+            return
+        }
+        let isFree = prefills.withLock { prefills in
+            guard prefills < Self.maxPrefills else { return false }
+            prefills += 1
+            return true
+        }
+        guard isFree else { return }
+        defer { prefills.withLock { $0 -= 1 } }
+        let node = file.node
+        let plan = node.state.withLock { state -> (ContentVersion, Range<UInt64>)? in
+            guard let mark = ContentVersion(state) else { return nil }
+            return state.pages.planPrefill(around: offset, count: count, size: mark.size).map {
+                (mark, $0)
+            }
+        }
+        guard let (mark, range) = plan else { return }
+        defer { node.state.withLock { $0.pages.endPlan(range) } }
+        // It stays known to who truncates it.
+        guard table.use(node) else { return }
+        defer { table.close(node) }
+        let buffer = UnsafeMutableRawBufferPointer.allocate(
+            byteCount: range.count, alignment: Limits.page)
+        defer { buffer.deallocate() }
+        let spans = FileBlock.spans(at: range.lowerBound, count: range.count)
+        data.reader.fetch(spans.map(\.block), of: node)
+        do throws(FileError) {
+            let deadline = Deadline(Self.timeout)
+            try data.reader.read(spans, of: node, into: buffer, keepsWhole: false, deadline)
+        } catch {
+            // The kernel asks for what it needs.
+            return
+        }
+        let isSame = node.state.withLock { state in
+            // Where the cell has nothing, the masters may know of a truncation.
+            guard ContentVersion(state) == mark, state.validity.isLayoutProven else {
+                return false
+            }
+            state.pages.beginPrefill()
+            return true
+        }
+        guard isSame else { return }
+        give(range.lowerBound, UnsafeRawBufferPointer(buffer))
+        let isRight = node.state.update { state in
+            state.pages.endPrefill()
+            return state.validity.tag == mark.tag && state.pages.isCached
+        }
+        if !isRight { invalidate(file) }
+    }
+}

@@ -1,0 +1,94 @@
+// Changes that were lost after their calls had succeeded, when no open descriptor can report the
+// error (K6). Each loss is logged with its path and fails the next sync.
+
+import Base
+import Logging
+import Platform
+import Synchronization
+import Wire
+
+final class LossLog: Sendable {
+    private struct State {
+        var count = 0
+        var firstPaths: [String] = []
+        var counted = RecentTable<InodeID, Bool>(generation: LossLog.capacity)
+        var error = FileError.io
+        /// Each kind of call reports a loss once.
+        var failsSync = false
+        var failsDirectorySync = false
+        /// Destructive changes fail until then. The time starts with the first refusal.
+        var removalsResume: Instant?
+        /// Directories with a loss that their own `fsync` has not reported.
+        var directories: Set<InodeID> = []
+    }
+    private static let capacity = 16_384
+    private static let removalPause = Interval.seconds(5)
+
+    private let names: NameHints
+    private let state = Mutex(State())
+
+    init(names: NameHints) { self.names = names }
+
+    /// Logs a loss that an open descriptor will report.
+    func log(_ inode: InodeID, _ description: String) {
+        clientLog.error("\(names.path(of: inode)): inode \(inode): \(description)")
+    }
+
+    /// Makes the next sync of the mount repeat an error that a descriptor has reported.
+    func failNextSync(_ error: FileError) {
+        state.withLock { state in
+            if !state.failsSync { (state.failsSync, state.error) = (true, error) }
+        }
+    }
+
+    func record(_ inode: InodeID, _ error: FileError, _ description: String) {
+        log(inode, description)
+        let (path, parent) = (names.path(of: inode), names.parent(of: inode))
+        state.withLock { state in
+            state.error = error == .noSpace ? error : .io
+            (state.failsSync, state.failsDirectorySync) = (true, true)
+            state.removalsResume = Instant(nanoseconds: .max)
+            if let parent, state.directories.count < Self.capacity {
+                state.directories.insert(parent)
+            }
+            guard state.counted[inode] == nil else { return }
+            state.counted.set(inode, to: true)
+            state.count += 1
+            if state.firstPaths.count < ClientReport.pathCount,
+                path.utf8.count <= ClientReport.pathLength
+            {
+                state.firstPaths.append(path)
+            }
+        }
+    }
+
+    /// The number of affected files since the client started, and the first of their paths.
+    var summary: (count: Int, paths: [String]) { state.withLock { ($0.count, $0.firstPaths) } }
+
+    /// The error for a sync of one directory, or of the whole mount if `directory` is nil.
+    func takeSyncError(of directory: InodeID?) -> FileError? {
+        state.withLock { state in
+            let fails: Bool
+            if let directory {
+                fails = state.directories.remove(directory) != nil || state.failsDirectorySync
+            } else {
+                fails = state.failsSync
+                (state.failsSync, state.removalsResume) = (false, nil)
+            }
+            state.failsDirectorySync = false
+            return fails ? state.error : nil
+        }
+    }
+
+    /// Briefly refuses destructive changes after a loss, unless a sync of the mount has reported
+    /// it. The lost files may have been the replacement for the content to be destroyed (K19).
+    func checkRemoval() throws(FileError) {
+        let isRefused = state.withLock { state in
+            guard let resume = state.removalsResume else { return false }
+            let now = BootClock.now()
+            state.removalsResume = now < resume ? min(resume, now + Self.removalPause) : nil
+            return now < resume
+        }
+        if isRefused { throw .io }
+    }
+}

@@ -1,0 +1,81 @@
+// Requests to the masters, ordered after the journal entries that they depend on (K16).
+//
+// The layers above send all requests through this type. Only requests that cannot depend on the
+// journal use `MasterSession` directly.
+
+import Base
+import Wire
+
+final class MetadataClient: Sendable {
+    let masters: MasterSession
+    let delegations: DelegationCache
+
+    init(masters: MasterSession, delegations: DelegationCache) {
+        self.masters = masters
+        self.delegations = delegations
+    }
+
+    /// Sends a query in `session`, or in the live session if there is one.
+    func query(
+        _ query: MetadataQuery, session: ClientSession? = nil, _ deadline: Deadline
+    ) throws(FileError) -> MetadataReply {
+        try delegations.prepare(.query(query), deadline)
+        return try masters.sendQuery(query, session: session, deadline)
+    }
+
+    /// Makes a change in `session`, or in the live session, which it opens if necessary.
+    func change(
+        _ change: Change, session: ClientSession? = nil, _ deadline: Deadline
+    ) throws(FileError) -> Outcome {
+        try masters.sendChange(change, session: session, deadline) { () throws(FileError) in
+            try delegations.prepare(.change(change), deadline)
+        }
+    }
+
+    /// Asks a question that is answered as a change is.
+    func outcome(
+        of query: MetadataQuery, session: ClientSession? = nil, _ deadline: Deadline
+    ) throws(FileError) -> Outcome {
+        guard case .outcome(let outcome) = try self.query(query, session: session, deadline)
+        else { throw .io }
+        return outcome
+    }
+
+    /// Opens a file at the leader. A writer waits until the other writers have flushed (K20).
+    func open(_ inode: InodeID, forWriting: Bool, session: ClientSession, _ deadline: Deadline)
+        throws(FileError) -> (Attributes, Layout)
+    {
+        do throws(FileError) {
+            let query: MetadataQuery = forWriting ? .openForWriting(inode) : .open(inode)
+            guard
+                case .opened(let attributes, let layout) = try outcome(
+                    of: query, session: session, deadline)
+            else { throw .io }
+            return (attributes, layout)
+        } catch {
+            // A leader of an older release does not track writers.
+            guard forWriting, error == .notSupported else { throw error }
+            return try open(inode, forWriting: false, session: session, deadline)
+        }
+    }
+
+    /// The same, from the masters if need be. Nil: a chunk is not, or not now, of a file which
+    /// this client reaches, or the session is over. Errors: accessDenied, interrupted, timedOut.
+    func permits(
+        _ wanted: Rights, on chunks: [ChunkID], _ session: ClientSession, _ deadline: Deadline
+    ) throws(FileError) -> [Permit]? {
+        if let known = masters.cachedPermits(wanted, on: chunks, session) { return known }
+        let chunks = Set(chunks).sorted()
+        let reply: MetadataReply
+        do throws(FileError) {
+            reply = try query(.permits(chunks), session: session, deadline)
+        } catch {
+            if session.isDead { return nil }
+            throw error
+        }
+        guard case .permits(let permits) = reply else { throw .io }
+        session.permits.learn(permits)
+        guard permits.allSatisfy({ $0.rights.contains(wanted) }) else { throw .accessDenied }
+        return permits.count == chunks.count ? permits : nil
+    }
+}

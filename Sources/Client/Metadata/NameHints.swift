@@ -1,0 +1,61 @@
+// The names under which this client last saw inodes. The hints may be stale or missing.
+
+import Base
+import Caching
+import Synchronization
+
+final class NameHints: Sendable {
+    private struct Place: Hashable {
+        let parent: InodeID
+        let name: [UInt8]
+    }
+    private struct State {
+        /// Separate tables keep a stream of new files from evicting their directories.
+        var files = RecentTable<InodeID, Place>(generation: 2 * Limits.journalLength)
+        var directories = RecentTable<InodeID, Place>(generation: 2 * Limits.journalLength)
+        var lookups = RecentTable<Place, Attributes?>(generation: 1_024)
+    }
+    /// Stale hints can form a cycle.
+    private static let depth = 256
+
+    private let state = Mutex(State())
+
+    func record(_ file: Attributes, in parent: InodeID, _ name: [UInt8]) {
+        guard !name.isEmpty, !name.elementsEqual("..".utf8) else { return }
+        let place = Place(parent: parent, name: name)
+        state.withLock { state in
+            if file.kind == .directory {
+                state.directories.set(file.inode, to: place)
+            } else {
+                state.files.set(file.inode, to: place)
+            }
+        }
+    }
+
+    /// Remembers the result of a lookup. The kernel looks a name up just before it changes it.
+    func recordLookup(_ found: Attributes?, in parent: InodeID, _ name: [UInt8]) {
+        state.withLock { $0.lookups.set(Place(parent: parent, name: name), to: found) }
+    }
+
+    func lastLookup(in parent: InodeID, _ name: [UInt8]) -> Attributes? {
+        state.withLock { $0.lookups[Place(parent: parent, name: name)] ?? nil }
+    }
+
+    func parent(of inode: InodeID) -> InodeID? { place(of: inode)?.parent }
+
+    /// The path for a message. It is relative if an ancestor is unknown.
+    func path(of inode: InodeID) -> String {
+        var names: [String] = []
+        var next = inode
+        while names.count < Self.depth, let place = place(of: next) {
+            names.append(String(name: place.name))
+            next = place.parent
+        }
+        guard !names.isEmpty else { return "inode \(inode)" }
+        return ((next == .root ? "/" : "") + names.reversed().joined(separator: "/")).shellQuoted
+    }
+
+    private func place(of inode: InodeID) -> Place? {
+        state.withLock { $0.files[inode] ?? $0.directories[inode] }
+    }
+}

@@ -1,0 +1,37 @@
+// One session at the masters, and the state that ends with it.
+
+import Base
+import Caching
+import Platform
+import Synchronization
+
+/// One session at the masters (M12). Files belong to the session that opened them.
+final class ClientSession: Sendable {
+    let id: SessionID
+    private let dead = Atomic<Bool>(false)
+    private let alive = Atomic<Int64>(0)
+    private let leaseEnd = Atomic<Int64>(0)
+    /// The numbers of its changes.
+    let window = Monitor(RequestWindow(bound: Limits.repliesPerSession))
+    let extends = ExtendQueue()
+    let permits = Permits()
+
+    init(id: SessionID) { self.id = id }
+    /// The masters forgot it: nothing of it is executed any more.
+    var isDead: Bool { dead.load(ordering: .acquiring) }
+    func die() { dead.store(true, ordering: .releasing) }
+    /// Whether the session cannot have expired yet. Delegations count only while this holds.
+    func hasLease(at now: Instant) -> Bool {
+        !isDead && now.nanoseconds < leaseEnd.load(ordering: .acquiring)
+    }
+    /// The masters renewed the session after `sent`. Their clock may run an eighth faster (M14).
+    func extendLease(from sent: Instant) {
+        leaseEnd.max((sent + Limits.sessionTerm * 7 / 8).nanoseconds, ordering: .releasing)
+    }
+
+    /// When a request was sent that the masters still answered in it.
+    var aliveAt: Instant { Instant(nanoseconds: alive.load(ordering: .acquiring)) }
+    func live(at sent: Instant) {
+        alive.max(sent.nanoseconds, ordering: .releasing)
+    }
+}

@@ -1,0 +1,359 @@
+// Talks to the masters: finds the leader, and sends each request until it has its answer.
+//
+// Invariants:
+//  1. A change keeps its number over every try, connection and leader (M12); it is given up only
+//     when its caller is cancelled or out of time, and then its outcome is unknown (S7).
+//  2. A change is sent again under another session only if no try of it can have been executed.
+
+import Base
+import Caching
+import Platform
+import Synchronization
+import Transport
+import Wire
+
+/// The client's side of the masters.
+final class MasterSession: Sendable {
+    private struct State {
+        var masters: MasterDirectory
+        var connections: [MasterTarget: any ServerConnection] = [:]
+        /// Somebody connects to a master.
+        var isConnecting = false
+        var lastError: TransportError?
+        var session: ClientSession?
+        /// Somebody opens a session.
+        var isOpening = false
+        /// How often the leader may have been another one.
+        var leaderChanges = 0
+        /// The leader's time, and when this machine asked for it and got it.
+        var time = (leader: Timestamp.zero, asked: Instant.zero, came: Instant.zero)
+    }
+    /// While no leader is found an election is near: no long pauses.
+    private static let electionPause = Interval.milliseconds(50)
+    private static let searchPause = Interval.milliseconds(100)
+
+    private static let reachTry = Interval.seconds(1)
+    private static let retryReason =
+        "another client holds the file or directory (see `martlet client list`), "
+        + "or no replica set accepts data (see `martlet health`)"
+
+    private let label: String
+    private let connector: any ServerConnector
+    private let state: Monitor<State>
+    let waits = WaitLog()
+    /// This client has a key of its own.
+    let isRestricted: Bool
+    private let key = Mutex<ClientKey?>(nil)
+    /// What a guest's key opens, once the leader was found.
+    var ownKey: ClientKey? { isRestricted ? key.withLock { $0 } : nil }
+
+    init(masters: [MasterTarget], label: String, connector: any ServerConnector) {
+        isRestricted = connector.isRestricted
+        state = Monitor(State(masters: MasterDirectory(masters)))
+        self.label = label
+        self.connector = connector
+    }
+
+    /// Changes whenever there may be a new leader.
+    var leaderChanges: Int { state.withLock { $0.leaderChanges } }
+
+    /// Why the last try to reach a master failed.
+    var lastError: TransportError? { state.withLock { $0.lastError } }
+
+    /// The time of a write that begins now: by this machine's wall clock, as callers compare it
+    /// with that, but within what the leader's last answer allows, as that clock may be wrong.
+    func writeTime() -> Timestamp {
+        let time = state.withLock { $0.time }
+        let now = BootClock.now()
+        let latest = time.leader + (now - time.asked)
+        return max(time.leader + (now - time.came), min(WallClock.now(), latest))
+    }
+
+    /// The session that is alive, if any.
+    var liveSession: ClientSession? {
+        state.withLock { state in
+            guard let session = state.session, !session.isDead else { return nil }
+            return session
+        }
+    }
+
+    /// Finds the leader.
+    func reach(_ deadline: Deadline) throws(FileError) {
+        state.withLock { $0.lastError = nil }
+        while true {
+            let wait = Deadline(deadline.bounded(Self.reachTry))
+            do throws(FileError) {
+                _ = try sendQuery(.statistics, wait)
+                if isRestricted, case .keys(let keys) = try sendQuery(.keys, wait) {
+                    key.withLock { $0 = keys.first }
+                }
+                return
+            } catch {
+                // Another cell or key does not get better by waiting.
+                if error == .accessDenied { throw error }
+                if case .refused(let reason, _)? = lastError, reason.isFinal { throw error }
+                try deadline.check()
+            }
+        }
+    }
+
+    /// Asks a question, in the live session if none is given; without one where the leader must not
+    /// remember who asked.
+    func sendQuery(
+        _ query: MetadataQuery, session: ClientSession? = nil, _ deadline: Deadline
+    ) throws(FileError) -> MetadataReply {
+        // What this client has for itself it may ask about.
+        let asking = session ?? liveSession
+        let request = MetadataRequest(session: asking?.id ?? SessionID.none, query: query)
+        let (reply, _) = try exchange(request, deadline)
+        guard case .outcome(.sessionDead) = reply else { return reply }
+        asking?.die()
+        // What needs no session hears this when its key was revoked.
+        throw session == nil && isRestricted ? .accessDenied : .io
+    }
+
+    /// Sends a question that nobody waits for, soon, if a leader is connected; `completion` gets its
+    /// answer, nil if there is none.
+    func post(
+        _ query: MetadataQuery, session: ClientSession,
+        _ completion: @escaping @Sendable (MetadataReply?) -> Void = { _ in }
+    ) {
+        let connection = state.withLock { $0.connections[$0.masters.candidate] }
+        guard let connection else { return completion(nil) }
+        let request = MetadataRequest(session: session.id, query: query)
+        connection.start(
+            request.frame(), timeout: Limits.requestTimeout, isUrgent: false,
+            isLast: { _ in true },
+            receive: { completion(try? self.decode($0.get(), in: session.id)) })
+    }
+
+    /// Makes a change in `session`, or in the one that is alive.
+    func sendChange(
+        _ change: Change, session wanted: ClientSession?, _ deadline: Deadline,
+        prepare: () throws(FileError) -> Void
+    ) throws(FileError) -> Outcome {
+        while true {
+            let session: ClientSession
+            if let wanted { session = wanted } else { session = try self.session(deadline) }
+            if session.isDead { throw .io }
+            try prepare()
+            let number = try session.window.wait(deadline) { $0.take() }
+            defer { session.window.update { $0.finish(number) } }
+            let request = MetadataRequest(
+                session: session.id, number: number,
+                firstIncomplete: session.window.withLock { $0.first }, change: change)
+            let sent = BootClock.now()
+            let (reply, isRepeated) = try exchange(request, deadline)
+            guard case .outcome(let outcome) = reply else { throw .io }
+            switch outcome {
+            case .sessionDead:
+                session.die()
+                if wanted != nil || isRepeated { throw .io }
+            case .forgotten: throw .io
+            default:
+                session.live(at: sent)
+                return outcome
+            }
+        }
+    }
+
+    /// The session that is alive; opens one if there is none.
+    func session(_ deadline: Deadline) throws(FileError) -> ClientSession {
+        let known = try state.wait(deadline) { state -> ClientSession?? in
+            if let session = state.session, !session.isDead { return session }
+            if state.isOpening { return nil }
+            state.isOpening = true
+            return .some(nil)
+        }
+        if let known { return known }
+        defer { state.update { $0.isOpening = false } }
+        let nonce = Host.current?.unique() ?? .random(in: 1 ... .max)
+        let change = Change.openSession(nonce: nonce, label: label)
+        let request = MetadataRequest(
+            session: .none, number: RequestNumber(rawValue: 1),
+            firstIncomplete: RequestNumber(rawValue: 1), change: change)
+        let asked = BootClock.now()
+        guard case .outcome(.session(let id, let time)) = try exchange(request, deadline).reply
+        else { throw .io }
+        let session = ClientSession(id: id)
+        session.live(at: asked)
+        session.extendLease(from: asked)
+        state.update { state in
+            state.session = session
+            state.time = (time, asked, BootClock.now())
+        }
+        return session
+    }
+
+    /// Keeps the session alive; returns the unlinked files it is said to hold open.
+    func renew(_ session: ClientSession, _ deadline: Deadline) throws(FileError) -> [InodeID] {
+        let asked = BootClock.now()
+        let reply = try sendChange(.renewSession, session: session, deadline) {}
+        guard case .orphans(let inodes, let time) = reply else { return [] }
+        state.withLock { $0.time = (time, asked, BootClock.now()) }
+        session.extendLease(from: asked)
+        return inodes
+    }
+
+    /// Asks who the masters are, so that they are found when those known so far are gone (M17).
+    func refresh(_ deadline: Deadline) throws(FileError) {
+        guard case .masters(let view) = try sendQuery(.masters, deadline) else { return }
+        state.update { $0.masters.learn(view.membership) }
+    }
+
+    /// Ends every connection.
+    func close() {
+        for connection in state.withLock({ Array($0.connections.values) }) { connection.close() }
+        connector.shutDown()
+    }
+}
+
+// Finding the leader.
+extension MasterSession {
+    /// Sends a request until it has an answer from a leader. `isRepeated`: a try before the last
+    /// may have been executed.
+    private func exchange(
+        _ request: MetadataRequest, _ deadline: Deadline
+    ) throws(FileError) -> (reply: MetadataReply, isRepeated: Bool) {
+        let frame = request.frame()
+        var search = RetryPolicy(deadline: deadline.end)
+        var overload = search
+        var isRepeated = false
+        let start = BootClock.now()
+        func logWait(_ master: MasterTarget, _ reason: String) {
+            waits.note(
+                RequestNames.all[RequestNames.number(of: frame)], since: start,
+                for: "master \(master.address.logText)", reason)
+        }
+        while true {
+            try deadline.check()
+            let master: MasterTarget
+            let connection: any ServerConnection
+            do throws(FileError) {
+                (master, connection) = try connect(deadline, &search, logWait)
+            } catch {
+                // The sessions of a revoked key have expired.
+                guard error == .accessDenied, request.session != .none else { throw error }
+                return (.outcome(.sessionDead), isRepeated)
+            }
+            guard connection.version >= request.version else { throw .notSupported }
+            let reply: MetadataReply
+            let since = BootClock.now()
+            defer { SlowRequests.note(frame, to: master.address, since: since) }
+            do throws(TransportError) {
+                let answer = try connection.call(
+                    frame, timeout: deadline.bounded(Limits.requestTimeout),
+                    isCancelled: { deadline.isCancelled })
+                reply = try decode(answer, in: request.session)
+            } catch {
+                if error == .cancelled { throw .interrupted }
+                if error != .overloaded { isRepeated = true }
+                if case .closed = error { connection.close() }
+                logWait(master, "\(error)")
+                fail(master, error)
+                try pause(&search, deadline, atMost: Self.searchPause)
+                continue
+            }
+            switch reply {
+            case .notLeader(let leader, let membership):
+                follow(leader, membership, from: master)
+                if leader == nil { logWait(master, "no leader is elected") }
+                try deadline.pause(leader == nil ? Self.electionPause : Limits.retryFirst)
+            // A new leader, or one who waits for others, can do it soon.
+            case .outcome(.retry):
+                logWait(master, Self.retryReason)
+                try pause(&search, deadline, atMost: Self.searchPause)
+            case .outcome(.failed(.busy)):
+                logWait(master, "the leader is overloaded")
+                try pause(&overload, deadline, atMost: Limits.retryLast)
+            case .outcome(.failed(let error)): throw error
+            default: return (reply, isRepeated)
+            }
+        }
+    }
+
+    /// An answer without the permits that came with it.
+    private func decode(_ frame: Frame, in session: SessionID) throws(TransportError)
+        -> MetadataReply
+    {
+        do throws(DecodeError) {
+            let reply = try MetadataReply(frame)
+            guard case .permitted(let permits, let answer) = reply else { return reply }
+            if let live = liveSession, live.id == session { live.permits.learn(permits) }
+            return answer
+        } catch {
+            throw .closed("an answer that does not decode: \(error)")
+        }
+    }
+
+    private func pause(
+        _ retry: inout RetryPolicy, _ deadline: Deadline, atMost bound: Interval
+    ) throws(FileError) {
+        guard let pause = retry.next(now: BootClock.now()) else { throw .timedOut }
+        try deadline.pause(min(pause, bound))
+    }
+
+    /// A connection to the master believed to lead.
+    private func connect(
+        _ deadline: Deadline, _ search: inout RetryPolicy, _ logWait: (MasterTarget, String) -> Void
+    ) throws(FileError) -> (MasterTarget, any ServerConnection) {
+        while true {
+            let (master, open) = try state.wait(deadline) {
+                state -> (MasterTarget, (any ServerConnection)?)? in
+                let master = state.masters.candidate
+                if let connection = state.connections[master] {
+                    if connection.isOpen { return (master, connection) }
+                    state.connections[master] = nil
+                }
+                if state.isConnecting { return nil }
+                state.isConnecting = true
+                return (master, nil)
+            }
+            if let open { return (master, open) }
+            defer { state.update { $0.isConnecting = false } }
+            do throws(TransportError) {
+                let connection = try connector.open(
+                    master.address, expects: { master.isMeant(by: $0) },
+                    isCancelled: { deadline.isCancelled })
+                state.update { $0.connections[master] = connection }
+                return (master, connection)
+            } catch {
+                if error == .cancelled { throw .interrupted }
+                fail(master, error)
+                if error == .revokedKey { throw .accessDenied }
+                logWait(master, "\(error)")
+            }
+            try pause(&search, deadline, atMost: Self.searchPause)
+        }
+    }
+
+    /// A master did not answer: the next one may lead.
+    private func fail(_ master: MasterTarget, _ error: TransportError) {
+        state.update { state in
+            state.lastError = error
+            state.leaderChanges += 1
+            if state.masters.candidate == master { state.masters.turn(to: nil) }
+        }
+    }
+    /// A master does not lead; it may know who does, and who the masters are.
+    private func follow(
+        _ leader: MasterID?, _ membership: Membership, from master: MasterTarget
+    ) {
+        state.update { state in
+            let isAsked = state.masters.candidate == master
+            state.leaderChanges += 1
+            state.masters.learn(membership)
+            if isAsked { state.masters.turn(to: leader) }
+        }
+    }
+}
+
+extension Refused.Reason {
+    /// Whether the same caller would be refused again.
+    fileprivate var isFinal: Bool {
+        switch self {
+        case .version, .otherCell, .wrongKey: true
+        case .overloaded, .badFrame, .duplicateIdentity: false
+        }
+    }
+}

@@ -1,0 +1,19 @@
+// A bounded dictionary that evicts its oldest keys.
+
+/// A dictionary that keeps at least the last `generation` keys that were set, and at most twice
+/// as many.
+package struct RecentTable<Key: Hashable & Sendable, Value: Sendable>: Sendable {
+    private let generation: Int
+    private var current: [Key: Value] = [:]
+    private var previous: [Key: Value] = [:]
+
+    /// Creates an empty table.
+    package init(generation: Int) { self.generation = generation }
+
+    package subscript(key: Key) -> Value? { current[key] ?? previous[key] }
+
+    package mutating func set(_ key: Key, to value: Value) {
+        if current.count >= generation { (current, previous) = ([:], current) }
+        current[key] = value
+    }
+}

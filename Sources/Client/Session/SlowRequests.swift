@@ -1,0 +1,42 @@
+// What servers took long for: a program's call that took long says by it where the time went. The
+// servers' own logs have the rest of the way, to their disks.
+
+package import Base
+import Platform
+import Synchronization
+import Wire
+
+package enum SlowRequests {
+    private struct Entry {
+        var text: String
+        var since: Instant
+        var end: Instant
+    }
+    /// Requests that took less are not looked for.
+    private static let least = Interval.milliseconds(100)
+    private static let bound = 64
+    private static let entries = Mutex<[Entry]>([])
+
+    /// A request has its answer, or none.
+    static func note(_ frame: Frame, to whom: PeerAddress, since: Instant) {
+        let end = BootClock.now()
+        guard end - since >= least else { return }
+        let name = RequestNames.all[RequestNames.number(of: frame)]
+        guard !RequestNames.isPatient(name) else { return }
+        let text = "\(name) at \(whom.logText)"
+        entries.withLock { entries in
+            if entries.count == bound { entries.removeFirst() }
+            entries.append(Entry(text: text, since: since, end: end))
+        }
+    }
+
+    /// Those of the time since then, the longest first.
+    package static func text(since: Instant) -> String {
+        let meanwhile = entries.withLock { $0 }.filter { $0.end > since }
+            .sorted { $0.end - $0.since > $1.end - $1.since }
+        guard !meanwhile.isEmpty else { return "no server was slow" }
+        return meanwhile.prefix(4).map { entry in
+            "\(entry.text) \((entry.end - entry.since).nanoseconds / 1_000_000) ms"
+        }.joined(separator: ", ")
+    }
+}

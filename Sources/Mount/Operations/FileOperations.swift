@@ -1,0 +1,339 @@
+// Open files as libfuse calls them. The kernel's handle is a retained FileHandle.
+//
+// Invariants:
+//  1. A handle is made by open or create and released once: by release, or at once when the
+//     caller went away before the answer.
+//  2. Bytes read are answered from a pooled buffer on this thread: no hop, and no copy but the
+//     kernel's.
+
+import Base
+import CFuse
+import Client
+import Glibc
+import Platform
+import Synchronization
+
+/// What the kernel's file handle stands for.
+final class FileHandle: Sendable {
+    let file: OpenFile
+    /// Its writes go around the kernel's pages.
+    let isDirect: Bool
+    init(file: OpenFile, isDirect: Bool) {
+        self.file = file
+        self.isDirect = isDirect
+    }
+
+    /// The handle in an open file's information; still owned by it.
+    static func of(_ info: UnsafePointer<fuse_file_info>) -> FileHandle {
+        Unmanaged.fromOpaque(UnsafeRawPointer(bitPattern: UInt(info.pointee.fh))!)
+            .takeUnretainedValue()
+    }
+    /// Gives the handle to an open file's information.
+    func give(to info: UnsafeMutablePointer<fuse_file_info>) {
+        info.pointee.fh = UInt64(UInt(bitPattern: Unmanaged.passRetained(self).toOpaque()))
+    }
+    /// Takes it back.
+    static func take(from info: UnsafePointer<fuse_file_info>) -> FileHandle {
+        Unmanaged.fromOpaque(UnsafeRawPointer(bitPattern: UInt(info.pointee.fh))!)
+            .takeRetainedValue()
+    }
+}
+
+extension FuseRequest {
+    /// Whether the mode of a file lets the caller open it.
+    fileprivate func permits(_ file: Attributes, _ options: OpenOptions) -> Bool {
+        if caller.user == 0 { return true }
+        let wanted: UInt16 = (options.read ? 4 : 0) | (options.write ? 2 : 0)
+        if caller.user == file.user { return file.mode >> 6 & wanted == wanted }
+        // Who else may is in its list, which only the kernel reads.
+        if file.flags.contains(.accessList) { return false }
+        return (isMember(of: file.group) ? file.mode >> 3 : file.mode) & wanted == wanted
+    }
+}
+
+extension FuseOperations {
+    private func options(_ flags: Int32) -> OpenOptions {
+        let access = flags & O_ACCMODE
+        return OpenOptions(
+            read: access != O_WRONLY, write: access != O_RDONLY, append: flags & O_APPEND != 0,
+            truncate: flags & O_TRUNC != 0)
+    }
+
+    /// The kernel chooses the place of an append by the size that it knows, and keeps the bytes
+    /// there. It keeps none of a handle that only appends: nothing can be mapped through it.
+    private func handle(
+        _ file: OpenFile, _ options: OpenOptions, _ info: UnsafeMutablePointer<fuse_file_info>
+    ) {
+        let isDirect = options.append && !options.read
+        if isDirect { info.pointee.direct_io = 1 }
+        // What nobody else can have changed is as the kernel has it.
+        if fileSystem.kernelCache.isExclusive(file) {
+            info.pointee.keep_cache = 1
+            if !isDirect { fileSystem.kernelCache.markCached(file) }
+            // It may be read without our hearing of it.
+            if !options.write, info.pointee.flags & MARTLET_O_NOATIME == 0 {
+                fileSystem.noteAccess(file)
+            }
+        }
+        FileHandle(file: file, isDirect: isDirect).give(to: info)
+    }
+
+    func open(
+        _ request: FuseRequest, _ number: fuse_ino_t, _ info: UnsafeMutablePointer<fuse_file_info>
+    ) {
+        let options = options(info.pointee.flags)
+        let opened = request.attempt { (cancellation) throws(FileError) in
+            try require(options.rights, on: number, request, cancellation)
+            let inode = inode(number)
+            let (file, attributes) = try fileSystem.open(inode, options: options, cancellation)
+            guard options.truncate else { return file }
+            do throws(FileError) {
+                try dropPrivileges(request, inode, attributes, cancellation)
+            } catch {
+                fileSystem.release(file)
+                throw error
+            }
+            return file
+        }
+        guard let opened else { return }
+        handle(opened, options, info)
+        if !request.reply(open: info) { fileSystem.release(FileHandle.take(from: info).file) }
+    }
+
+    func create(
+        _ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>, _ mode: mode_t,
+        _ info: UnsafeMutablePointer<fuse_file_info>
+    ) {
+        let options = options(info.pointee.flags)
+        let exclusive = info.pointee.flags & O_EXCL != 0
+        let caller = request.caller
+        let created = request.attempt { (cancellation) throws(FileError) in
+            let made = try inDirectory(parent, cancellation) {
+                (directory) throws(FileError) -> (OpenFile, Attributes)? in
+                try require([.write, .search], on: parent, request, cancellation)
+                // A file without a name (O_TMPFILE) comes with one that no other has.
+                let name = strcmp(name, "/") == 0 ? [] : try self.name(name)
+                while true {
+                    do throws(FileError) {
+                        return try fileSystem.create(
+                            directory, name, mode: UInt16(mode & 0o7777), umask: request.umask,
+                            user: caller.user, group: caller.group, exclusive: true,
+                            options: options, cancellation)
+                    } catch {
+                        guard error == .exists, !exclusive else { throw error }
+                    }
+                    // Somebody else made it since the kernel looked: it must look again, and check
+                    // whether the caller may open it. It does that once.
+                    if races.isFirst(request, directory, name) { return nil }
+                    let found = try openFound(request, directory, name, options, cancellation)
+                    if let found { return found }
+                }
+            }
+            guard let made else { throw .stale }
+            return made
+        }
+        guard let (file, attributes) = created else { return }
+        handle(file, options, info)
+        fileSystem.kernelCache.retain(file.inode)
+        let isTaken = telling(parent) {
+            request.reply(created: attributes, belief: $0, info)
+        }
+        if !isTaken {
+            fileSystem.release(FileHandle.take(from: info).file)
+        }
+    }
+
+    /// Opens a file for a caller who lost the race to make it twice, if its mode lets him. Nil: it
+    /// is gone again.
+    private func openFound(
+        _ request: FuseRequest, _ directory: InodeID, _ name: [UInt8], _ options: OpenOptions,
+        _ cancellation: Cancellation
+    ) throws(FileError) -> (OpenFile, Attributes)? {
+        do throws(FileError) {
+            let found = try fileSystem.lookup(directory, name, cancellation)
+            if found.kind == .directory { throw FileError.isDirectory }
+            guard found.kind == .file else { throw FileError.exists }
+            guard request.permits(found, options) else { throw FileError.accessDenied }
+            try require(options.rights, on: found.inode.rawValue, request, cancellation)
+            return try fileSystem.open(found.inode, options: options, cancellation)
+        } catch {
+            guard error == .notFound || error == .stale else { throw error }
+            return nil
+        }
+    }
+
+    func read(
+        _ request: FuseRequest, _ size: Int, _ offset: off_t, _ info: UnsafePointer<fuse_file_info>
+    ) {
+        let file = FileHandle.of(info).file
+        var count: Int?
+        buffers.withBuffer { buffer in
+            fileSystem.kernelCache.serveRead(file) {
+                let room = UnsafeMutableRawBufferPointer(rebasing: buffer.prefix(size))
+                count = request.attempt { (cancellation) throws(FileError) in
+                    try fileSystem.read(file, at: UInt64(offset), into: room, cancellation)
+                }
+                guard let count else { return }
+                request.reply(bytes: UnsafeRawBufferPointer(rebasing: room[..<count]))
+            }
+        }
+        guard let count else { return }
+        if info.pointee.flags & MARTLET_O_NOATIME == 0 { fileSystem.noteAccess(file) }
+        guard info.pointee.flags & MARTLET_O_DIRECT == 0 else { return }
+        fileSystem.kernelCache.prefill(of: file, around: UInt64(offset), count: count) {
+            pages.fill(file.inode, at: $0, $1)
+        }
+    }
+
+    func write(
+        _ request: FuseRequest, _ bytes: UnsafeRawBufferPointer, _ offset: off_t,
+        _ info: UnsafePointer<fuse_file_info>
+    ) {
+        let handle = FileHandle.of(info)
+        // A mapped page is written through any open file of the inode, with no flags.
+        let flags = info.pointee.writepage != 0 ? 0 : info.pointee.flags
+        let appends = flags & O_APPEND != 0
+        let taken = request.attempt { (cancellation) throws(FileError) in
+            if handle.isDirect { try fileSystem.dropCapability(handle.file.inode, cancellation) }
+            try dropPrivileges(request, handle.file.inode, nil, cancellation)
+            if !handle.isDirect { fileSystem.kernelCache.markCached(handle.file) }
+            let (count, start) = try fileSystem.writeSome(
+                handle.file, at: UInt64(offset), bytes, appends: appends, cancellation)
+            if handle.isDirect {
+                // The kernel leaves this to us as well, and does not see what readers have.
+                if flags & O_DSYNC != 0 { try fileSystem.sync(handle.file, cancellation) }
+                if fileSystem.kernelCache.isCached(handle.file) {
+                    pages.drop(handle.file.inode, from: min(start, UInt64(offset)))
+                }
+            } else if start != UInt64(offset) {
+                fileSystem.kernelCache.invalidate(handle.file)
+            }
+            return count
+        }
+        if let taken { request.reply(written: taken) }
+    }
+
+    /// The kernel does not see all of them: what only appends, and set-gid without group execution.
+    func dropPrivileges(
+        _ request: FuseRequest, _ inode: InodeID, _ known: Attributes?, _ cancellation: Cancellation
+    ) throws(FileError) {
+        guard request.caller.user != 0 else { return }
+        let isChanged = try fileSystem.dropPrivileges(
+            inode, known, cancellation, isMember: request.isMember(of:))
+        if isChanged { pages.dropAttributes(of: inode) }
+    }
+
+    /// The kernel has checked that the file may be written and that the range is one, drops what it
+    /// has of what becomes zeros, and refuses the other modes.
+    func fallocate(
+        _ request: FuseRequest, _ mode: Int32, _ offset: off_t, _ length: off_t,
+        _ info: UnsafePointer<fuse_file_info>
+    ) {
+        let known =
+            MARTLET_FALLOC_KEEP_SIZE | MARTLET_FALLOC_PUNCH_HOLE | MARTLET_FALLOC_ZERO_RANGE
+        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+            guard mode & ~known == 0 else { throw .notSupported }
+            guard offset >= 0, length > 0 else { throw .invalid }
+            let (end, isOver) = UInt64(offset).addingReportingOverflow(UInt64(length))
+            guard !isOver, end <= Limits.fileSize else { throw .tooLarge }
+            try dropPrivileges(request, FileHandle.of(info).file.inode, nil, cancellation)
+            try fileSystem.allocate(
+                FileHandle.of(info).file, UInt64(offset)..<end,
+                isZeroed: mode & (MARTLET_FALLOC_PUNCH_HOLE | MARTLET_FALLOC_ZERO_RANGE) != 0,
+                keepsSize: mode & MARTLET_FALLOC_KEEP_SIZE != 0, cancellation)
+        }
+        if done != nil { request.replyDone() }
+    }
+
+    func copy(
+        _ request: FuseRequest, _ source: UnsafePointer<fuse_file_info>, _ offset: off_t,
+        _ target: UnsafePointer<fuse_file_info>, _ start: off_t, _ count: Int, _ flags: Int32
+    ) {
+        let copied = request.attempt { (cancellation) throws(FileError) in
+            guard flags == 0, offset >= 0, start >= 0 else { throw .invalid }
+            let target = FileHandle.of(target).file
+            try dropPrivileges(request, target.inode, nil, cancellation)
+            return try fileSystem.copy(
+                FileHandle.of(source).file, from: UInt64(offset), to: target, at: UInt64(start),
+                count: UInt64(count), cancellation)
+        }
+        if let copied { request.reply(written: Int(copied)) }
+    }
+
+    /// SEEK_DATA or SEEK_HOLE; the rest is the kernel's.
+    func seek(
+        _ request: FuseRequest, _ offset: off_t, _ whence: Int32,
+        _ info: UnsafePointer<fuse_file_info>
+    ) {
+        let found = request.attempt { (cancellation) throws(FileError) in
+            guard offset >= 0 else { throw .noSuchOffset }
+            guard [MARTLET_SEEK_DATA, MARTLET_SEEK_HOLE].contains(whence) else { throw .invalid }
+            return try seek(
+                FileHandle.of(info).file, from: UInt64(offset),
+                toHole: whence == MARTLET_SEEK_HOLE, cancellation)
+        }
+        if let found { fuse_reply_lseek(request.raw, off_t(found)) }
+    }
+
+    /// `fuse_lseek` does not write dirty mapped pages first. A range is therefore reported as a
+    /// hole only after the kernel has dropped its pages there.
+    private func seek(
+        _ file: OpenFile, from offset: UInt64, toHole: Bool, _ cancellation: Cancellation
+    ) throws(FileError) -> UInt64 {
+        func search(from start: UInt64) -> Result<UInt64, FileError> {
+            Result { () throws(FileError) in
+                try fileSystem.seek(file, from: start, toHole: toHole, cancellation)
+            }
+        }
+        var found = search(from: offset)
+        guard fileSystem.kernelCache.mayBeMapped(file.inode) else { return try found.get() }
+        while toHole, case .success(let hole) = found {
+            pages.drop(file.inode, from: hole, count: UInt64(Limits.block))
+            let next = search(from: hole)
+            if next == found || next == .failure(.noSuchOffset) { return hole }
+            found = next
+        }
+        switch found {
+        case .success(let data) where data > offset:
+            pages.drop(file.inode, from: offset, count: data - offset)
+        case .failure(.noSuchOffset) where !toHole: pages.drop(file.inode, from: offset)
+        default: return try found.get()
+        }
+        return try search(from: offset).get()
+    }
+
+    func flush(_ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) {
+        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+            try fileSystem.close(
+                FileHandle.of(info).file, by: info.pointee.lock_owner, cancellation)
+        }
+        if done != nil { request.replyDone() }
+    }
+
+    func fsync(
+        _ request: FuseRequest, dataOnly: Bool, _ info: UnsafePointer<fuse_file_info>
+    ) {
+        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+            try fileSystem.sync(FileHandle.of(info).file, dataOnly: dataOnly, cancellation)
+        }
+        if done != nil { request.replyDone() }
+    }
+
+    /// Names and attributes; of the directory that is mounted everything, as `sync` does not get
+    /// here.
+    func fsyncdir(_ request: FuseRequest, _ number: fuse_ino_t) {
+        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+            if number == fuse_ino_t(FUSE_ROOT_ID) {
+                try fileSystem.syncAll(cancellation)
+            } else {
+                try fileSystem.syncNames(in: inode(number), cancellation)
+            }
+        }
+        if done != nil { request.replyDone() }
+    }
+
+    func release(_ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) {
+        fileSystem.release(FileHandle.take(from: info).file)
+        request.replyDone()
+    }
+}
