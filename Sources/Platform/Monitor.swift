@@ -7,7 +7,7 @@ import Glibc
 
 /// The lock order. A thread may acquire a monitor only if its rank comes after the rank of every
 /// monitor that the thread holds. The order is checked under a `ThreadHost`, so in the simulator.
-/// A plain `Mutex` is always innermost.
+/// A `Mutex` of the client is always innermost.
 package enum LockRank: UInt8, Sendable {
     /// The client's `HeldLocks`.
     case fileLocks

@@ -30,15 +30,15 @@ final class ChunkCopier: Sendable {
         self.cache = cache
     }
 
-    /// Has whole blocks copied by the primary of the new ones; how many bytes: 0 where that is not
-    /// possible. The caller has the target's turn.
+    /// Asks the target's primary to copy whole blocks. Returns the number of bytes, or 0 if a
+    /// server-side copy is not possible. The caller has called `beginWrite` on the target.
     func copyOnServer(
         _ source: OpenInode, _ offset: UInt64, to target: OpenInode, _ start: UInt64,
         count: UInt64, _ deadline: Deadline
     ) throws(FileError) -> UInt64 {
         let block = UInt64(Limits.block)
         guard offset % block == 0, start % block == 0, count >= block else { return 0 }
-        // What was written there before is in the cell, and the next write comes after the copy.
+        // Earlier writes to the target must precede the copy.
         if !target.state.withLock({ $0.buffer.isClean }) { try flusher.settle(target, deadline) }
         let (from, to) = (FileBlock(at: offset), FileBlock(at: start))
         let left = Limits.blocksPerChunk - Int(max(from.blockInChunk, to.blockInChunk))
@@ -58,7 +58,7 @@ final class ChunkCopier: Sendable {
         var old = replicas.request(place, from, blocks, sourceView, known, source.session, reading)
         old.backupFrom = nil
         if let first = SetRoutes.primary(of: sourceView), first.disk != primary.disk {
-            // Another member than the old blocks' primary has to have what that one has now.
+            // A backup of the source must be as current as the source's primary is now.
             let answer = try replicas.ask(
                 first, sourceView, place, from, count: 0, source, deadline
             ) {
@@ -88,7 +88,7 @@ final class ChunkCopier: Sendable {
         return copied
     }
 
-    /// The number of the last new record; nil: it was refused, or nobody answered.
+    /// Returns the number of the last new record, or nil after a refusal or a timeout.
     private func ask(
         _ primary: DiskLocation, _ request: CopyRequest, _ deadline: Deadline
     ) throws(FileError) -> RecordNumber? {

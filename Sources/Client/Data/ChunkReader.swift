@@ -1,22 +1,21 @@
-// The way of read bytes: own unsafe bytes over the cache, a read on its way, or the cell.
+// The read path. The content of a block comes from the first source that applies:
 //
-// Where the content of one block comes from, first that applies:
-//
-//  written here, whole range     the write buffer alone
-//  cached under the file's tag   the cache, under the write buffer
-//  chunk without a place         zeros, under the write buffer
-//  a fetch on its way            its answer, under the write buffer
-//  otherwise                     a new fetch
+//   condition                      source
+//   buffered, the whole range      the write buffer alone
+//   cached under the file's tag    the block cache, overlaid with the write buffer
+//   the chunk is not allocated     zeros, overlaid with the write buffer
+//   a fetch is in flight           its reply, overlaid with the write buffer
+//   otherwise                      a new fetch
 //
 // Invariants:
-//  1. No byte reaches the caller before its checksums proved right: a bad answer is replaced
-//     by another member's, and `io` is the outcome only if every member's is bad.
-//  2. A reader sees every write that ended before the read began: the overlay is taken no later
-//     than a fetch starts, and again after it.
-//  3. A fetch is used by readers that came after its start only for blocks not written since.
-//  4. What a read gives was there at one time, with a size of that time: a read during which a
-//     change by another client is seen begins anew, and where the cell has nothing of a block
-//     that has a place, the masters are asked whether it still has it.
+//  1. Checksums are verified before any byte reaches the caller. A damaged reply is replaced by
+//     that of another replica; the read fails with `io` only if all replicas are damaged.
+//  2. A read sees every write that completed before it began. The overlay is taken no later than
+//     the start of a fetch, and again after it.
+//  3. A reader that arrives after a fetch has started uses it only for blocks not written since.
+//  4. A read returns content and a size that existed at one moment. It restarts if it observes a
+//     change by another client. If a replica has no data for a block of an allocated chunk, the
+//     masters confirm that the chunk is still allocated.
 
 import Base
 import Blocks
@@ -27,12 +26,12 @@ import Wire
 
 /// Reads files through the block cache, with read-ahead.
 final class ChunkReader: Sendable {
-    /// Whole blocks of larger files are not cached: the kernel has the pages.
+    /// Whole blocks of larger files are not cached, because the kernel has their pages.
     private static let smallFile: UInt64 = 1 << 20
-    /// A read of a file that others change all the time begins anew so often.
+    /// The limit on restarts of a read while other clients keep changing the file.
     private static let maxRestarts = 8
     private enum Source {
-        /// What was written here has every byte of it.
+        /// The write buffer covers the whole span.
         case overlay
         case cached([UInt8])
         case hole
@@ -41,7 +40,7 @@ final class ChunkReader: Sendable {
         case missing
     }
 
-    /// What a reader knows of a block before it waits.
+    /// The state of a block, captured before the reader waits.
     private struct View {
         var source: Source
         var overlay: [Layer]
@@ -83,7 +82,7 @@ final class ChunkReader: Sendable {
                 (state.validity.isLayoutProven, state.validity.changes == changes, state.size)
             }
             if !isProven { try files.refresh([node], deadline) }
-            // Bytes written here meanwhile may follow the last one.
+            // A concurrent local write may have extended the file.
             let isWhole = count == buffer.count || size <= offset + UInt64(count)
             if isSame, isWhole, isProven || node.state.withLock({ $0.validity.changes == changes })
             {
@@ -93,8 +92,8 @@ final class ChunkReader: Sendable {
         return count
     }
 
-    /// Brings a file into a live session, and its size and layout together. Returns how often
-    /// somebody else has changed it.
+    /// Ensures that the file has a live session and a layout that matches its size. Returns the
+    /// number of changes by other clients.
     private func prepare(_ node: OpenInode, _ deadline: Deadline) throws(FileError) -> Int {
         while true {
             let (isDead, isInconsistent, changes) = node.state.withLock { state in
@@ -131,7 +130,7 @@ final class ChunkReader: Sendable {
         return count
     }
 
-    /// Reads spans that were asked for before, each to its place in a buffer.
+    /// Reads spans that were passed to `fetch`, each to its offset in `buffer`.
     func read(
         _ spans: [BlockSpan], of node: OpenInode, into buffer: UnsafeMutableRawBufferPointer,
         keepsWhole: Bool, _ deadline: Deadline
@@ -190,7 +189,7 @@ final class ChunkReader: Sendable {
         }
     }
 
-    /// Looks at a block, under one lock.
+    /// Captures the state of a block under one lock.
     private func view(of span: BlockSpan, in node: OpenInode) -> View {
         node.state.withLock { state in
             let overlay = state.buffer.overlay(of: span.block)
@@ -213,14 +212,14 @@ final class ChunkReader: Sendable {
         }
     }
 
-    /// Whether a span is all of its block that lies in the file.
+    /// Whether a span covers its block, up to the end of the file.
     private func isAll(of view: View, _ span: BlockSpan) -> Bool {
         let end = span.block.offset + UInt64(span.range.upperBound)
         return span.range.lowerBound == 0 && (span.isWhole || end >= view.size)
     }
 
-    /// Gives the caller the bytes of a span: content of its block (nil: the overlay has all of
-    /// them; beyond its end are zeros) under what was written here.
+    /// Copies a span from `content`, pads it with zeros and applies the buffered writes. `content`
+    /// is nil if they cover the whole span.
     private func fill(
         _ target: UnsafeMutableRawBufferPointer, _ span: BlockSpan, from content: [UInt8]?,
         _ layers: [Layer]
@@ -238,7 +237,7 @@ final class ChunkReader: Sendable {
         try overlay(target, span, layers)
     }
 
-    /// Lays what was written here over the bytes of a span.
+    /// Applies buffered writes to the bytes of a span.
     private func overlay(
         _ target: UnsafeMutableRawBufferPointer, _ span: BlockSpan, _ layers: [Layer]
     ) throws(FileError) {
@@ -266,8 +265,8 @@ final class ChunkReader: Sendable {
         pieces.filter { $0.extent.block == block.blockInChunk }
     }
 
-    /// A reader is done with a block of a fetch. Its content goes into the cache, if any is given
-    /// and the block was not written to since the fetch began.
+    /// Consumes a block of a fetch. Caches `content` unless the block was written after the fetch
+    /// began.
     private func finish(
         _ id: UInt64, _ block: FileBlock, keep content: [UInt8]?, _ tag: CacheTag,
         of node: OpenInode
@@ -283,7 +282,7 @@ final class ChunkReader: Sendable {
 
     // MARK: Fetching
 
-    /// Starts to read those blocks that are nowhere here. Does not block.
+    /// Starts fetches for the blocks that are not cached, buffered or in flight. Does not block.
     func fetch(_ blocks: [FileBlock], of node: OpenInode) {
         let started = node.state.withLock { state -> [(Fetch, ChunkContextParts)] in
             let wanted = blocks.filter { isMissing($0, state, node.inode) }
@@ -306,7 +305,7 @@ final class ChunkReader: Sendable {
         for (fetch, context) in started { start(fetch, context, of: node) }
     }
 
-    /// Whether a block has a place and must come from there.
+    /// Whether a block must be fetched from its replica set.
     private func isMissing(
         _ block: FileBlock, _ state: InodeState, _ inode: InodeID
     ) -> Bool {
@@ -341,7 +340,7 @@ final class ChunkReader: Sendable {
         }
     }
 
-    /// The answer to a fetch is complete; if it ended early, the rest is asked for.
+    /// Handles the complete reply to a fetch. Requests the remaining blocks of a short reply.
     private func receive(_ frames: [Frame], _ id: UInt64, of node: OpenInode) {
         let replies = frames.compactMap { try? ReadReply($0) }
         guard replies.count == frames.count, let last = replies.last, last.status == .done,
@@ -361,13 +360,13 @@ final class ChunkReader: Sendable {
 
     private func fail(_ id: UInt64, of node: OpenInode) { node.state.update { $0.reads.fail(id) } }
 
-    /// The bytes of a fetch are damaged: others are asked from now on.
+    /// A fetch returned damaged data. Later reads prefer other replicas.
     private func suspectSource(_ id: UInt64, of node: OpenInode) {
         let disk = node.state.withLock { $0.reads[id]?.disk }
         if let disk { routes.suspect(disk, true) }
     }
 
-    /// Waits for a fetch; nil where it failed, took too long or is no more.
+    /// Waits for a fetch. Returns nil if it failed, timed out or was evicted.
     private func take(
         _ id: UInt64, _ block: FileBlock, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> [Piece]? {

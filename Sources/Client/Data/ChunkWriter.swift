@@ -27,8 +27,8 @@ final class ChunkWriter: Sendable {
         self.flushList = flushList
     }
 
-    /// Takes bytes to write. Returns when they are buffered; waits only for room. The caller has
-    /// the file's turn. Once some are taken, their count is the outcome, whatever comes next.
+    /// Buffers bytes, and waits only for buffer space. The caller has called `beginWrite`. Returns
+    /// the number of bytes accepted; an error is thrown only if there are none.
     func write(
         _ bytes: UnsafeRawBufferPointer, to node: OpenInode, at offset: UInt64, _ now: Timestamp,
         _ deadline: Deadline
@@ -75,7 +75,7 @@ final class ChunkWriter: Sendable {
         return taken
     }
 
-    /// Keeps bytes of one block; whether it should be sealed now.
+    /// Buffers bytes of one block. Returns whether the block should be sealed now.
     private func buffer(
         _ bytes: UnsafeRawBufferPointer, _ span: BlockSpan, of node: OpenInode,
         _ modified: Timestamp
@@ -90,8 +90,8 @@ final class ChunkWriter: Sendable {
         return isDue
     }
 
-    /// Makes an extent of a whole block straight out of the caller's memory; nil where earlier
-    /// bytes of the block are on their way.
+    /// Encodes a whole block directly from the caller's memory. Returns nil if earlier bytes of the
+    /// block are in flight.
     private func sendWhole(
         _ bytes: UnsafeRawBufferPointer, _ block: FileBlock, of node: OpenInode,
         _ modified: Timestamp, _ deadline: Deadline
@@ -118,7 +118,7 @@ final class ChunkWriter: Sendable {
                 node.change { state in
                     state.buffer.launch(block, [extent])
                     state.writes.noteCompression(ticket.probe)
-                    // Who read since the claim got what was there before.
+                    // A fetch that started after the claim returns the old content.
                     state.reads.poison(block)
                 }
                 forget(block, of: node)
@@ -127,13 +127,14 @@ final class ChunkWriter: Sendable {
         }
     }
     private enum Claim {
-        /// The file was truncated since its place was known.
+        /// The file was truncated after the chunk was located.
         case moved
         case refused
         case ticket(Ticket)
     }
 
-    /// Makes extents of the dirty bytes of a block; none where it has none or they must wait.
+    /// Encodes the dirty bytes of a block as extents. Returns none if the block is clean or must
+    /// wait.
     private func seal(
         _ block: FileBlock, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> [(SetID, WriteJob)] {
@@ -143,7 +144,7 @@ final class ChunkWriter: Sendable {
                 place = try files.allocate(block.chunk, of: node, deadline)
             } catch {
                 if error == .interrupted || error == .timedOut { throw error }
-                // The masters' disks are full. Nobody could report the loss of a closed file.
+                // The masters' disks are full. No handle could report a closed file's loss.
                 if error == .noSpace, node.state.withLock({ $0.buffer.isDeferred }) { throw error }
                 node.change { $0.buffer.drop(block, error) }
                 return []
@@ -167,7 +168,7 @@ final class ChunkWriter: Sendable {
         }
     }
 
-    /// What the extents of one block have in common.
+    /// The context that the extents of one block share.
     private struct Ticket {
         let chunk: ChunkID
         let block: FileBlock
@@ -177,7 +178,7 @@ final class ChunkWriter: Sendable {
         let modified: Timestamp
         var probe: CompressionProbe
 
-        /// `end`: of the file when they are in it.
+        /// `end` is the minimum size of the file with these extents.
         init(
             _ state: InodeState, _ place: LayoutChunk, _ block: FileBlock, end: UInt64 = 0
         ) {
@@ -199,7 +200,7 @@ final class ChunkWriter: Sendable {
         }
     }
 
-    /// Gives extents to the lanes of their sets.
+    /// Adds extents to the queues of their replica sets.
     private func enqueue(_ jobs: [(SetID, WriteJob)], session: ClientSession) {
         var rest = jobs[...]
         while let (set, _) = rest.first {
@@ -209,7 +210,7 @@ final class ChunkWriter: Sendable {
         }
     }
 
-    /// Makes extents of blocks and sends them, front to back, so that they travel together.
+    /// Encodes blocks and sends them in ascending order, so that they share requests.
     func send(
         _ blocks: [FileBlock], of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) {

@@ -8,9 +8,9 @@ import Wire
 
 /// Sends the metadata requests that reads and writes need.
 final class FileMetadata: Sendable {
-    /// Chunks whose places are asked for at once.
+    /// The number of chunks in one layout query.
     private static let layoutSpan: UInt32 = 64
-    /// How often files are looked at whose content is kept outside.
+    /// The interval at which files in the kernel's cache are revalidated.
     static let revalidationInterval = Interval.milliseconds(400)
     /// The maximum age of a cached size or block when a call uses it.
     private static let cacheAge = Interval.milliseconds(500)
@@ -32,7 +32,7 @@ final class FileMetadata: Sendable {
         self.invalidations = invalidations
     }
 
-    /// Asks the masters for the places around a chunk, unless they are known.
+    /// Returns the location of a chunk. Queries the surrounding layout if it is not cached.
     func locate(
         _ chunk: UInt32, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> FileMap.Place {
@@ -43,7 +43,7 @@ final class FileMetadata: Sendable {
         return node.state.withLock { $0.map.place(of: chunk) }
     }
 
-    /// Asks for places and for the truncation number, whatever is known.
+    /// Queries chunk locations and the truncation number, bypassing the cache.
     func learnLayout(
         of node: OpenInode, first: UInt32, count: UInt32, _ deadline: Deadline
     ) throws(FileError) {
@@ -57,14 +57,14 @@ final class FileMetadata: Sendable {
         node.state.update { $0.learn(layout, first: first, count: count) }
     }
 
-    /// The place of a chunk that is to be written: it gets one if it has none.
+    /// Returns the location of a chunk for a write, and allocates the chunk if necessary.
     func allocate(
         _ chunk: UInt32, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> LayoutChunk {
         while true {
             try reopenIfExpired(node, deadline)
             if case .at(let place) = try locate(chunk, of: node, deadline) {
-                // Nothing is written to a file that the masters may never hear of.
+                // No data is sent for a file whose creation is not yet committed.
                 try delegations.confirmMade(node.inode, deadline)
                 return place
             }
@@ -88,7 +88,7 @@ final class FileMetadata: Sendable {
             routes.learn(layout.sets)
             if chunk == 0 { delegations.learn(layout) }
             node.state.update { $0.learn(layout, first: chunk, count: count) }
-            // A set that all members left behind, or a truncation just now: asked again.
+            // Retry if the set has lost all members, or the file was just truncated.
             if case .at(let place) = node.state.withLock({ $0.map.place(of: chunk) }) {
                 return place
             }
@@ -105,7 +105,7 @@ final class FileMetadata: Sendable {
         node.state.withLock { $0.validity.renew(at: now) }
     }
 
-    /// Learns what files are now, size and layout of one moment.
+    /// Queries the current size and layout of files, both from the same moment.
     func refresh(_ nodes: [OpenInode], _ deadline: Deadline) throws(FileError) {
         var rest = nodes[...]
         while !rest.isEmpty {
@@ -133,7 +133,7 @@ final class FileMetadata: Sendable {
         }
     }
 
-    /// Looks at those files whose content a kernel keeps, for the news of them.
+    /// Revalidates the files that are in the kernel's cache.
     func revalidateCached(_ nodes: [OpenInode]) {
         let start = BootClock.now()
         let kept = nodes.filter { node in
@@ -151,15 +151,15 @@ final class FileMetadata: Sendable {
         }
     }
 
-    /// Before a file is used: its session is alive, or it goes on in another one. Errors: stale
-    /// (the masters do not have it any more), interrupted, timedOut.
+    /// Reopens a file in a new session if its session has ended. Errors: stale (the file no longer
+    /// exists), interrupted, timedOut.
     func reopenIfExpired(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
         while node.session.isDead {
             let session: ClientSession
             do throws(FileError) {
                 session = try masters.session(deadline)
             } catch {
-                // The key was revoked: there will never be another.
+                // The key was revoked, so there will be no new session.
                 if error == .accessDenied { node.change { $0.buffer.abandon(.io) } }
                 throw error
             }
@@ -172,7 +172,7 @@ final class FileMetadata: Sendable {
                 let isCounted = node.change {
                     $0.resume(in: session, attributes, layout, neededRight: neededRight)
                 }
-                // Somebody else was faster.
+                // Another thread has reopened the file first.
                 if !isCounted { masters.post(.close(node.inode), session: session) }
             } catch {
                 if error == .io, session.isDead { continue }

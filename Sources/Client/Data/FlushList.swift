@@ -5,10 +5,10 @@ import Caching
 import Platform
 import Synchronization
 
-/// The open files that have unsafe bytes, for the flusher.
+/// The open files that have unsettled writes.
 final class FlushList: Sendable {
     private struct State {
-        /// A file that was closed and opened again may be there twice.
+        /// A file that was closed and reopened may be listed twice.
         var nodes: [InodeID: [OpenInode]] = [:]
         var isWoken = false
         var isClosed = false
@@ -31,10 +31,10 @@ final class FlushList: Sendable {
     func add(_ node: OpenInode) {
         state.withLock { $0.nodes[node.inode, default: []].append(node) }
     }
-    /// Something can go on now.
+    /// Wakes the write-back thread.
     func wake() { state.update { $0.isWoken = true } }
     func close() { state.update { $0.isClosed = true } }
-    /// Waits for a poke or so long; nil when closed.
+    /// Waits for `wake` or `interval`, and returns the files. Returns nil after `close`.
     func next(atMost interval: Interval) -> [OpenInode]? {
         state.wait(atMost: interval) { state -> Void? in
             state.isWoken || state.isClosed ? () : nil
@@ -44,12 +44,12 @@ final class FlushList: Sendable {
             return state.isClosed ? nil : Self.sorted(state)
         }
     }
-    /// The files now.
+    /// The listed files, by ascending inode.
     var nodes: [OpenInode] { state.withLock { Self.sorted($0) } }
     private static func sorted(_ state: State) -> [OpenInode] {
         state.nodes.sorted { $0.key < $1.key }.flatMap(\.value)
     }
-    /// Takes a file off if it is clean; true then.
+    /// Removes a file if it is clean. Returns whether it did.
     func removeClean(_ node: OpenInode) -> Bool {
         state.withLock { list -> Bool in
             let isClean = node.state.withLock { state -> Bool in

@@ -13,23 +13,23 @@ import Logging
 import Platform
 import Wire
 
-/// What a sync is to make safe: fsync all, fdatasync no times.
+/// What a sync makes durable: everything (fsync), or everything except times (fdatasync).
 enum SyncScope { case all, data }
 
 /// Settles the writes of open files.
 final class Flusher: Sendable {
     /// A crash of the client loses no write that is older than this.
     static let lossWindow = Interval.seconds(1)
-    /// A write is sent at this age and settled in the next turn. That leaves time for the journal
+    /// A write is sent at this age and settled in the next round. That leaves time for the journal
     /// within `lossWindow`.
     private static let age = Interval.milliseconds(650)
 
-    /// The same for files that other clients can read; their caches add to the delay.
+    /// The age for files that other clients can read; their caches add to the delay.
     private static let sharedAge = Interval.milliseconds(250)
-    /// The same while memory is short.
+    /// The age while the write buffer is under pressure.
     private static let pressureAge = Interval.milliseconds(100)
     private static let turn = Interval.milliseconds(100)
-    /// How long one file may hold up the others here.
+    /// The longest time for which one file may delay the write-back of others.
     private static let perFile = Interval.seconds(2)
 
     private let metadata: MetadataClient
@@ -58,14 +58,14 @@ final class Flusher: Sendable {
     private enum Step {
         case send([FileBlock])
         case restore
-        /// The session has.
+        /// The session has ended.
         case ended
         case arrived
     }
 
-    /// Everything written before the call is on disk at every member when it returns, and the
-    /// size and mtime are chosen; or it is lost, and noted as an error of the file (K6). `sync`:
-    /// what the masters would find should this client die may follow by itself within a second.
+    /// Settles all earlier writes to a file, or records their loss as an error of the file (K6).
+    /// With `sync`, a size and mtime that the masters can recover after a crash of this client are
+    /// left to write-back, which commits them within a second.
     func settle(
         _ node: OpenInode, for sync: SyncScope? = nil, _ deadline: Deadline
     ) throws(FileError) {
@@ -73,7 +73,7 @@ final class Flusher: Sendable {
             do throws(FileError) {
                 try files.reopenIfExpired(node, deadline)
             } catch {
-                // The file is gone: what was written to it is noted as lost.
+                // The file no longer exists. Its buffered writes are recorded as lost.
                 if error == .stale { return }
                 throw error
             }
@@ -88,8 +88,8 @@ final class Flusher: Sendable {
         }
     }
 
-    /// The same of several files by ascending inode, whose content travels at the same time, and of
-    /// which the masters are told together.
+    /// Settles several files, ordered by inode. Their data is sent concurrently, and their sizes
+    /// are committed in batches.
     func settle(_ nodes: [OpenInode], _ deadline: Deadline) throws(FileError) {
         var sent: [(node: OpenInode, last: UInt64)] = []
         for node in nodes {
@@ -102,11 +102,11 @@ final class Flusher: Sendable {
             arrived.append(node)
         }
         try extendTogether(arrived, deadline)
-        // Those that were changed meanwhile, or that something is wrong with.
+        // Some files may have changed meanwhile, or have failed.
         for node in nodes { try settle(node, deadline) }
     }
 
-    /// Waits until the writes up to a number are answered; false if some must be done again.
+    /// Waits for the replies to all writes up to `last`. Returns false if some must be repeated.
     private func arrive(
         _ node: OpenInode, through last: UInt64, _ deadline: Deadline
     ) throws(FileError) -> Bool {
@@ -129,8 +129,8 @@ final class Flusher: Sendable {
         }
     }
 
-    /// Has size and mtime chosen for what is acknowledged; false if it must be written again.
-    /// `least`: the file is to be so long, with zeros at its end.
+    /// Commits the size and mtime for acknowledged data. Returns false if the data must be written
+    /// again. `least` extends the file with zeros to that size.
     func extend(
         _ node: OpenInode, to least: UInt64 = 0, _ deadline: Deadline
     ) throws(FileError) -> Bool {
@@ -153,7 +153,7 @@ final class Flusher: Sendable {
             }
         } catch {
             if error == .interrupted || error == .timedOut { throw error }
-            // It is told again in the next session.
+            // The commit is repeated in the next session.
             if session.isDead { return false }
             outcome = .failed(error)
         }
@@ -163,7 +163,7 @@ final class Flusher: Sendable {
             return true
         case .failed(let error):
             if settlement.extents == 0 { throw error }
-            // The masters refuse it for good: the bytes will never count.
+            // The masters refuse the commit permanently, so the data is lost.
             node.change { $0.buffer.refuse(settlement, error) }
             return true
         case .outdated(let attributes, let layout):
@@ -176,7 +176,7 @@ final class Flusher: Sendable {
         }
     }
 
-    /// Tells the masters where files end that others can see, as far as their data arrived.
+    /// Commits the sizes of shared files in batches, as far as their data is acknowledged.
     private func extendTogether(_ nodes: [OpenInode], _ deadline: Deadline) throws(FileError) {
         guard nodes.count > 1, let session = masters.liveSession else { return }
         var rest = nodes.filter { $0.session === session && !delegations.serves($0.inode) }[...]
@@ -205,7 +205,7 @@ final class Flusher: Sendable {
             outcomes = try extend(pending.map(\.end), session, deadline)
         } catch {
             if error == .interrupted || error == .timedOut { throw error }
-            // Each file is told of by itself, in the next session if this one is over.
+            // Each file is committed separately later, in a new session if necessary.
             return
         }
         for (file, outcome) in zip(pending, outcomes) {
@@ -214,7 +214,7 @@ final class Flusher: Sendable {
         }
     }
 
-    /// The same where nobody else can see the file; nil: others can.
+    /// Commits a size to the journal. Returns nil if the file is not delegated.
     private func extendLocally(
         _ end: FileEnd, isSynced: Bool, _ deadline: Deadline
     ) throws(FileError) -> FileEndOutcome? {
@@ -227,9 +227,9 @@ final class Flusher: Sendable {
         return outcomes.first
     }
 
-    /// Tells the masters, while the data of a sync is on its way, that a file which nobody else can
-    /// see may be newer or longer than they know. Returns how many changes they know when they know
-    /// that; nil: they have to be told of size and time after it.
+    /// Announces, while a sync sends its data, that a delegated file may be newer or longer than
+    /// the masters know. Returns the journal position that includes the announcement, or nil if the
+    /// size and mtime must be committed after the data.
     func announceSync(
         _ node: OpenInode, _ what: SyncScope, _ deadline: Deadline
     ) throws(FileError) -> UInt64? {
@@ -247,14 +247,14 @@ final class Flusher: Sendable {
         }
         return delegations.hurry()
     }
-    /// Whether the masters know what has arrived, or find it should this client die.
+    /// Whether the masters know of the acknowledged data, or can recover it if this client dies.
     private func isRecoverable(
         _ what: SyncScope, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> Bool {
         let (isSizeKnown, hasPlainEnd) = node.state.withLock { ($0.isSizeKnown, $0.hasPlainEnd) }
         if isSizeKnown, what == .data { return true }
         guard hasPlainEnd else { return false }
-        // What is being told says nothing of it, and closes the end.
+        // A commit in progress does not cover this data, and withdraws the announcement.
         try node.beginExtend(deadline)
         defer { node.endExtend() }
         return delegations.isEndOpen(of: node.inode, isLonger: !isSizeKnown)
@@ -263,7 +263,7 @@ final class Flusher: Sendable {
     private func extend(
         _ files: [FileEnd], _ session: ClientSession, _ deadline: Deadline
     ) throws(FileError) -> [FileEndOutcome] {
-        // What is settled was acknowledged, so its numbers are among these.
+        // Settled data is acknowledged, so these record numbers cover it.
         let numbers = routes.numbers { $0.toAnnounce }
         let change = Change.extend(files, numbers: numbers)
         let reply = try metadata.change(change, session: session, deadline)
@@ -274,10 +274,10 @@ final class Flusher: Sendable {
         return outcomes
     }
 
-    /// The file was truncated by somebody else: learns its state and makes dirty again what was
-    /// refused or could be lost.
+    /// Handles a truncation by another client: refreshes the file, and marks data dirty again that
+    /// was refused or could be lost.
     private func restore(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
-        // An Extend under way settles what it names before anything is written again.
+        // A commit in progress must complete before any data is written again.
         try node.beginExtend(deadline)
         defer { node.endExtend() }
         guard node.state.withLock({ $0.buffer.isStranded }) else { return }
@@ -289,13 +289,13 @@ final class Flusher: Sendable {
             return node.abandonMissing()
         }
         if node.state.withLock({ $0.map.truncation }) == before {
-            // The chunk server heard of it first.
+            // The chunk server has learned of the truncation before this client.
             try deadline.pause(Limits.retryFirst * 5)
         }
         try restoreWhenAnswered(node, deadline)
     }
 
-    /// Called with `isExtending` set.
+    /// The caller has called `beginExtend`.
     private func restoreWhenAnswered(
         _ node: OpenInode, _ deadline: Deadline
     ) throws(FileError) {
@@ -308,8 +308,8 @@ final class Flusher: Sendable {
 
     // MARK: Write-back
 
-    /// Writes out in the background until the list is closed. For a thread of its own. `clean`
-    /// hears of every file that became clean.
+    /// Runs write-back until the flush list is closed. Calls `clean` for each file that has become
+    /// clean.
     func run(clean: (OpenInode) -> Void) {
         while let nodes = flushList.next(atMost: Self.turn) {
             var oldest = BootClock.now()
@@ -341,7 +341,7 @@ final class Flusher: Sendable {
         do throws(FileError) {
             try body(Deadline(Self.perFile))
         } catch {
-            // The data stays buffered for the next turn, or for a flush.
+            // The data stays buffered for the next round, or for a flush.
             clientLog.debug("write-back is delayed: \(error)")
         }
     }

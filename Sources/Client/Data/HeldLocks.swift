@@ -1,16 +1,16 @@
-// The locks of this client: those of its users (K8), and its own right to write at the end of a
-// file (K7). The masters decide each; here is what has to be given back, and when.
+// The locks that this client holds: those of applications (K8), and the right to append to a file
+// (K7). The masters grant them; this table records what must be released, and when.
 //
-//   right to append   event                                          next
-//   (none)            beginAppend                                    moving: asked for
-//   moving            granted; the node takes what the file is       in use
-//   in use            endAppend                                      kept: the next use is free
-//   kept              others want it, or the file is closed here     moving: settled, given back
+//   append right   event                               next state
+//   (none)         beginAppend                         in transit: requested
+//   in transit     granted, with the file's state      in use
+//   in use         endAppend                           cached: the next append needs no request
+//   cached         recalled, or the file is closed     in transit: settled, then released
 //
 // Invariants:
-//  1. What was written under a lock is settled before the lock is given back, and who gets one
-//     sees what the file is as of the grant.
-//  2. An owner without a grip has no lock: giving back costs a round trip only where there is one.
+//  1. Writes under a lock are settled before the lock is released. The next holder sees the file as
+//     of its grant.
+//  2. An owner without a `Hold` has no lock, so only a real release costs a round trip.
 
 import Base
 import Caching
@@ -18,7 +18,7 @@ import Platform
 
 /// The locks and append rights that this client holds or still has to release.
 final class HeldLocks: Sendable {
-    /// An owner has a lock, or may have one, that it asked for through this open file.
+    /// An owner holds, or may hold, a lock that it requested through this handle.
     struct Hold {
         let file: ObjectIdentifier
         let node: OpenInode
@@ -34,13 +34,13 @@ final class HeldLocks: Sendable {
         let node: OpenInode
         let session: ClientSession
         var users = 0
-        /// It is asked for, or given back.
+        /// A request or a release is in progress.
         var isInTransit = true
-        /// Others want it, or nobody knows whether it was granted: no new use.
+        /// The right is recalled, or its grant is uncertain. No new append may use it.
         var isLeaving = false
     }
 
-    /// All that an owner has in a file is given back by the tender.
+    /// The recall thread has to release all locks of an owner on a file.
     private struct PendingUnlock {
         let hold: Hold
         var isInTransit = false
@@ -48,7 +48,7 @@ final class HeldLocks: Sendable {
 
     private struct State {
         var holds: [InodeID: [Hold]] = [:]
-        /// What files were when their pages in the kernel were last dropped.
+        /// The cache tag of each file when its kernel pages were last dropped.
         var tags: [InodeID: CacheTag] = [:]
         var pendingUnlocks: [PendingUnlock] = []
         var rights: [InodeID: AppendRight] = [:]
@@ -60,8 +60,8 @@ final class HeldLocks: Sendable {
 
     // MARK: Locks of applications
 
-    /// Whether an open file's locks were lost with their session: nothing may be written or read
-    /// through it any more as if it had them.
+    /// Whether a handle's locks were lost with their session. Reads and writes through the handle
+    /// must then fail.
     func hasLost(_ file: OpenFile) -> Bool {
         state.withLock { state in
             guard !state.holds.isEmpty, let holds = state.holds[file.inode] else { return false }
@@ -69,8 +69,8 @@ final class HeldLocks: Sendable {
         }
     }
 
-    /// Whether a lock or the right to append was held on the file in the node's session, which is
-    /// over: what was written under it must not be written late, under somebody else's.
+    /// Whether the file had a lock or the append right in its session, which has ended. Writes made
+    /// under it must not be sent late, when another client may hold the lock.
     func isLocked(_ node: OpenInode) -> Bool {
         let session = node.session
         return state.withLock { state in
@@ -188,7 +188,7 @@ final class HeldLocks: Sendable {
     func appendUncertain(_ inode: InodeID, _ session: ClientSession) {
         change(inode, session) { ($0.isInTransit, $0.isLeaving) = (false, true) }
     }
-    /// What was written is in the node's buffer.
+    /// The appended bytes are in the file's write buffer.
     func endAppend(_ node: OpenInode) { change(node.inode, node.session) { $0.users -= 1 } }
     private func change(
         _ inode: InodeID, _ session: ClientSession, _ body: (inout AppendRight) -> Void

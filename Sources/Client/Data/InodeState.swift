@@ -1,12 +1,12 @@
-// How what is known of an open file follows the masters' answers, and what becomes of it when
-// somebody else changed the file or its session ended.
+// The cached state of an open file, and how it follows replies of the masters, changes by other
+// clients and the end of its session.
 
 import Base
 import Caching
 import Platform
 import Wire
 
-/// What a chunk request says of its file.
+/// The fields of a chunk request that come from the file.
 struct ChunkContextParts {
     let truncation: UInt32
     let cuts: [Cut]
@@ -15,7 +15,7 @@ struct ChunkContextParts {
 
 /// The state of an `OpenInode`, guarded by its lock.
 struct InodeState {
-    /// So long after somebody else changed the file, own changes may hide another one of his.
+    /// For this long after a change by another client, a local change may hide a further one.
     private static let sharing = Interval.seconds(10)
 
     /// The session of the file's opens and writes. When it ends, the file resumes in a new one.
@@ -46,7 +46,7 @@ struct InodeState {
 
     /// Whether the file has buffered writes or can get some.
     var isWritable: Bool { handles.writers > 0 || !buffer.isClean }
-    /// The size with what was written here.
+    /// The size, including buffered writes.
     var size: UInt64 { max(attributes.size, buffer.end ?? 0) }
     /// Whether the masters' size covers everything that is acknowledged.
     var isSizeKnown: Bool {
@@ -54,7 +54,7 @@ struct InodeState {
         return !buffer.isStranded && settlement.map { $0.end <= attributes.size } ?? true
     }
 
-    /// The attributes with what was written here.
+    /// The attributes, including buffered writes.
     var shown: Attributes {
         var shown = attributes
         shown.size = size
@@ -68,8 +68,8 @@ struct InodeState {
         return shown
     }
 
-    /// The time of a write that begins now. Times never go back, but a write replaces one that
-    /// somebody set into the future.
+    /// Returns the mtime for a write that begins now. The mtime never decreases, except that a
+    /// write replaces one that was set into the future.
     mutating func date(_ now: Timestamp) -> Timestamp {
         let last = shown.modified
         if last - now > .seconds(1) {
@@ -88,8 +88,8 @@ struct InodeState {
     mutating func allocation(at chunk: UInt32) -> UInt32 { map.allocation(at: chunk) }
     mutating func markRemoved() { isRemoved = true }
 
-    /// Takes an answer of the masters that has attributes alone. `end`: to a change made here,
-    /// after which the file is at least so long.
+    /// Applies attributes that came without a layout. `end` is given if they answer a local change,
+    /// and is the minimum size after that change.
     mutating func adopt(_ new: Attributes, own end: UInt64? = nil) {
         guard new.changed >= attributes.changed else { return }
         let isSame = isContent(of: new) && new.changed == attributes.changed
@@ -106,7 +106,7 @@ struct InodeState {
         if !isOwn || isShared { invalidate() }
     }
 
-    /// Takes attributes and a layout that came in one answer.
+    /// Applies attributes and a layout from the same reply.
     mutating func adopt(_ new: Attributes, _ layout: Layout, first: UInt32, count: UInt32) {
         let isNews = new.changed >= attributes.changed && layout.truncation >= map.truncation
         if layout.truncation == map.truncation {
@@ -118,23 +118,22 @@ struct InodeState {
         if isNews { validity.noteLayout(isConsistent: true) }
     }
 
-    /// Takes what a truncation made here answered; returns what is to be shown.
+    /// Applies the reply to a local truncation. Returns the attributes to show.
     mutating func adopt(_ new: Attributes, _ layout: Layout, cutAt size: UInt64) -> Attributes {
         let seen = validity.changedAt
         writes.noteTruncation()
-        // The kernel drops by itself what it had of a file that it empties.
         if size == 0 { pages.markEmptied() }
         if layout.truncation == map.truncation {
             adopt(new, own: size)
         } else {
             adopt(new, layout, first: 0, count: 1)
-            // Nobody else changed it.
+            // The truncation was not a change by another client.
             validity.disregardChanges(since: seen)
         }
         return shown
     }
 
-    /// Takes a layout that came alone.
+    /// Applies a layout that came without attributes.
     mutating func learn(_ layout: Layout, first: UInt32, count: UInt32) {
         let before = map.truncation
         map.learn(layout, first: first, count: count)
@@ -146,7 +145,7 @@ struct InodeState {
         invalidate()
     }
 
-    /// Takes the answer to a question of `asked` that named a truncation number.
+    /// Applies the reply to a revalidation that was sent at `asked` with this truncation number.
     mutating func adopt(_ outcome: FileEndOutcome, truncation: UInt32, asked: Instant) {
         switch outcome {
         case .done(let new):
@@ -170,20 +169,19 @@ struct InodeState {
     var hasUnreportedLoss: Bool { writes.reportedFailures < buffer.failures }
     /// The error that no handle has reported yet, unless the file is removed.
     var unreportedLoss: FileError? { hasUnreportedLoss && !isRemoved ? buffer.lastFailure : nil }
-    /// How many errors there were, and the last one, for who reports them.
+    /// Marks all errors as reported. Returns their number and the last one.
     mutating func reportFailures() -> (UInt64, FileError?) {
         writes.noteReported(buffer.failures)
         return (buffer.failures, buffer.lastFailure)
     }
-    /// All that was written is waited for: up to which tick, and the blocks to be sent.
+    /// Requests a flush of all writes. Returns the tick of the last one, and the blocks to send.
     mutating func demandAll() -> (last: UInt64, blocks: [FileBlock]) {
         let last = buffer.tick
         return (last, buffer.demand(through: last))
     }
-    /// Whether its set can say where the file ends, and the mtime matters only as the last change.
     var hasPlainEnd: Bool { writes.hasPlainEnd(size: size, known: attributes.size) }
-    /// What the masters are to be told of acknowledged bytes, and of a file that is to be longer;
-    /// nil: they know it all.
+    /// Returns the size and mtime to commit for acknowledged data, or for an extension to `least`.
+    /// Returns nil if the masters are up to date.
     mutating func nextEnd(
         of inode: InodeID, atLeast least: UInt64 = 0, _ now: Timestamp = .zero
     ) -> (Settlement, FileEnd)? {
@@ -198,18 +196,18 @@ struct InodeState {
         writes.noteCommit(end)
         return (settlement, end)
     }
-    /// They were, and answered with these attributes.
+    /// Applies the reply to a commit from `nextEnd`.
     mutating func settle(_ settlement: Settlement, _ end: FileEnd, _ attributes: Attributes) {
         adopt(attributes, own: end.end)
         buffer.settle(settlement)
     }
 
-    /// Whether these are the attributes of the content that is known.
+    /// Whether these attributes describe the cached content.
     private func isContent(of new: Attributes) -> Bool {
         new.size == attributes.size && new.modified == attributes.modified
     }
 
-    /// Nothing read so far is used any more, here or in the kernel.
+    /// Invalidates everything that was read, in the client and in the kernel.
     private mutating func invalidate() {
         validity.retag(attributes, truncation: map.truncation)
         map.forgetAbsent()
@@ -217,9 +215,9 @@ struct InodeState {
         pages.invalidate()
     }
 
-    /// Goes on in a new session, in which the file was just opened; false if it does already.
-    /// What was written and is not safe goes on too, unless others could have changed the file
-    /// since the old session was last known to live, or it needed a right that ended with it.
+    /// Moves the file to a new session, in which it was just opened. Returns false if another
+    /// thread has done so. Unsettled writes are kept, unless another client could have changed the
+    /// file since the old session was last known to be alive, or they depended on a lock.
     mutating func resume(
         in new: ClientSession, _ attributes: Attributes, _ layout: Layout, neededRight: Bool
     ) -> Bool {

@@ -7,16 +7,15 @@ import Synchronization
 
 /// A handle of an open file.
 package final class OpenFile: Sendable {
-    /// The file.
     package let inode: InodeID
     let node: OpenInode
     let options: OpenOptions
-    /// How many errors of the file this handle was told at flush or sync (K6), and by write.
+    /// The number of the file's errors that flush or sync, and that write, have returned (K6).
     private let reported: Mutex<(flush: UInt64, write: UInt64)>
     private let readAhead = Mutex(ReadAhead())
     /// The last close that its overwrites follow, and the file's directory at that time (K19).
     private let ordered = Mutex<(close: UInt64, directory: InodeID)?>(nil)
-    /// The client's core counts it, not the leader.
+    /// The `DelegationCache` counts this open, not the leader.
     let isLocal: Bool
 
     init(node: OpenInode, options: OpenOptions, isLocal: Bool) {

@@ -1,18 +1,18 @@
-// One file that is open here: everything the client knows of it and has not given back yet.
+// A file that is open in this client.
 //
 // Invariants:
-//  1. All handles of a file share one, so that each sees the others' writes at once.
-//  2. Calls that write bytes or truncate take turns, in which an appending write sees the end of
-//     the file; reads, flushes and attributes never wait for a turn.
-//  3. Attributes only go forward: an answer older than the newest one known changes nothing.
-//  4. Nothing is read while a size could meet chunks of another content: attributes and layout
-//     that came in different answers are torn until one answer has both.
+//  1. All handles of a file share one `OpenInode`, so each sees the others' writes at once.
+//  2. Writes and truncations are serialized by `beginWrite`, so an append sees the end of the file.
+//     Reads, flushes and attribute calls never wait for that.
+//  3. Attributes only advance. A reply older than the newest known one changes nothing.
+//  4. No read combines a size with chunks of other content. Attributes and a layout from different
+//     replies are inconsistent until one reply contains both.
 
 import Base
 import Caching
 import Platform
 
-/// A file that is open; shared by its handles, the flusher and answers from the network.
+/// Shared by the file's handles, the write-back thread and network callbacks.
 final class OpenInode: Sendable {
 
     let inode: InodeID
@@ -35,7 +35,7 @@ final class OpenInode: Sendable {
     var session: ClientSession { state.withLock { $0.session } }
     var flags: InodeFlags { state.withLock { $0.attributes.flags } }
 
-    /// Changes the write buffer, wakes who waits for it, keeps the accounts and tells of losses.
+    /// Changes the write buffer. Wakes waiting threads, updates the budget and records losses.
     func change<Result>(_ body: (inout InodeState) -> Result) -> Result {
         var (delta, mustList) = (0, false)
         let result = state.update { state -> Result in
@@ -71,7 +71,7 @@ final class OpenInode: Sendable {
         }
     }
 
-    /// The cell answered one extent.
+    /// Applies the reply for one extent.
     func answer(_ block: FileBlock, _ outcome: ExtentOutcome) {
         let wantsFlusher = change { state -> Bool in
             state.buffer.answer(block, outcome)
@@ -81,7 +81,7 @@ final class OpenInode: Sendable {
         if wantsFlusher { flushList?.wake() }
     }
 
-    /// Its last name went: what nobody can read any more need not be written.
+    /// Discards the buffered writes of a removed file that has no handle left.
     func discardIfUnused() {
         change { state in
             if state.handles.users == 0 { state.buffer.abandon(nil) }
@@ -95,7 +95,7 @@ final class OpenInode: Sendable {
         }
     }
 
-    /// Takes the turn to write or truncate. Errors: interrupted, timedOut.
+    /// Excludes other writes and truncations until `endWrite`. Errors: interrupted, timedOut.
     func beginWrite(_ deadline: Deadline) throws(FileError) {
         try state.wait(deadline) { state -> Void? in
             state.pages.prefills == 0 && state.writes.beginWrite() ? () : nil
@@ -103,8 +103,7 @@ final class OpenInode: Sendable {
     }
     func endWrite() { state.update { $0.writes.endWrite() } }
 
-    /// Nobody else tells the masters where the file ends, until `endExtend`. Errors: interrupted,
-    /// timedOut.
+    /// Excludes other commits of the size until `endExtend`. Errors: interrupted, timedOut.
     func beginExtend(_ deadline: Deadline) throws(FileError) {
         try state.wait(deadline) { state -> Void? in
             state.writes.beginExtend() ? () : nil

@@ -75,7 +75,7 @@ struct PageCacheState {
     mutating func endPrefill() { prefills -= 1 }
 }
 
-/// Files that somebody else changed, for whoever keeps their content.
+/// The files whose pages the kernel must drop. Files add themselves while they are locked.
 final class InvalidationQueue: Sendable {
     private struct State {
         var inodes: [InodeID] = []
@@ -87,7 +87,7 @@ final class InvalidationQueue: Sendable {
     }
     private let state = Monitor(State())
 
-    /// Whether anybody wants to know.
+    /// Whether a mount consumes the queue.
     var isFollowed: Bool { state.withLock { $0.isFollowed } }
 
     /// When the last complete check of all files in the kernel's cache began.
@@ -100,7 +100,7 @@ final class InvalidationQueue: Sendable {
             state.inodes.append(inode)
         }
     }
-    /// Waits for the next one; nil when closed.
+    /// Waits for the next file. Returns nil after `close`.
     func next() -> InodeID? {
         state.withLock { $0.isFollowed = true }
         while true {

@@ -5,7 +5,7 @@ import Caching
 import Platform
 import Wire
 
-/// A read on its way, for blocks of one file.
+/// One read request for consecutive blocks of a file.
 struct Fetch {
     enum Outcome {
         case pending
@@ -16,21 +16,21 @@ struct Fetch {
     let id: UInt64
     let place: LayoutChunk
     let first: FileBlock
-    /// 1 to 64.
+    /// The number of blocks, 1 to 64.
     var count: Int
     let started: Instant
-    /// Who was asked.
+    /// The disk to which the request was sent.
     var disk: DiskID?
     var outcome = Outcome.pending
-    /// A bit for each block whose content here may be older than what was acknowledged since, so
-    /// that no reader who comes later may use it.
+    /// One bit for each block that was written after the fetch began. Later readers must not use
+    /// these blocks.
     var poisoned: UInt64 = 0
-    /// A bit for each block that a reader took.
+    /// One bit for each consumed block.
     var taken: UInt64 = 0
 
-    /// Whether readers took every block of it.
+    /// Whether all blocks are consumed.
     var isTaken: Bool { taken.nonzeroBitCount == count }
-    /// Whether a reader may use it for a block.
+    /// Whether a reader may take the block from this fetch.
     func isUsable(for block: FileBlock) -> Bool {
         bit(of: block).map { poisoned & $0 == 0 } ?? false
     }
@@ -133,7 +133,7 @@ struct ReadState {
         if fetches[index].isTaken { fetches.remove(at: index) }
     }
 
-    /// A block is about to change: what was fetched of it is old.
+    /// Makes the fetches of a block unusable, because the block is about to change.
     mutating func poison(_ block: FileBlock) {
         for index in fetches.indices {
             if let bit = fetches[index].bit(of: block) { fetches[index].poisoned |= bit }

@@ -11,29 +11,29 @@ import Platform
 import Transport
 import Wire
 
-/// What one copy of a block turned out to be.
+/// The result of reading one replica of a block.
 package enum CopyContent: Hashable, Sendable {
-    /// Sound; the checksum of its content as far as the file goes.
+    /// Intact, with the checksum of its content up to the end of the file.
     case sound(Checksum)
-    /// Its checksums are wrong, there or on the way.
+    /// A checksum is wrong, on disk or in transit.
     case damaged
-    /// Its server did not answer, or may not answer now.
+    /// The server did not reply, or cannot serve the block now.
     case unavailable
 }
 
-/// The copies of one block of a file.
+/// The replicas of one block of a file.
 package struct BlockCopies: Hashable, Sendable {
-    /// One of them.
+    /// One replica.
     package struct Copy: Hashable, Sendable {
         package var disk: DiskID
         package var content: CopyContent
     }
-    /// Where the block begins in the file.
+    /// The offset of the block in the file.
     package var offset: UInt64
     package var set: SetID
     package var copies: [Copy]
 
-    /// All are sound and the same.
+    /// Whether all replicas are intact and identical (C18).
     package var areAlike: Bool {
         guard let first = copies.first, case .sound = first.content else { return false }
         return copies.allSatisfy { $0.content == first.content }
@@ -42,11 +42,11 @@ package struct BlockCopies: Hashable, Sendable {
 
 /// Reads from individual replicas and verifies their checksums.
 final class ReplicaReader: Sendable {
-    /// How long one member is asked for one block.
+    /// The timeout for one block from one replica.
     private static let replicaTimeout = Interval.seconds(1)
-    /// A block of zeros takes less than this.
+    /// A block of zeros compresses to fewer bytes than this.
     private static let storedZeros: UInt32 = 1_024
-    /// Tries of a block whose copies differ or can't be had.
+    /// The number of attempts for a block whose replicas differ or are unavailable.
     private static let tries = 10
 
     private let metadata: MetadataClient
@@ -64,17 +64,18 @@ final class ReplicaReader: Sendable {
 
     enum Answer<Content> {
         case content(Content)
-        /// Damaged there, or on the way.
+        /// A checksum is wrong, on disk or in transit.
         case damaged
         case outdated
-        /// The set is elsewhere, or in another epoch.
+        /// The set has moved, or has another epoch.
         case moved
         case unavailable
         case silent
     }
 
-    /// The content of one block as far as the file goes; nil if the file changed, so that the
-    /// block must be looked for again. Errors: io (all members are damaged), interrupted, timedOut.
+    /// Returns the content of a block up to the end of the file, or nil if the file has changed and
+    /// the block must be located again. Errors: io (all replicas are damaged), interrupted,
+    /// timedOut.
     func readFromAnyReplica(
         _ block: FileBlock, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> [UInt8]? {
@@ -83,7 +84,8 @@ final class ReplicaReader: Sendable {
         }
     }
 
-    /// What the first member says that can answer for a block; nil and errors as of `readFromAnyReplica`.
+    /// Returns the result from the first replica that can serve a block. Nil and errors are as for
+    /// `readFromAnyReplica`.
     func askAnyReplica<Content>(
         _ block: FileBlock, of node: OpenInode, _ deadline: Deadline,
         _ ask: (DiskLocation, SetView, LayoutChunk) throws(FileError) -> Answer<Content>
@@ -104,7 +106,7 @@ final class ReplicaReader: Sendable {
                     case .damaged: damaged += 1
                     case .outdated:
                         try files.learnLayout(of: node, first: 0, count: 1, deadline)
-                        // The chunk server can hear of a truncation before the masters say so.
+                        // The chunk server can learn of a truncation before the masters report it.
                         try deadline.pause(Limits.retryFirst)
                         return nil
                     case .moved, .unavailable, .silent: break
@@ -117,18 +119,18 @@ final class ReplicaReader: Sendable {
                     "no replica can answer")
             }
             let before = routeState(of: place.set, node)
-            // A leader that does not answer is no reason not to ask the same members again.
+            // If the leader does not reply, the same replicas are tried again.
             do throws(FileError) {
                 try routes.refresh([place.set], Deadline(deadline.bounded(Self.replicaTimeout)))
             } catch {
-                clientLog.debug("no news of set \(place.set): \(error)")
+                clientLog.debug("cannot refresh the route of set \(place.set): \(error)")
             }
             guard before == routeState(of: place.set, node) else { continue }
             guard let pause = retry.next(now: BootClock.now()) else { throw .timedOut }
             try deadline.pause(pause)
         }
     }
-    /// Where a set is, and whether others than its primary may answer for a file.
+    /// The location of a set, and whether its backups may serve the file.
     private func routeState(of set: SetID, _ node: OpenInode) -> (SetView?, Bool) {
         let heardAt = node.state.withLock { $0.validity.heardAt }
         return (routes.view(of: set), number(for: set, heardAt) != nil)
@@ -146,7 +148,7 @@ final class ReplicaReader: Sendable {
         }
     }
 
-    /// Asks one member; `read`: nil if what came is damaged.
+    /// Sends a request to one replica. `read` returns nil if the reply is damaged.
     func ask<Content>(
         _ location: DiskLocation, _ view: SetView, _ place: LayoutChunk, _ block: FileBlock,
         count: Int, _ node: OpenInode, _ deadline: Deadline, _ read: ([ReadReply]) -> Content?
@@ -190,13 +192,13 @@ final class ReplicaReader: Sendable {
             session.permits.forget([place.chunk])
             return .unavailable
         case .fenced:
-            // The file goes on in another session.
+            // The file will resume in a new session.
             session.die()
             return .unavailable
         }
     }
 
-    /// Who has this of a set may answer for a file of which so much was heard, primary or not.
+    /// The record number from which a backup may serve a file whose last change was at `heardAt`.
     private func number(for set: SetID, _ heardAt: Instant) -> RecordNumber? {
         routes.numbers { $0.number(of: set, heard: heardAt) }
     }
@@ -213,7 +215,7 @@ final class ReplicaReader: Sendable {
             backupFrom: number(for: place.set, parts.heardAt))
     }
 
-    /// Assembles the first bytes of a block; false if a checksum is wrong.
+    /// Assembles the first bytes of a block. Returns false if a checksum is wrong.
     func assemble(
         _ pieces: [Piece], into target: UnsafeMutableRawBufferPointer, of node: OpenInode
     ) -> Bool {
@@ -221,14 +223,14 @@ final class ReplicaReader: Sendable {
         do throws(BlockError) {
             for piece in pieces { try assembler.lay(piece.extent, visible: Int(piece.visible)) }
         } catch {
-            clientLog.warning("inode \(node.inode): damaged bytes came from a replica: \(error)")
+            clientLog.warning("inode \(node.inode): a replica returned damaged data: \(error)")
             return false
         }
         assembler.finish()
         return true
     }
 
-    /// The content of a block as far as the file goes; nil if a checksum is wrong.
+    /// Returns the content of a block up to the end of the file, or nil if a checksum is wrong.
     func assemble(
         _ pieces: [Piece], _ block: FileBlock, size: UInt64, of node: OpenInode
     ) -> [UInt8]? {
@@ -244,12 +246,12 @@ final class ReplicaReader: Sendable {
         return isSound ? content : nil
     }
 
-    /// How many bytes are stored of each block of a chunk; nil: it has no place.
+    /// Returns the stored size of each block of a chunk, or nil if the chunk is not allocated.
     func stored(
         _ chunk: UInt32, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> [UInt32]? {
         let first = FileBlock(chunk: chunk, block: 0)
-        // There is no answer either when the file changed meanwhile, which makes it no hole.
+        // A concurrent change also yields nil, which must not be taken for a hole.
         while case .at = try files.locate(chunk, of: node, deadline) {
             let found: [UInt32]? = try askAnyReplica(first, of: node, deadline) {
                 (location, view, place) throws(FileError) in
@@ -263,7 +265,7 @@ final class ReplicaReader: Sendable {
         return nil
     }
 
-    /// Whether a block, of which so much is stored, has zeros alone.
+    /// Whether a block with this stored size contains only zeros.
     func isHole(
         _ block: FileBlock, stored: UInt32, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> Bool {
@@ -272,7 +274,7 @@ final class ReplicaReader: Sendable {
         return try readFromAnyReplica(block, of: node, deadline)?.allSatisfy { $0 == 0 } ?? false
     }
 
-    /// Every copy of a block; nil for a hole.
+    /// Reads every replica of a block. Returns nil for a hole.
     func copies(
         of block: FileBlock, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> BlockCopies? {
@@ -299,7 +301,7 @@ final class ReplicaReader: Sendable {
                 found.copies.append(BlockCopies.Copy(disk: location.disk, content: content))
             }
             if found.areAlike { return found }
-            // Damage is told as it was met: it may be repaired by the next try.
+            // Damage is reported at once, because a repair could hide it from the next attempt.
             if found.copies.contains(where: { $0.content == .damaged }) { return found }
             last = found
         }

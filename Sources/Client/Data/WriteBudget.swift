@@ -4,9 +4,9 @@ import Base
 import Platform
 import Synchronization
 
-/// Bounds what was written and is not safe yet (S10).
+/// Bounds the bytes that are written but not settled (S10).
 final class WriteBudget: Sendable {
-    /// A file below this may always go on, however full the rest is.
+    /// A file with fewer buffered bytes may always write, even if the budget is exhausted.
     private static let fileMinimum = 1 << 20
 
     private struct State {
@@ -16,7 +16,7 @@ final class WriteBudget: Sendable {
     let bound: Int
     private let state = Monitor(State())
     private let hasFailed = Atomic<Bool>(false)
-    /// Something that was written is lost.
+    /// Whether any write has been lost.
     var hasLosses: Bool { hasFailed.load(ordering: .relaxed) }
     func noteLoss() { hasFailed.store(true, ordering: .relaxed) }
 
@@ -24,8 +24,8 @@ final class WriteBudget: Sendable {
         self.bound = max(bound, 4 * Self.fileMinimum)
     }
 
-    /// A file whose unsettled bytes reach this is settled in the background: sooner where many
-    /// files share the room, as nobody else gives any back.
+    /// Write-back settles a file with this many unsettled bytes. The threshold is lower under
+    /// pressure, because only settling frees space.
     var settleBytes: Int { isUnderPressure ? bound / 8 : bound / 8 * 3 }
 
     var used: Int { state.withLock { $0.used } }
@@ -41,10 +41,10 @@ final class WriteBudget: Sendable {
         if delta > 0 { state.withLock(body) } else { state.update(body) }
     }
 
-    /// Whether a file may hold more now.
+    /// Whether a file may buffer more bytes now.
     func hasRoom(_ inode: InodeID) -> Bool { state.withLock { Self.allows($0, inode, bound) } }
-    /// Waits until a file may hold more: a share of the bound for each file, so that one file
-    /// whose set is stalled leaves room for others. Errors: interrupted, timedOut.
+    /// Waits until a file may buffer more bytes. A file gets only a share of the budget, so a
+    /// stalled replica set does not block other files. Errors: interrupted, timedOut.
     func waitForRoom(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
         try state.wait(deadline) { Self.allows($0, inode, bound) ? () : nil }
     }

@@ -1,24 +1,24 @@
-// Sends extents to the primaries of their sets: one lane for each set and session, and in it a
-// queue for each chunk that was cut, and one for all others: small files travel together.
+// Sends extents to the primaries of their replica sets. Each set and session has a `SetQueue`. It
+// batches the extents of each truncated chunk separately, and all others together, so that small
+// files share requests.
 //
-// A request on its way:
-//
-//  state     event                                 next
-//  flying    done                                  gone, its extents are answered
-//  flying    outdated, no space, invalid           gone, its extents are answered so; one with
-//                                                  several chunks goes again for each of them
-//  any       its session ended                     gone, outdated: the file goes on in another one
-//  flying    not primary, stale epoch, unknown     waiting, for the set's new place
-//  any       a guest has no permit that holds      waiting, for the masters' word: a new one, or
-//                                                  gone as above, outdated or denied
-//  flying    not serving, busy, no answer          waiting, longer each time, for ever (hard mount)
-//  waiting   its time came                         flying, with the same numbers (C15); not while
-//                                                  its primary is down and another is to come
+//  state       event                               next state
+//  in flight   done                                finished; its extents are acknowledged
+//  in flight   outdated, no space, invalid         finished with that result; a request for
+//                                                  several chunks is resent for each chunk
+//  any         its session ends                    finished as outdated; the file resumes later
+//  in flight   not primary, stale epoch, unknown   waiting for the set's new location
+//  any         no valid permit                     waiting for the masters: a new permit, or
+//                                                  finished as outdated or denied
+//  in flight   not serving, busy, no reply         waiting, with backoff, for ever (hard mount)
+//  waiting     its retry is due                    in flight with the same numbers (C15), unless
+//                                                  the primary is down and will be replaced
 //
 // Invariants:
-//  1. A request keeps its sequence numbers over every try.
-//  2. At most `Limits.preparedBytes` of a lane fly, and no more numbers than a server remembers.
-//  3. Nothing here compresses, sums blocks or blocks an event loop.
+//  1. A request keeps its sequence numbers across retries.
+//  2. A set has at most `Limits.preparedBytes` in flight, and no more sequence numbers than a
+//     server remembers.
+//  3. This code does not compress, compute checksums or block an event loop.
 
 import Base
 import Caching
@@ -27,7 +27,7 @@ import Platform
 import Transport
 import Wire
 
-/// An extent on its way, and what its primary must know of the file.
+/// An extent to send, and the file context that its primary needs.
 struct WriteJob: Sendable {
     let node: OpenInode
     let block: FileBlock
@@ -36,22 +36,22 @@ struct WriteJob: Sendable {
     let cuts: [Cut]
 }
 
-/// All lanes of a client.
+/// The write queues of a client.
 final class WriteQueues: Sendable {
     private struct Key: Hashable, Sendable {
         let session: SessionID
         let set: SetID
     }
-    /// What may be in one request.
+    /// The extents that may share a request.
     private enum Batch: Hashable {
         case chunk(ChunkID)
-        /// All chunks that were never cut.
+        /// All chunks without a pending truncation.
         case uncut
 
         init(_ job: WriteJob) {
             self = job.cuts.isEmpty ? .uncut : .chunk(job.extent.chunk)
         }
-        /// So many small requests may be on their way.
+        /// The number of small requests that may be in flight.
         var smallRequests: Int { self == .uncut ? 4 : 1 }
     }
     private struct Request: Sendable {
@@ -61,7 +61,7 @@ final class WriteQueues: Sendable {
         var sequence: RequestNumber
         var bytes: Int
 
-        /// One for each chunk, with the numbers that their extents have.
+        /// One request for each chunk, with the sequence numbers of its extents.
         var parts: [Request] {
             var parts: [Request] = []
             var rest = jobs[...]
@@ -78,10 +78,10 @@ final class WriteQueues: Sendable {
         }
         let since = BootClock.now()
         var retry = RetryPolicy(deadline: nil)
-        /// Tries that have failed.
+        /// The number of failed attempts.
         var failures = 0
-        /// How long the next try may take. The second no longer than the first: its set may be
-        /// about to move.
+        /// The timeout of the next attempt. The second is no longer than the first, because the set
+        /// may be about to move.
         var timeout: Interval {
             let doublings = Int64(min(max(failures, 1) - 1, 4))
             return min(Limits.requestTimeout * (1 << doublings), WriteQueues.maxTimeout)
@@ -90,22 +90,22 @@ final class WriteQueues: Sendable {
         var needsRoute = false
         var chunks: [ChunkID] { jobs.map(\.extent.chunk) }
     }
-    /// What waits to travel together, and how many of its requests are on their way.
+    /// The queued extents of one batch, and the number of its requests in flight.
     private struct JobQueue {
         let smallRequests: Int
         var jobs: [WriteJob] = []
         var bytes = 0
         var inFlight = 0
-        /// It is in the lane's `ready`.
+        /// The batch is in `SetQueue.ready`.
         var isReady = false
-        /// A frame that is not full waits while others fly, so that extents travel together; one
-        /// with little in it while some do.
+        /// Whether to send a frame now. A partial frame waits for more extents while a request is
+        /// in flight; a small one waits only while `smallRequests` are.
         var hasFrame: Bool {
             let isSmall = bytes < Limits.block
             if inFlight < (isSmall ? smallRequests : 1) { return !jobs.isEmpty }
             return bytes >= Limits.frameData || jobs.count >= WriteRequest.extents
         }
-        /// How many of them go together, since truncation and cuts are said once for all.
+        /// The extents of the next frame. They must have the same truncation number.
         var frame: (count: Int, bytes: Int) {
             var frame = (count: 0, bytes: 0)
             for job in jobs.prefix(WriteRequest.extents) {
@@ -129,7 +129,7 @@ final class WriteQueues: Sendable {
         let session: ClientSession
         var window = RequestWindow(bound: Limits.duplicatesPerSession)
         var queues: [Batch: JobQueue] = [:]
-        /// Those with a frame to send, in turn.
+        /// The batches that have a frame to send, in round-robin order.
         var ready: [Batch] = []
         var inFlightBytes = 0
 
@@ -151,7 +151,7 @@ final class WriteQueues: Sendable {
         var waiting: [(due: Instant, request: Request)] = []
         var isClosed = false
     }
-    /// The longest time for one try: the primary may hold a write while a backup is down.
+    /// The longest timeout of an attempt. The primary may hold a write while a backup is down.
     private static let maxTimeout = Interval.seconds(16)
 
     private let metadata: MetadataClient
@@ -166,7 +166,7 @@ final class WriteQueues: Sendable {
         self.pool = pool
     }
 
-    /// Queues extents of one set and sends what is worth a frame. Does not block.
+    /// Queues extents for one set, and sends the frames that are ready. Does not block.
     func add(_ jobs: [WriteJob], to set: SetID, session: ClientSession) {
         let key = Key(session: session.id, set: set)
         let requests = state.withLock { state in
@@ -189,7 +189,7 @@ final class WriteQueues: Sendable {
             .sorted()
     }
 
-    /// Forms requests of what may fly now.
+    /// Forms the requests that may be sent now.
     private static func take(from setQueue: inout SetQueue, _ key: Key) -> [Request] {
         var requests: [Request] = []
         while let batch = setQueue.ready.first, let request = next(batch, from: &setQueue, key) {
@@ -198,7 +198,7 @@ final class WriteQueues: Sendable {
         return requests
     }
 
-    /// One request. Nil while too much flies.
+    /// Forms one request. Returns nil while too much is in flight.
     private static func next(_ batch: Batch, from setQueue: inout SetQueue, _ key: Key) -> Request?
     {
         guard let (count, bytes) = setQueue.queues[batch]?.frame else { return nil }
@@ -217,7 +217,7 @@ final class WriteQueues: Sendable {
         guard let view = routes.view(of: request.key.set),
             let primary = SetRoutes.primary(of: view)
         else { return wait(request, needsRoute: true) }
-        // Who waits here for an answer hears late of the member that takes its place.
+        // Waiting for a timeout here would delay the switch to the new primary.
         guard primary.isUp || !view.locations.contains(where: \.isUp) else {
             logWait(request, primary, "the server is down and the set has no new primary yet")
             return wait(request, needsRoute: true, hasFailed: false)
@@ -279,7 +279,7 @@ final class WriteQueues: Sendable {
         }
     }
 
-    /// Something of it was refused: each chunk is asked for by itself.
+    /// Handles a refusal. A request for several chunks is resent for each chunk separately.
     private func refuse(_ request: Request, _ outcome: ExtentOutcome) {
         let parts = request.parts
         guard parts.count > 1 else { return finish(request, outcome) }
@@ -302,7 +302,7 @@ final class WriteQueues: Sendable {
             setQueue.change(Batch(request.jobs[0])) { $0.inFlight -= 1 }
             return Self.take(from: &setQueue, request.key)
         }
-        // The next frames leave before the files hear of this one: the wire never idles.
+        // The next frames are sent before the files are notified, so the connection never idles.
         for request in more { send(request) }
         for job in request.jobs { job.node.answer(job.block, outcome) }
     }
@@ -321,7 +321,7 @@ final class WriteQueues: Sendable {
         }
     }
 
-    /// Sends again what waits for its time, until `close`. For a thread of its own.
+    /// Resends requests when they are due, until `close`. Runs on its own thread.
     func runRetries() {
         enum Step {
             case closed, recheck
@@ -348,7 +348,7 @@ final class WriteQueues: Sendable {
     }
     private func retry(_ requests: [Request]) {
         let moved = Set(requests.filter(\.needsRoute).map(\.key.set)).sorted()
-        // A leader that does not answer is no reason not to try the old place again.
+        // If the leader does not reply, the old location is tried again.
         if !moved.isEmpty { try? routes.refresh(moved, Deadline(Limits.requestTimeout)) }
         let deadline = Deadline(Limits.requestTimeout)
         for request in requests {

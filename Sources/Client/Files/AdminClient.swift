@@ -50,15 +50,15 @@ package struct AdminClient: Sendable {
         return reply
     }
 
-    /// Where sets are.
+    /// The locations of replica sets.
     package func sets(
         _ ids: [SetID], _ cancellation: Cancellation? = nil
     ) throws(FileError) -> [SetView] {
         try data.routes.fetch(ids, deadline(cancellation))
     }
 
-    /// Every set of the cell with its copies, as the leader sees them; page by page, so sets that
-    /// change meanwhile may be seen as before or after.
+    /// All replica sets with their replicas, as the leader sees them. The list is read in pages, so
+    /// it is not an atomic view.
     package func map(_ cancellation: Cancellation? = nil) throws(FileError) -> [SetStatus] {
         var sets: [SetStatus] = []
         while true {
@@ -70,7 +70,7 @@ package struct AdminClient: Sendable {
         }
     }
 
-    /// The chunks of a file of this size that have a place, by ascending index.
+    /// The allocated chunks of a file of this size, by ascending index.
     package func places(
         of inode: InodeID, size: UInt64, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> [LayoutChunk] {
@@ -86,7 +86,7 @@ package struct AdminClient: Sendable {
         return chunks
     }
 
-    /// What operators have asked for, and how far copying is.
+    /// The operations that operators have requested, and the progress of backfills.
     package func operations(
         _ cancellation: Cancellation? = nil
     ) throws(FileError) -> CellOperations {
@@ -95,7 +95,7 @@ package struct AdminClient: Sendable {
         return operations
     }
 
-    /// Settings of the cell, and what is in force for a while. Errors: notSupported, of masters of
+    /// The settings of the cell, including temporary ones. Errors: notSupported, if the leader runs
     /// an older release.
     package func facts(
         _ cancellation: Cancellation? = nil
@@ -105,10 +105,10 @@ package struct AdminClient: Sendable {
         return facts
     }
 
-    /// Keys of clients, and tokens: all, or the one that this client has. Errors as `facts`.
+    /// All client keys and tokens; for a restricted client, only its own. Errors as `facts`.
     package func keys(_ cancellation: Cancellation? = nil) throws(FileError) -> [ClientKey] {
         let deadline = deadline(cancellation)
-        // A token opens one session, and tells nobody else what it has.
+        // A token opens one session, and reveals its content only in that session.
         let session = try metadata.masters.session(deadline)
         let reply = try metadata.query(.keys, session: session, deadline)
         guard case .keys(let keys) = reply else { throw .io }
@@ -119,7 +119,7 @@ package struct AdminClient: Sendable {
         _ = try metadata.masters.session(deadline(cancellation))
         return metadata.masters.writeTime()
     }
-    /// Who the masters are.
+    /// The current membership of the masters.
     package func masters(_ cancellation: Cancellation? = nil) throws(FileError) -> Membership {
         guard case .masters(let view) = try metadata.query(.masters, deadline(cancellation)) else {
             throw .io
@@ -127,7 +127,7 @@ package struct AdminClient: Sendable {
         return view.membership
     }
 
-    /// What happened after an event. Errors as `facts`.
+    /// The events after number `last`. Errors as `facts`.
     package func events(
         after last: UInt64 = 0, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> [CellEvent] {
@@ -141,7 +141,7 @@ package struct AdminClient: Sendable {
         }
     }
 
-    /// All clients that have a session, in ascending order of these.
+    /// All clients that have a session, by ascending session.
     package func clients(
         _ cancellation: Cancellation? = nil
     ) throws(FileError) -> [ClientView] {
@@ -155,9 +155,9 @@ package struct AdminClient: Sendable {
         }
     }
 
-    /// Orders a change of the masters (M17); how it ends, `status` tells. A refusal says why;
-    /// nothing changed then. Repeated where no answer came: the second try of an order that was
-    /// taken may be refused.
+    /// Requests a membership change of the masters (M17); `status` shows its result. A refusal
+    /// means that nothing changed. The request is retried after a timeout, and the retry of an
+    /// accepted request may be refused.
     package func order(
         _ order: MasterOrder, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> Refusal? {
@@ -168,7 +168,7 @@ package struct AdminClient: Sendable {
         }
     }
 
-    /// A snapshot of the masters' state with everything that was done before the call.
+    /// A metadata checkpoint that contains every change completed before the call.
     package func snapshot(
         _ cancellation: Cancellation? = nil
     ) throws(FileError) -> SnapshotMark {
@@ -178,7 +178,7 @@ package struct AdminClient: Sendable {
         return mark
     }
 
-    /// A part of a snapshot, piece by piece. Errors: stale, if the leader let it go meanwhile.
+    /// Reads one part of a checkpoint. Errors: stale, if the leader has deleted the checkpoint.
     package func part(
         _ part: SnapshotPart, of mark: SnapshotMark, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> [UInt8] {
@@ -196,7 +196,7 @@ package struct AdminClient: Sendable {
         }
     }
 
-    /// Changes the cell, exactly once (M12). A refusal says why; nothing changed then.
+    /// Applies an operation exactly once (M12). A refusal means that nothing changed.
     package func operate(
         _ operation: Operation, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> Refusal? {
@@ -207,8 +207,8 @@ package struct AdminClient: Sendable {
         }
     }
 
-    /// Calls `body` for each block of a file that has copies. What others write meanwhile may
-    /// make copies differ: those are read again.
+    /// Compares the replicas of each stored block of a file, and calls `body` with the result
+    /// (C18). Concurrent writes can make replicas differ, so such blocks are read again.
     package func verify(
         _ file: OpenFile, _ cancellation: Cancellation? = nil,
         _ body: (BlockCopies) -> Void

@@ -1,6 +1,6 @@
-// Acquires and returns directory delegations (K1). The client requests an existing directory that it
-// uses heavily, and receives all of its entries and attributes. To return a directory, it settles
-// the files first, then commits the journal, then releases the delegation.
+// Acquires and returns directory delegations (K1). The client requests an existing directory that
+// it uses heavily, and receives all of its entries and attributes. To return a directory, it
+// settles the files first, then commits the journal, then releases the delegation.
 //
 // Invariant: while a directory is being acquired, this client has no request in progress there and
 // none of its files open. The received content therefore stays current.
@@ -14,7 +14,7 @@ import Wire
 /// Moves directories into and out of the `DelegationCache`.
 final class DirectoryDelegator: Sendable {
     private static let timeout = Interval.seconds(1)
-    /// Directories that are not used for so long go back, so that nobody has to wait for them.
+    /// A directory is returned after this idle time, so that no other client has to wait for it.
     private static let idle = Interval.seconds(60)
     private static let turn = Interval.seconds(1)
 
@@ -29,13 +29,14 @@ final class DirectoryDelegator: Sendable {
         self.table = table
     }
 
-    /// Whether a directory is here now, because it was asked for so often.
+    /// Acquires a directory if it is used often enough. Returns whether it did.
     func acquireIfHot(_ directory: InodeID) -> Bool {
         delegations.isWorthHaving(directory, uses: 1) && acquire(directory)
     }
 
-    /// Makes a change here, if all that it touches is here or can be; nil: it is the masters', and
-    /// to be tried here once more when nothing can come here any more.
+    /// Makes a change locally if all affected directories are delegated or can be acquired. After
+    /// nil, the caller must try once more inside `DelegationCache.remotely`, and then ask the
+    /// masters.
     func make(_ change: Change, _ deadline: Deadline) throws(FileError) -> Outcome? {
         while true {
             if let outcome = try delegations.make(change, deadline, returnsDelegation: false) {
@@ -47,7 +48,7 @@ final class DirectoryDelegator: Sendable {
         }
     }
 
-    /// Whether a copy of a directory is here now, because it was asked for so often.
+    /// Caches a shared directory if it is read often enough. Returns whether it did.
     func cacheIfHot(_ directory: InodeID) -> Bool {
         delegations.copy(directory) { session, number, leader in
             let query = MetadataQuery.share(directory, number: number, leader: leader)
@@ -65,8 +66,8 @@ final class DirectoryDelegator: Sendable {
             do throws(FileError) {
                 return try request(for: directory, session)
             } catch {
-                // It may have been granted all the same. What is not given back now goes when
-                // others want it.
+                // The delegation may have been granted despite the error. If this release fails, a
+                // later recall returns it.
                 let back = Change.unlock([.names(of: directory)])
                 if error != .notPermitted, error != .noLocks {
                     _ = try? metadata.change(back, session: session, Deadline(Self.timeout))
@@ -76,7 +77,7 @@ final class DirectoryDelegator: Sendable {
         }
     }
 
-    /// Errors: notPermitted (somebody has or uses it), and as any question.
+    /// Errors: notPermitted (another client holds or uses the directory), and those of a query.
     private func request(
         for directory: InodeID, _ session: ClientSession
     ) throws(FileError) -> (Attributes, DirectoryContent) {
@@ -90,7 +91,7 @@ final class DirectoryDelegator: Sendable {
         return (attributes, content)
     }
 
-    /// All that the masters know of the names in a directory that nobody changes.
+    /// Reads all entries of a directory that cannot change meanwhile.
     private func names(
         of directory: InodeID, _ session: ClientSession, _ deadline: Deadline
     ) throws(FileError) -> DirectoryContent {
@@ -108,7 +109,7 @@ final class DirectoryDelegator: Sendable {
         }
     }
 
-    /// Waits until others want some, or they are not used any more, and gives them back.
+    /// Waits until directories are recalled or idle, and returns them.
     func returnLeaving() {
         delegations.waitForLeaving(atMost: Self.turn)
         delegations.dismiss(unusedFor: Self.idle)
@@ -127,16 +128,16 @@ final class DirectoryDelegator: Sendable {
                 .unlock(directories.map(FileLock.names)), session: session, deadline)
             delegations.didReturn(directories)
         } catch {
-            clientLog.debug("directories are not given back yet: \(error)")
+            clientLog.debug("the return of delegations is delayed: \(error)")
             _ = try? Deadline(Limits.requestTimeout).pause(Limits.retryFirst * 5)
         }
     }
 
-    /// The masters know from now on that the file is open here (K13).
+    /// Registers a locally opened file with the leader (K13).
     func registerOpen(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
         while delegations.isOpen(inode) {
             guard let node = table.node(inode), let session = delegations.session else {
-                // Somebody is opening or closing it.
+                // Another thread is opening or closing the file.
                 try deadline.pause(.milliseconds(1))
                 continue
             }

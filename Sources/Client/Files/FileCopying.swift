@@ -1,19 +1,20 @@
-// Copies of a part of one file into another (copy_file_range). Whole blocks that go to where nobody
-// wrote are copied inside the cell; the rest, and what the cell refuses, goes through this client.
+// copy_file_range. Whole blocks whose target has never been written are copied by the chunk
+// servers. All other bytes, and copies that the servers refuse, pass through this client.
 //
-// Invariant: what a call says it copied is in the file, as long as that is then.
+// Invariant: when a call returns, the file contains the bytes that it reports, and its size covers
+// them.
 
 package import Base
 import Caching
 import Platform
 
 extension FileSystem {
-    /// One call copies no more: its caller may be killed after it.
+    /// The limit for one call, so that the caller can be killed between calls.
     private static let most: UInt64 = 64 << 20
     private static let piece = 1 << 20
 
-    /// Copies up to `count` bytes; how many: 0 at the end of the source. Errors: badHandle, and
-    /// those of reading and writing if nothing was copied.
+    /// Copies up to `count` bytes. Returns their number, or 0 at the end of the source. Errors:
+    /// badHandle, and those of reading and writing if nothing was copied.
     package func copy(
         _ source: OpenFile, from offset: UInt64, to target: OpenFile, at start: UInt64,
         count: UInt64, _ cancellation: Cancellation? = nil
@@ -24,7 +25,7 @@ extension FileSystem {
         try data.files.validate(source.node, deadline)
         try data.files.validate(target.node, deadline)
         if target.node.flags.contains(.immutable) { throw .notPermitted }
-        // The cell copies what it has.
+        // The servers can copy only data that they have.
         try data.flusher.settle(source.node, deadline)
         let size = source.node.state.withLock { $0.size }
         guard offset < size else { return 0 }
@@ -75,7 +76,7 @@ extension FileSystem {
         return node.state.withLock { $0.map.truncation } == truncation ? done : 0
     }
 
-    /// The file is at least so long, and changed now; also if the caller is being killed.
+    /// Commits the new size and mtime, even if the caller is being killed.
     private func end(_ node: OpenInode, at end: UInt64) throws(FileError) {
         let deadline = Deadline(Limits.commandDeadline)
         while try !data.flusher.extend(node, to: end, deadline) {
@@ -83,7 +84,7 @@ extension FileSystem {
         }
     }
 
-    /// Up to the next block of the source, or a piece where the cell did not help.
+    /// Copies up to the next block boundary of the source, or one piece if already at a boundary.
     private func copyThroughClient(
         _ source: OpenFile, _ offset: UInt64, to target: OpenFile, _ start: UInt64, count: UInt64,
         _ cancellation: Cancellation?
@@ -100,7 +101,7 @@ extension FileSystem {
             }
         }
         if let failure { throw failure }
-        // Somebody cut the source meanwhile.
+        // The source was truncated meanwhile.
         guard !bytes.isEmpty else { throw .io }
         let written = bytes.withUnsafeBytes { raw in
             Result { () throws(FileError) in

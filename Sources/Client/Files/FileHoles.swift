@@ -1,7 +1,7 @@
-// Files with holes: how much is stored of them, and where something is.
+// Sparse files: their stored size, SEEK_DATA and SEEK_HOLE.
 //
-// A hole is a block that nobody wrote to, or of which all bytes are zeros. The masters know which
-// files may have holes; of the others nobody is asked.
+// A hole is a block that was never written, or that contains only zeros. The masters flag files
+// that may have holes; other files need no request.
 
 package import Base
 import Caching
@@ -9,7 +9,7 @@ import Logging
 import Platform
 import Synchronization
 
-/// What was found out of files with holes, as long as they do not change.
+/// Caches the stored sizes of sparse files until their change time changes.
 final class StoredSizes: Sendable {
     private static let most = 4_096
     private let known = Mutex<[InodeID: (changed: Timestamp, bytes: UInt64)]>([:])
@@ -28,21 +28,21 @@ final class StoredSizes: Sendable {
 }
 
 extension FileSystem {
-    /// Chunks of one file that are asked about: 64 GiB. What follows counts in full.
+    /// The number of chunks examined for one file (64 GiB). The rest counts as fully stored.
     private static let countedChunks = 1_024
 
-    /// So long the sets may take to say it.
+    /// The deadline for counting one file.
     private static let countingTime = Interval.seconds(1)
 
-    /// How many bytes of a file are stored, one copy of it, with what was written here; its size if
-    /// its sets do not answer.
+    /// The stored bytes of one replica of a file, including buffered writes. Returns the file's
+    /// size if its replica sets do not reply.
     package func storedBytes(of file: Attributes, _ cancellation: Cancellation? = nil) -> UInt64 {
         guard file.flags.contains(.sparse), file.kind == .file else { return file.size }
         if let known = storedSizes.find(file) { return known }
         do throws(FileError) {
             return try countBytes(of: file, cancellation)
         } catch {
-            clientLog.debug("inode \(file.inode): its holes are not known: \(error)")
+            clientLog.debug("inode \(file.inode): cannot determine the stored size: \(error)")
             return file.size
         }
     }
@@ -66,8 +66,8 @@ extension FileSystem {
         return min(bytes, file.size)
     }
 
-    /// Where the next data, or the next hole, begins: `offset` itself if it lies in one. The end of
-    /// the file is a hole. Errors: noSuchOffset (there is none).
+    /// Returns the offset of the next data or hole, at or after `offset`. The end of the file
+    /// counts as a hole. Errors: noSuchOffset.
     package func seek(
         _ file: OpenFile, from offset: UInt64, toHole: Bool, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> UInt64 {
@@ -76,7 +76,7 @@ extension FileSystem {
         let shown = file.node.state.withLock { $0.shown }
         guard offset < shown.size else { throw .noSuchOffset }
         guard shown.flags.contains(.sparse) else { return toHole ? shown.size : offset }
-        // The cell is asked, so it has to have everything.
+        // The chunk servers answer, so they must have all writes.
         if !file.node.state.withLock({ $0.buffer.isClean }) {
             try data.flusher.settle(file.node, deadline)
         }

@@ -7,7 +7,7 @@ import Wire
 
 /// Requests locks from a delegated directory or from the masters.
 final class FileLocks: Sendable {
-    /// An open file's flock goes with its last close, of which the kernel tells a little later.
+    /// A flock ends with the last close, which the kernel reports with a short delay.
     private static let lateRelease = Interval.milliseconds(50)
 
     private let metadata: MetadataClient
@@ -22,14 +22,15 @@ final class FileLocks: Sendable {
         self.recalls = recalls
     }
 
-    /// Asks until it is granted, or once; each question has a patience of its own, for a lock may
-    /// be waited for as long as another has it. Whether the masters decided. Errors: busy (another
-    /// has it), noLocks, stale, io, interrupted, timedOut.
+    /// Requests a lock, repeatedly if `waits`. Each request has its own deadline, because another
+    /// owner may hold the lock indefinitely. Returns whether the masters granted it, as opposed to
+    /// a delegation. Errors: busy (held by another owner), noLocks, stale, io, interrupted,
+    /// timedOut.
     private func acquire(
         _ wish: FileLock, waits: Bool, for node: OpenInode, _ session: ClientSession,
         _ deadline: () -> Deadline
     ) throws(FileError) -> Bool {
-        // The leader answers when it is this owner's turn, and now and then for nothing.
+        // The leader replies when this owner is next, and also at intervals without a change.
         func isHeld(for interval: Interval) throws(FileError) -> Bool {
             if let isHeld = try delegations.isHeld(wish, for: interval, deadline()) {
                 return isHeld
@@ -63,7 +64,7 @@ final class FileLocks: Sendable {
         }
     }
 
-    /// True: the kernel's pages of the file may be older than the lock.
+    /// Returns whether the kernel's pages of the file may be older than the lock.
     func lock(
         _ wish: FileLock, through file: OpenFile, waits: Bool, _ deadline: () -> Deadline
     ) throws(FileError) -> Bool {
@@ -84,14 +85,14 @@ final class FileLocks: Sendable {
         } catch {
             guard isNew else { throw error }
             held.remove(node.inode) { $0.file == hold.file && $0.isOf(wish) }
-            // Without an answer it may have been granted.
+            // The lock may have been granted although no reply came.
             if error == .interrupted || error == .timedOut { recalls.unlockLater(hold) }
             throw error
         }
         return held.didAcquire(hold, isRemote: isRemote)
     }
 
-    /// A range that nobody has is no error.
+    /// Unlocking a range that is not locked is not an error.
     func unlock(_ range: FileLock, _ deadline: Deadline) throws(FileError) {
         guard let hold = held.willRelease(range) else { return }
         do throws(FileError) {
@@ -102,7 +103,7 @@ final class FileLocks: Sendable {
         }
     }
 
-    /// The first lock that is in the way of this one, and whether it is this client's.
+    /// The first conflicting lock, and whether this client holds it.
     func obstacle(
         to wish: FileLock, through file: OpenFile, _ deadline: Deadline
     ) throws(FileError) -> (lock: FileLock, isOwn: Bool)? {
@@ -116,14 +117,13 @@ final class FileLocks: Sendable {
         return (lock, holder == session.id)
     }
 
-    /// A process closed a descriptor of the file: its POSIX locks there go, through whichever
-    /// descriptor it got them.
+    /// Releases a process's POSIX locks on a file when it closes any descriptor of the file.
     func flushed(_ file: OpenFile, owner: UInt64) {
         let range = FileLock(inode: file.inode, flavour: .posix, owner: owner)
         drop(held.remove(file.inode) { $0.isOf(range) })
     }
 
-    /// An open file is closed for good: what it had itself goes.
+    /// Releases the locks of a handle at its last close.
     func released(_ file: OpenFile) {
         let id = ObjectIdentifier(file)
         drop(held.remove(file.inode) { $0.file == id })
@@ -140,9 +140,9 @@ final class FileLocks: Sendable {
         }
     }
 
-    /// Nobody else writes at the end of the file until `endAppend`. The node has taken over what
-    /// the file was when this client got the right. To be called in the node's turn.
-    /// Errors: io, stale, interrupted, timedOut.
+    /// Excludes appends of other clients until `HeldLocks.endAppend`. On return, the node has the
+    /// file's state as of the grant. The caller has called `beginWrite`. Errors: io, stale,
+    /// interrupted, timedOut.
     func beginAppend(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
         let session = node.session
         if try held.beginAppend(node, session, deadline) { return }
@@ -151,7 +151,7 @@ final class FileLocks: Sendable {
             let wish = FileLock(inode: node.inode, flavour: .append, owner: 0)
             _ = try acquire(wish, waits: true, for: node, session) { deadline }
         } catch {
-            // Without an answer it may have been granted.
+            // The right may have been granted although no reply came.
             held.appendUncertain(node.inode, session)
             throw error
         }
@@ -159,20 +159,19 @@ final class FileLocks: Sendable {
     }
 }
 
-// For Mount.
 extension FileSystem {
-    /// Takes a lock. True: the kernel's pages of the file may be older than it. Errors: busy
-    /// (another has it), noLocks, io (a lock was lost), interrupted, timedOut.
+    /// Acquires a lock. Returns whether the kernel's pages of the file may be older than the lock.
+    /// Errors: busy (held by another owner), noLocks, io (a lock was lost), interrupted, timedOut.
     package func lock(
         _ wish: FileLock, through file: OpenFile, waits: Bool, _ cancellation: Cancellation
     ) throws(FileError) -> Bool {
         try locks.lock(wish, through: file, waits: waits) { deadline(cancellation) }
     }
-    /// Gives a range back.
+    /// Releases a range.
     package func unlock(
         _ range: FileLock, _ cancellation: Cancellation
     ) throws(FileError) { try locks.unlock(range, deadline(cancellation)) }
-    /// What is in the way of a lock, and whether it is a lock of this client.
+    /// The first conflicting lock, and whether this client holds it.
     package func obstacle(
         to wish: FileLock, through file: OpenFile, _ cancellation: Cancellation
     ) throws(FileError) -> (lock: FileLock, isOwn: Bool)? {

@@ -1,4 +1,4 @@
-// Parts of files that are reserved or become zeros (fallocate).
+// fallocate: reserving and zeroing ranges of a file.
 
 package import Base
 import Caching
@@ -8,9 +8,8 @@ import Wire
 extension FileSystem {
     private static let zeros = [UInt8](repeating: 0, count: 1 << 20)
 
-    /// Makes room for a part of a file, which the cell must have now, or makes it zeros; and the
-    /// file longer if it ends before, unless `keepsSize`. Errors: badHandle, noSpace, interrupted,
-    /// and those of writing.
+    /// Zeroes a range, or checks that the cell has space for it. Extends the file to cover the
+    /// range unless `keepsSize`. Errors: badHandle, noSpace, interrupted, and those of writing.
     package func allocate(
         _ file: OpenFile, _ range: Range<UInt64>, isZeroed: Bool, keepsSize: Bool,
         _ cancellation: Cancellation? = nil
@@ -31,12 +30,12 @@ extension FileSystem {
         if !keepsSize { try lengthen(file, to: range.upperBound, deadline(cancellation)) }
     }
 
-    /// Writes zeros where there is something. They take next to no space.
+    /// Overwrites the allocated chunks of a range with zeros, which compress to almost nothing.
     private func clear(
         _ file: OpenFile, _ range: Range<UInt64>, _ cancellation: Cancellation?
     ) throws(FileError) {
         let deadline = deadline(cancellation)
-        // What is not on its way yet may have no place.
+        // The chunks of unsent writes may not be allocated yet.
         try data.flusher.settle(file.node, deadline)
         try orderOverwrite(through: file, at: range.lowerBound, isPunch: true, deadline)
         let end = min(range.upperBound, file.node.state.withLock { $0.size })

@@ -1,10 +1,17 @@
-// The file system as Mount and the command line use it. All calls block the calling thread, which
-// must be an ordinary one; they are safe from many threads.
+// The client's file system interface. Calls are thread-safe and block, so they must not run on an
+// event loop.
+//
+// The module has four layers, and each calls only those before it:
+//   Session    connections, the leader, retries, routes to replica sets
+//   Metadata   delegated and cached directories, the journal, the order of requests
+//   Data       the state of open files, reads, writes, write-back
+//   Files      this interface, locks, kernel cache control, administration, threads
+// `LockRank` states the lock order.
 //
 // Invariants:
-//  1. No call waits for another file's data: nothing is locked while a call waits.
-//  2. Every call but `close` ends with `interrupted` soon after its cancellation, unless it ends
-//     by itself, and with `timedOut` at the client's deadline, if there is one.
+//  1. No call waits for another file's data, because no lock is held during a wait.
+//  2. Every call except `close` throws `interrupted` soon after its cancellation, unless it
+//     completes first, and `timedOut` at the client's deadline, if there is one.
 
 package import Base
 import Caching
@@ -13,9 +20,9 @@ import Synchronization
 import Transport
 package import Wire
 
-/// A cell, connected to.
+/// A client of one cell. After `connect`, it is freed only once `close` has been called.
 package final class FileSystem: Sendable {
-    /// How long `close` tries to bring unsafe bytes into safety.
+    /// The time that `close` allows for settling buffered writes.
     private static let closingTime = Interval.seconds(30)
 
     /// Cache control for a kernel in front of this client.
@@ -40,7 +47,7 @@ package final class FileSystem: Sendable {
     var masters: MasterSession { metadata.masters }
     var delegations: DelegationCache { metadata.delegations }
 
-    /// Nothing is connected before `connect`.
+    /// Creates a client. It has no connection until `connect`.
     package convenience init(target: CellTarget, options: ClientOptions) {
         self.init(
             masters: target.masters, options: options,
@@ -68,7 +75,7 @@ package final class FileSystem: Sendable {
         timeout = options.deadline
     }
 
-    /// Finds the leader. Must succeed before anything else is called, and may be tried again.
+    /// Finds the leader. Must succeed before any other call, and may be retried.
     package func connect() throws(ClientError) {
         start()
         let deadline = Deadline(timeout ?? Limits.commandDeadline)
@@ -127,7 +134,7 @@ package final class FileSystem: Sendable {
         data.budget.noteLoss()
     }
 
-    /// Brings all unsafe bytes into safety, within 30 s, and ends the session and all threads.
+    /// Settles all buffered writes, within 30 s, and ends the session and all threads.
     package func close() {
         let deadline = Deadline(timeout ?? Self.closingTime)
         var isSettled = true
@@ -150,10 +157,10 @@ package final class FileSystem: Sendable {
             clientLog.warning("the masters did not confirm the journal: \(error)")
         }
         delegations.close()
-        // A session that expires is fenced, so that no write of it comes late; a closed one is not.
+        // Unsettled writes could arrive late. Only a session that expires is fenced against them.
         if isSettled, let session = masters.liveSession {
             try? accesses.send(through: metadata, session)
-            // Without an answer the session expires by itself.
+            // If no reply comes, the session expires.
             _ = try? metadata.change(
                 .closeSession, session: session, Deadline(Limits.requestTimeout))
         }
@@ -178,13 +185,13 @@ package final class FileSystem: Sendable {
         return "changes to \(count) file\(count == 1 ? "" : "s") were lost: \(list)"
     }
 
-    /// What this client's key opens; nil: it has the cell's.
+    /// The client's restricted key, or nil if it uses the cell key.
     package var ownKey: ClientKey? { masters.ownKey }
 
-    /// Changes that this client made by itself and the masters do not have.
+    /// The number of journal entries that are uncommitted or lost.
     package var backlog: Backlog { delegations.backlog }
 
-    /// Capacity and use.
+    /// The capacity and usage of the cell.
     package func statistics(
         _ cancellation: Cancellation? = nil
     ) throws(FileError) -> CellStatistics {

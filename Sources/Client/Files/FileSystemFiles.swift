@@ -6,8 +6,8 @@ import Platform
 import Wire
 
 extension FileSystem {
-    /// Makes and opens a file; opens the one that is there, unless `exclusive`. Without a name it
-    /// has none until it gets one by `link`, and is gone with its last handle.
+    /// Creates and opens a file, or opens the existing one unless `exclusive`. An empty name
+    /// creates an anonymous file, which is deleted with its last handle unless `link` names it.
     /// Errors: exists, isDirectory, notFound, noSpace.
     package func create(
         _ parent: InodeID, _ name: [UInt8], mode: UInt16, umask: UInt16 = 0, user: UInt32,
@@ -35,7 +35,7 @@ extension FileSystem {
                     return made
                 }
             } catch {
-                // New work gets a new session.
+                // Retry in a new session.
                 if error == .io, session.isDead { continue }
                 guard error == .exists, !exclusive else { throw error }
             }
@@ -47,7 +47,7 @@ extension FileSystem {
                 default: throw FileError.exists
                 }
             } catch {
-                // Somebody removed it between the two questions.
+                // The file was removed between the two requests.
                 guard error == .notFound || error == .stale else { throw error }
                 try deadline.check()
             }
@@ -102,7 +102,7 @@ extension FileSystem {
                 // The file is delegated to this client, but the session awaits its renewal.
                 if !delegations.isLeased(inode) { try deadline.pause(Limits.retryFirst) }
             } catch {
-                // New work gets a new session.
+                // Retry in a new session.
                 guard error == .io, session.isDead else { throw error }
             }
         }
@@ -145,18 +145,18 @@ extension FileSystem {
         return try data.reader.read(file, at: offset, into: buffer, deadline(cancellation))
     }
 
-    /// A program read an open file.
+    /// Records a read of an open file for its atime.
     package func noteAccess(_ file: OpenFile) {
         noteAccess(file.node.state.withLock { $0.shown })
     }
 
-    /// The same of what is known of it.
+    /// Records a read of an inode with these attributes for its atime.
     package func noteAccess(_ found: Attributes) {
         accesses.note(found, now: masters.writeTime())
     }
 
-    /// Buffers all of some bytes to be written; an appending handle ignores `offset`. After an
-    /// error some of them may be written. Errors: as `writeSome`.
+    /// Buffers all bytes. An appending handle ignores `offset`. After an error, some bytes may have
+    /// been written. Errors as `writeSome`.
     package func write(
         _ file: OpenFile, at offset: UInt64, _ bytes: UnsafeRawBufferPointer,
         _ cancellation: Cancellation? = nil
@@ -170,10 +170,10 @@ extension FileSystem {
         }
     }
 
-    /// Buffers bytes to be written, at the end of the file if it `appends`; how many were taken,
-    /// and where they begin. What ends the call after the first of them, the next one tells.
-    /// Errors: badHandle, tooLarge, noSpace, io, interrupted, timedOut; and what was lost since
-    /// the last error this handle was told (K6).
+    /// Buffers bytes, at the end of the file if `appends`. Returns the number accepted and their
+    /// offset. An error after the first byte shortens the write, and the next call reports it.
+    /// Errors: badHandle, tooLarge, noSpace, io, interrupted, timedOut, and any loss that this
+    /// handle has not reported (K6).
     package func writeSome(
         _ file: OpenFile, at offset: UInt64, _ bytes: UnsafeRawBufferPointer, appends: Bool,
         _ cancellation: Cancellation? = nil
@@ -185,12 +185,12 @@ extension FileSystem {
         let modified = masters.writeTime()
         let deadline = deadline(cancellation)
         try data.files.reopenIfExpired(node, deadline)
-        // Somebody may have made it immutable since it was opened.
+        // The file may have become immutable since it was opened.
         if node.flags.contains(.immutable) { throw .notPermitted }
         if let failure = file.takeWriteError() { throw failure }
         try node.beginWrite(deadline)
         defer { node.endWrite() }
-        // Nobody else can append to what is here.
+        // No other client can append to a delegated file.
         let home = appends ? delegations.enter(node.inode) : nil
         if appends, home == nil {
             try data.files.validate(node, deadline)
@@ -207,7 +207,8 @@ extension FileSystem {
         return (try data.writer.write(bytes, to: node, at: start, modified, deadline), start)
     }
 
-    /// Prepares a write that leaves a gap or overwrites stored content. The caller has the turn.
+    /// Prepares a write that leaves a gap or overwrites stored content. The caller has called
+    /// `beginWrite`.
     func prepareWrite(through file: OpenFile, at start: UInt64, _ deadline: Deadline)
         throws(FileError)
     {
@@ -244,8 +245,8 @@ extension FileSystem {
         file.orderOverwrites(after: close, in: directory)
     }
 
-    /// Ensures that the range from the end of the file to `end` reads as zeros once the file
-    /// covers it. Lost writes can leave data there (K21). The caller has the turn.
+    /// Ensures that the range from the end of the file to `end` reads as zeros once the file covers
+    /// it. Lost writes can leave data there (K21). The caller has called `beginWrite`.
     func prepareGap(in node: OpenInode, upTo end: UInt64, _ deadline: Deadline) throws(FileError) {
         try data.files.validate(node, deadline)
         let now = BootClock.now()
@@ -291,7 +292,7 @@ extension FileSystem {
         }
     }
 
-    /// Gets the right to write to the end of a file, in whatever session it goes on.
+    /// Acquires the append right, in a new session if necessary.
     private func beginAppend(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
         while true {
             try data.files.reopenIfExpired(node, deadline)
@@ -304,8 +305,8 @@ extension FileSystem {
         }
     }
 
-    /// Everything written so far is durable, its size and mtime too. Errors: what was lost
-    /// since the last error this handle was told (K6); io, interrupted, timedOut.
+    /// Makes all earlier writes durable, with the size and mtime. Errors: io, interrupted,
+    /// timedOut, and any loss that this handle has not reported (K6).
     package func flush(
         _ file: OpenFile, _ cancellation: Cancellation? = nil
     ) throws(FileError) { try flush(file, for: nil, deadline(cancellation)) }
@@ -326,8 +327,8 @@ extension FileSystem {
         }
         if data.locks.hasLost(file) { throw .io }
     }
-    /// fsync; as `flush`, but that the masters may find size and mtime only when this client dies.
-    /// `dataOnly`, fdatasync: the mtime of bytes within the file's size may be lost then.
+    /// fsync. Unlike `flush`, it may leave the size and mtime uncommitted if the masters can
+    /// recover them. With `dataOnly` (fdatasync), the mtime of an overwrite may be lost.
     package func sync(
         _ file: OpenFile, dataOnly: Bool = false, _ cancellation: Cancellation? = nil
     ) throws(FileError) {
@@ -337,13 +338,13 @@ extension FileSystem {
         let reported = try data.flusher.announceSync(file.node, what, deadline)
         try flush(file, for: what, deadline)
         try delegations.confirm(file.inode, deadline, after: reported)
-        // What the masters did not have may have been lost with the session since.
+        // Uncommitted changes may have been lost with the session meanwhile.
         try reportFailures(file)
         file.node.change { $0.buffer.markSynced(through: last) }
     }
 
-    /// fsync of a directory: all names and attributes that were changed here are durable.
-    /// Errors: io or noSpace, once after a loss (K6).
+    /// fsync of a directory: makes all of this client's metadata changes durable. Errors: io or
+    /// noSpace, once after a loss (K6).
     package func syncNames(in directory: InodeID = .root, _ cancellation: Cancellation? = nil)
         throws(FileError)
     {
@@ -352,7 +353,7 @@ extension FileSystem {
         }
     }
 
-    /// Everything that was written or changed before the call is durable. Errors as `syncNames`.
+    /// Makes all earlier writes and metadata changes durable. Errors as `syncNames`.
     package func syncAll(_ cancellation: Cancellation? = nil) throws(FileError) {
         try reportingLoss(in: nil) { () throws(FileError) in
             try data.flusher.settle(data.flushList.nodes, deadline(cancellation))
@@ -408,8 +409,8 @@ extension FileSystem {
         return true
     }
 
-    /// The last close of a handle, which must not be used afterwards. What is not safe yet is
-    /// still written in the background.
+    /// The last close of a handle, which must not be used afterwards. Write-back continues with its
+    /// unsettled data.
     package func release(_ file: OpenFile) {
         locks.released(file)
         if file.options.write { releaseWriter(file) }
@@ -431,8 +432,8 @@ extension FileSystem {
         if let loss { data.losses.record(file.inode, loss, "writes failed after the last close") }
     }
 
-    /// Changes attributes, and the size if one is given, after making own data safe.
-    /// Errors: tooLarge, stale, invalid (size of what is no file).
+    /// Changes attributes, and the size if one is given, after settling this client's writes.
+    /// Errors: tooLarge, stale, invalid (a size for an inode that is not a regular file).
     package func setAttributes(
         _ inode: InodeID, _ changes: AttributeChanges, size: UInt64?,
         _ cancellation: Cancellation? = nil
@@ -443,7 +444,7 @@ extension FileSystem {
             guard size <= Limits.fileSize else { throw .tooLarge }
             attributes = try truncate(inode, to: size, deadline)
         } else if changes.modified != nil, let node = table.node(inode) {
-            // A later Extend must not take the time back, nor who finds the end of the file.
+            // Neither a later commit nor a recovery of the file's end may overwrite the new mtime.
             if !delegations.serves(inode) {
                 try data.flusher.settle(node, deadline)
             } else if delegations.isEndOpen(of: inode, isLonger: false) {
@@ -470,9 +471,9 @@ extension FileSystem {
         return try self.attributes(inode, cancellation)
     }
 
-    /// Takes set-uid and set-gid off a file that someone without privileges writes to or empties,
-    /// where the kernel leaves that to the file system. `isMember`: whether he is in a group. True:
-    /// the mode is another one now.
+    /// Clears set-uid and set-gid when an unprivileged user writes or truncates a file and the
+    /// kernel leaves that to the file system. `isMember` tests the user's groups. Returns whether
+    /// the mode has changed.
     @discardableResult package func dropPrivileges(
         _ inode: InodeID, _ known: Attributes? = nil, _ cancellation: Cancellation? = nil,
         isMember: (UInt32) -> Bool
@@ -480,7 +481,7 @@ extension FileSystem {
         guard let file = known ?? table.node(inode)?.state.withLock({ $0.attributes }),
             file.mode & 0o6000 != 0
         else { return false }
-        // Set-gid without group execution is a privilege to those who are not in the group.
+        // Set-gid without group execution is a privilege only for users outside the group.
         let keepsGroup = file.mode & 0o2010 == 0o2000 && isMember(file.group)
         let mode = file.mode & ~(keepsGroup ? 0o4000 : 0o6000)
         guard mode != file.mode else { return false }
@@ -500,7 +501,7 @@ extension FileSystem {
         return try applyTruncation(inode, to: size, deadline).0
     }
 
-    /// A file becomes longer here, or empty; shorter at the masters only.
+    /// Extends or empties a delegated file locally. The masters perform all other truncations.
     private func applyTruncation(
         _ inode: InodeID, to size: UInt64, _ deadline: Deadline
     ) throws(FileError) -> (Attributes, Layout) {
@@ -514,8 +515,8 @@ extension FileSystem {
         return truncated
     }
 
-    /// Truncates a file that is open here: own data is safe before, so that the truncation comes
-    /// after it.
+    /// Truncates an open file. This client's writes are settled first, so the truncation follows
+    /// them.
     private func truncate(
         _ node: OpenInode, to size: UInt64, _ deadline: Deadline
     ) throws(FileError) -> Attributes {
@@ -531,13 +532,13 @@ extension FileSystem {
         return node.state.update { $0.adopt(attributes, layout, cutAt: size) }
     }
 
-    /// Empties a file that nobody else can see, with what was written to it, on its way or not;
-    /// nil: others can.
+    /// Empties a delegated file and discards its writes, including those in flight. Returns nil if
+    /// the file is not delegated.
     private func empty(
         _ node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> Attributes? {
         guard delegations.serves(node.inode) else { return nil }
-        // An Extend under way would tell of what is gone.
+        // A concurrent commit would report discarded data.
         try node.beginExtend(deadline)
         defer { node.endExtend() }
         let change = Change.truncate(node.inode, size: 0)
@@ -545,7 +546,7 @@ extension FileSystem {
             case .opened(let attributes, var layout)? = try delegations.make(
                 change, deadline, returnsDelegation: false)
         else { return nil }
-        // The masters are told of the new place before there is anything to send.
+        // Allocate the first chunk now, so that it is committed before there is data to send.
         let beginning = Change.allocate(node.inode, first: 0, count: 1)
         if case .layout(let found)? = try delegations.make(
             beginning, deadline, returnsDelegation: false)

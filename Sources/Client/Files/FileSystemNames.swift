@@ -1,4 +1,5 @@
-// Names and attributes: one request to the leader each.
+// Operations on names and attributes. Each is served from a delegated or cached directory, or takes
+// one request to the leader.
 
 package import Base
 import Caching
@@ -7,7 +8,7 @@ import Platform
 import Wire
 
 extension FileSystem {
-    /// What is written here and the masters do not know yet is laid over what they say.
+    /// Applies this client's uncommitted writes and access times to attributes from the masters.
     func overlaid(_ attributes: Attributes) -> Attributes {
         let node = table.node(attributes.inode)
         let shown = node?.state.update { state in
@@ -18,7 +19,7 @@ extension FileSystem {
         return accesses.overlaid(shown ?? attributes)
     }
 
-    /// The same of what nobody else can have changed.
+    /// Like `overlaid(_:)`, for attributes from a delegated directory.
     func overlaid(own attributes: Attributes) -> Attributes {
         let node = table.node(attributes.inode)
         let shown = node?.state.update { state in
@@ -28,7 +29,7 @@ extension FileSystem {
         return accesses.overlaid(shown ?? attributes)
     }
 
-    /// Makes a change here, or has the masters make it.
+    /// Makes a change locally or at the masters.
     func change(_ change: Change, _ deadline: Deadline) throws(FileError) -> Outcome {
         try self.change(change, deadline) { () throws(FileError) in
             try askFor(change, deadline)
@@ -36,7 +37,8 @@ extension FileSystem {
             outcome
         }
     }
-    /// The same, with a way of one's own to ask; `use` also hears whether it was made here.
+    /// Makes a change locally, or else calls `ask`. `use` receives the outcome and whether it is
+    /// local.
     func change<Value>(
         _ change: Change, _ deadline: Deadline, ask: () throws(FileError) -> Outcome,
         use: (Outcome, Bool) throws(FileError) -> Value
@@ -46,7 +48,7 @@ extension FileSystem {
             if let outcome = try delegations.make(change, deadline) {
                 return try use(outcome, true)
             }
-            // What loses its last name stays for who has it open (K13).
+            // An open file must survive the loss of its last name (K13).
             for inode in delegations.openFiles(touchedBy: change) {
                 try delegator.registerOpen(inode, deadline)
             }
@@ -64,7 +66,7 @@ extension FileSystem {
             outcome = answer
             return answer
         } catch {
-            // New work gets a new session, unless somebody can have seen this.
+            // Retry in a new session, unless the change may have been executed.
             guard error == .io, session.isDead else { throw error }
             return try metadata.change(change, deadline)
         }
@@ -87,7 +89,7 @@ extension FileSystem {
         if name.isEmpty { throw .notFound }
     }
 
-    /// An answer from here, if the directory is here or comes now; nil: the masters know.
+    /// Answers from a delegated directory, which may be acquired first. Nil: query the masters.
     private func ask<Value>(
         in directory: InodeID, _ body: (inout ClientCore, Instant) -> Result<Value, FileError>?
     ) throws(FileError) -> Value? {
@@ -97,7 +99,7 @@ extension FileSystem {
         return nil
     }
 
-    /// The same from a copy.
+    /// Answers from a cached directory, which may be cached first. Nil: query the masters.
     private func askCopy<Value>(
         of directory: InodeID,
         _ body: (inout DirectoryCopies, Instant) -> Result<Value, FileError>?
@@ -108,7 +110,7 @@ extension FileSystem {
         return nil
     }
 
-    /// The same of an inode, from either.
+    /// Answers a query about an inode from a delegated or a cached directory.
     private func known<Value>(
         about inode: InodeID, _ body: (Namespace) throws(FileError) -> Value
     ) throws(FileError) -> Value? {
@@ -116,7 +118,7 @@ extension FileSystem {
         return try delegations.askCopies(about: inode, body)
     }
 
-    /// What a name in a directory stands for. Errors: notFound, notDirectory.
+    /// The attributes of a directory entry. Errors: notFound, notDirectory.
     package func lookup(
         _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
     ) throws(FileError) -> Attributes {
@@ -163,7 +165,7 @@ extension FileSystem {
             try delegations.confirm(found.inode, deadline)
         }
     }
-    /// Attributes, with size and mtime of what was written here. Errors: stale.
+    /// The attributes, including the size and mtime of buffered writes. Errors: stale.
     package func attributes(
         _ inode: InodeID, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> Attributes {
@@ -181,7 +183,7 @@ extension FileSystem {
         if let known { return overlaid(known) }
         return try entry(metadata.outcome(of: .attributes(inode), deadline))
     }
-    /// Where a symbolic link leads. Errors: invalid.
+    /// The target of a symbolic link. Errors: invalid.
     package func readLink(
         _ inode: InodeID, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> [UInt8] {
@@ -225,7 +227,7 @@ extension FileSystem {
                 parent: parent, name: name, kind: .symlink, mode: 0o777, user: user, group: group,
                 target: target), cancellation)
     }
-    /// Gives a file one more name. Errors: exists, tooManyLinks, notPermitted (a directory).
+    /// Creates a hard link. Errors: exists, tooManyLinks, notPermitted (a directory).
     package func link(
         _ inode: InodeID, _ parent: InodeID, _ name: [UInt8],
         _ cancellation: Cancellation? = nil
@@ -238,7 +240,7 @@ extension FileSystem {
                 try self.change(change, deadline)
             })
     }
-    /// Makes a change of names when the masters know the content that comes before it.
+    /// Runs a namespace change after the content that must precede it is settled.
     private func afterContent(
         of change: Change, _ deadline: Deadline, _ body: () throws(FileError) -> Outcome
     ) throws(FileError) -> Outcome {
@@ -252,7 +254,7 @@ extension FileSystem {
         }
         return try body()
     }
-    /// Takes a name away. Errors: notFound, isDirectory.
+    /// Removes a name. Errors: notFound, isDirectory.
     package func unlink(
         _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
     ) throws(FileError) {
@@ -318,7 +320,7 @@ extension FileSystem {
         let change = Change.removeDirectory(parent: parent, name: name)
         try done(self.change(change, deadline(cancellation)))
     }
-    /// Moves a name, atomically. Errors: as rename(2); io (content of the file is lost).
+    /// Renames atomically. Errors: as rename(2); io (content of the file is lost).
     package func rename(
         _ parent: InodeID, _ name: [UInt8], _ newParent: InodeID, _ newName: [UInt8],
         flags: RenameFlags, whiteout: Whiteout? = nil, _ cancellation: Cancellation? = nil
@@ -337,7 +339,7 @@ extension FileSystem {
             return try afterContent(of: change, deadline) { () throws(FileError) in
                 try checkLoss(of: parent, name, cancellation)
                 return try self.change(change, deadline) { () throws(FileError) in
-                    // Its session may have ended since, with the journal.
+                    // The session may have ended meanwhile, and lost its journal.
                     try delegations.confirm(deadline)
                     try checkLoss(of: parent, name, cancellation)
                     return try askFor(change, deadline)
@@ -349,7 +351,7 @@ extension FileSystem {
         if let moved { data.names.record(moved, in: newParent, newName) }
     }
 
-    /// What was written to a file and lost must not take the place of what is there.
+    /// A file with lost writes must not replace another file.
     private func checkLoss(
         of parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation?
     ) throws(FileError) {
@@ -358,8 +360,8 @@ extension FileSystem {
         if table.reportLoss(of: moved.inode) { throw .io }
     }
 
-    /// Names of a directory after a cookie (0: from the start), in the order of their cookies,
-    /// which are 3 or more; `.` and `..` are not among them.
+    /// The entries after `cookie` (0: from the start), in cookie order. Cookies are at least 3. The
+    /// result omits `.` and `..`.
     package func readDirectory(
         _ inode: InodeID, after cookie: UInt64, limit: Int, withAttributes: Bool,
         _ cancellation: Cancellation? = nil
@@ -411,8 +413,8 @@ extension FileSystem {
     }
     private static let capability = Array("security.capability".utf8)
 
-    /// What a file lets a program do that runs it; nil: nothing. The kernel asks before each write,
-    /// so it is remembered of an open file until somebody changes that.
+    /// The `security.capability` attribute, or nil. The kernel requests it before each write, so
+    /// its absence is cached for an open file until the file changes.
     package func capability(
         _ inode: InodeID, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> [UInt8]? {
@@ -432,7 +434,7 @@ extension FileSystem {
             return nil
         }
     }
-    /// Takes it from a file that is written, where the kernel leaves that to the file system.
+    /// Removes the capability from a written file, if the kernel leaves that to the file system.
     package func dropCapability(
         _ inode: InodeID, _ cancellation: Cancellation? = nil
     ) throws(FileError) {

@@ -3,15 +3,15 @@
 package import Base
 
 extension FileSystem {
-    /// Symbolic links on the way of one path, as Linux has it.
+    /// The limit on symbolic links in one path, as in Linux.
     private static let linksPerPath = 40
 
-    /// What an absolute path leads to. Errors: notFound, notDirectory, loop, nameTooLong.
+    /// Resolves an absolute path. Errors: notFound, notDirectory, loop, nameTooLong.
     package func resolve(
         _ path: [UInt8], followLast: Bool, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> Attributes {
         var rest = Self.components(path)
-        /// Directories from the root to where the walk is.
+        /// The inodes from the root to the current position.
         var trail = [try attributes(.root, cancellation)]
         var links = 0
         while let name = rest.popLast() {
@@ -34,14 +34,14 @@ extension FileSystem {
         }
         return trail[trail.count - 1]
     }
-    /// The same for a text.
+    /// Resolves an absolute path given as a string.
     package func resolve(
         _ path: String, followLast: Bool, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> Attributes {
         try resolve(Array(path.utf8), followLast: followLast, cancellation)
     }
 
-    /// The names of a path, last first. A slash at the end asks for a directory.
+    /// The components of a path, last first. A trailing slash requires a directory.
     private static func components(_ path: [UInt8]) -> [[UInt8]] {
         let slash = UInt8(ascii: "/")
         let names = path.split(separator: slash).map(Array.init)

@@ -1,6 +1,6 @@
-// Controls the caches of the kernel in front of a mount: inode references, the TTL of attributes and
-// names, page invalidation, and prefill. After a small random read, a prefill gives the kernel the
-// rest of the fetched blocks, and larger ranges if much of the file is read that way.
+// Controls the caches of the kernel in front of a mount: inode references, the TTL of attributes
+// and names, page invalidation, and prefill. After a small random read, a prefill gives the kernel
+// the rest of the fetched blocks, and larger ranges if much of the file is read that way.
 //
 // Invariants:
 //  1. A prefill never overwrites pages while this client may write or truncate the file. Written
@@ -14,7 +14,7 @@ import Caching
 import Platform
 import Synchronization
 
-/// What a file was when something of it was read; nil while it may be changed from here.
+/// The version of a file's content. There is none while this client may be changing it.
 private struct ContentVersion: Equatable {
     let tag: CacheTag
     let writes: UInt64
@@ -37,7 +37,7 @@ package final class KernelCache: Sendable {
     /// The kernel's pages are dropped if the leader has not confirmed them for this long.
     private static let pageAge = Interval.milliseconds(900)
     private static let maxPrefills = 32
-    /// For the content of one loan.
+    /// The deadline for reading the content of one prefill.
     private static let timeout = Interval.seconds(1)
 
     private let delegations: DelegationCache
@@ -67,12 +67,12 @@ package final class KernelCache: Sendable {
         references.queueRelease(inode)
     }
 
-    /// Runs what tells the kernel of an inode, or of names in it: how long it may believe that,
-    /// because nobody else can change it so long; nil: others can.
+    /// Calls `reply` with the time for which the kernel may cache an inode or its entries, because
+    /// no other client can change them until then. The time is nil if the inode is not delegated.
     package func withCacheTTL<Value>(_ inode: InodeID, _ reply: (Interval?) -> Value) -> Value {
-        guard let (directory, belief) = delegations.enterWithTTL(inode) else { return reply(nil) }
-        defer { delegations.leave(directory, belief: belief) }
-        return reply(belief)
+        guard let (directory, ttl) = delegations.enterWithTTL(inode) else { return reply(nil) }
+        defer { delegations.leave(directory, ttl: ttl) }
+        return reply(ttl)
     }
 
     /// Calls `drop` for each file whose pages the kernel must drop, until the client closes. From
@@ -89,22 +89,22 @@ package final class KernelCache: Sendable {
         }
     }
 
-    /// Around a read for a kernel, and the answer to it.
+    /// Wraps a read of the kernel and its reply, which delay invalidations.
     package func serveRead(_ file: OpenFile, _ read: () -> Void) {
         file.node.state.withLock { $0.pages.beginRead() }
         read()
         file.node.state.withLock { $0.pages.endRead() }
     }
 
-    /// Whether only this client can change the file, since it was made.
+    /// Whether the file has been delegated to this client since its creation.
     package func isExclusive(_ file: OpenFile) -> Bool { delegations.isAlone(file.inode) }
-    /// A kernel keeps what it is about to write.
+    /// Records that the kernel caches the bytes of the next write.
     package func markCached(_ file: OpenFile) { file.node.state.withLock { $0.pages.markCached() } }
-    /// Whether a kernel may keep content of the file that was read or written here.
+    /// Whether the kernel may have pages of the file.
     package func isCached(_ file: OpenFile) -> Bool {
         file.node.state.withLock { $0.pages.isCached }
     }
-    /// What a kernel keeps of the file is wrong: `forEachInvalidation` tells it.
+    /// Queues the file for `forEachInvalidation`.
     package func invalidate(_ file: OpenFile) { data.invalidations.add(file.inode) }
 
     /// Whether the kernel may have dirty mapped pages of the file, which this client has not seen.
@@ -121,7 +121,7 @@ package final class KernelCache: Sendable {
         }
     }
 
-    /// Looks at open files until the client closes. For a thread of its own.
+    /// Checks the files in the kernel's cache for changes by other clients.
     func revalidate() {
         if data.invalidations.isFollowed { data.files.revalidateCached(table.nodes) }
     }
@@ -132,8 +132,8 @@ package final class KernelCache: Sendable {
         mayBeMapped(lock.inode) && data.locks.holds(lock) && !delegations.serves(lock.inode)
     }
 
-    /// A kernel has just had a part of the file, and keeps it. `give` is called with the offset and
-    /// the bytes of what it is to have too, if there is anything.
+    /// Follows a cached read of the kernel. Calls `give` with the offset and the bytes to add to
+    /// the page cache, if there are any.
     package func prefill(
         of file: OpenFile, around offset: UInt64, count: Int,
         _ give: (UInt64, UnsafeRawBufferPointer) -> Void
@@ -157,7 +157,7 @@ package final class KernelCache: Sendable {
         }
         guard let (mark, range) = plan else { return }
         defer { node.state.withLock { $0.pages.endPlan(range) } }
-        // It stays known to who truncates it.
+        // A concurrent truncation must find the file in the table.
         guard table.use(node) else { return }
         defer { table.close(node) }
         let buffer = UnsafeMutableRawBufferPointer.allocate(
@@ -169,11 +169,11 @@ package final class KernelCache: Sendable {
             let deadline = Deadline(Self.timeout)
             try data.reader.read(spans, of: node, into: buffer, keepsWhole: false, deadline)
         } catch {
-            // The kernel asks for what it needs.
+            // A prefill is optional: the kernel reads what it needs.
             return
         }
         let isSame = node.state.withLock { state in
-            // Where the cell has nothing, the masters may know of a truncation.
+            // A missing block may be the result of a truncation that only the masters know of.
             guard ContentVersion(state) == mark, state.validity.isLayoutProven else {
                 return false
             }

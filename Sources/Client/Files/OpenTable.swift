@@ -5,16 +5,15 @@ import Caching
 import Platform
 import Wire
 
-/// The files that are open here.
 final class OpenTable: Sendable {
     private struct State {
         var nodes: [InodeID: OpenInode] = [:]
-        /// Files that are being opened, and how often.
+        /// The number of opens in progress for each file.
         var opening: [InodeID: Int] = [:]
-        /// Closed files of which something was lost that nobody heard of, the oldest first.
+        /// Closed files with an unreported loss, oldest first.
         var lost: [InodeID] = []
 
-        /// Whether this is one of them; it is none any more.
+        /// Removes a file from `lost`. Returns whether it was there.
         mutating func takeLoss(of inode: InodeID) -> Bool {
             guard let index = lost.firstIndex(of: inode) else { return false }
             lost.remove(at: index)
@@ -29,12 +28,12 @@ final class OpenTable: Sendable {
 
     func isOpen(_ inode: InodeID) -> Bool { known.withLock { $0.nodes[inode] != nil } }
     func node(_ inode: InodeID) -> OpenInode? { known.withLock { $0.nodes[inode] } }
-    /// All of them, by ascending inode.
+    /// All open files, by ascending inode.
     var nodes: [OpenInode] {
         known.withLock { Array($0.nodes.values) }.sorted { $0.inode < $1.inode }
     }
 
-    /// Whether something of a file was lost that nobody heard of; now somebody does.
+    /// Returns whether a file has an unreported loss, and marks it as reported.
     func reportLoss(of inode: InodeID) -> Bool {
         known.withLock { state in
             if state.takeLoss(of: inode) { return true }
@@ -53,7 +52,8 @@ final class OpenTable: Sendable {
             known.lost.removeFirst(max(0, known.lost.count - Self.mostLost))
         }
     }
-    /// Has a file opened by `body`. What is known of it stays meanwhile: the answer may be older.
+    /// Runs `body`, which opens a file. The file's entry is kept meanwhile, because the reply may
+    /// be older than the cached state.
     func opening<Value>(
         _ inode: InodeID, _ body: () throws(FileError) -> Value
     ) throws(FileError) -> Value {
@@ -68,7 +68,7 @@ final class OpenTable: Sendable {
         }
         return try body()
     }
-    /// Counts one more handle of a file; `make` is called if it has none.
+    /// Adds a reference to a file. Calls `make` if the file is not in the table.
     func open(
         _ inode: InodeID, make: () -> OpenInode
     ) -> (node: OpenInode, isNew: Bool) {
@@ -87,7 +87,7 @@ final class OpenTable: Sendable {
             return (node, true)
         }
     }
-    /// Uses a file that is known, until `close`; false if it is not.
+    /// Adds a reference to a file until `close`. Returns false if the file has left the table.
     func use(_ node: OpenInode) -> Bool {
         known.withLock { known in
             guard known.nodes[node.inode] === node else { return false }
@@ -95,12 +95,12 @@ final class OpenTable: Sendable {
             return true
         }
     }
-    /// One handle less.
+    /// Drops a reference.
     func close(_ node: OpenInode) {
         known.withLock { _ in node.state.withLock { $0.handles.release() } }
         release(node)
     }
-    /// Forgets a file without handles and unsafe bytes, and tells the leader.
+    /// Removes a file that has no references and no unsettled writes, and notifies the leader.
     func release(_ node: OpenInode) {
         let opens = known.withLock { known -> Int in
             node.state.withLock { state -> Int in

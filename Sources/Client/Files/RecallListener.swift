@@ -8,7 +8,7 @@ import Wire
 
 /// Releases what this client holds.
 final class RecallListener: Sendable {
-    /// One try to give back takes no longer; the tender goes on with others, and tries again.
+    /// The deadline of one release. After it the thread continues with others, and retries later.
     static let releaseTimeout = Interval.seconds(5)
 
     private let metadata: MetadataClient
@@ -24,7 +24,7 @@ final class RecallListener: Sendable {
         self.table = table
     }
 
-    /// Ends the thread that gives back. The masters free what is left when the session is closed.
+    /// Ends the thread. The masters release the remaining locks when the session closes.
     func close() {
         ending.cancel()
         held.close()
@@ -34,7 +34,7 @@ final class RecallListener: Sendable {
         _ ranges: [FileLock], _ node: OpenInode, _ session: ClientSession, _ deadline: Deadline
     ) throws(FileError) {
         guard !session.isDead else { return }
-        // What is written to a file that is here is settled before others have it.
+        // A delegated file is settled when its directory is returned.
         if try delegations.make(.unlock(ranges), deadline) != nil { return }
         // The file may have been closed and opened again since.
         try data.flusher.settle(table.node(node.inode) ?? node, deadline)
@@ -60,7 +60,7 @@ final class RecallListener: Sendable {
                 (try? release([hold.whole], hold.node, hold.session, nextDeadline)) != nil
             }
             guard let session else {
-                // What is left was tried just now.
+                // The remaining unlocks have just failed.
                 held.pauseBeforeRetry()
                 continue
             }
@@ -87,7 +87,8 @@ final class RecallListener: Sendable {
         }
     }
 
-    /// Tells a new leader which files may have buffered writes here (K20). False on failure.
+    /// Registers the files that may have buffered writes with a new leader (K20). Returns false on
+    /// failure.
     private func registerWriters(_ session: ClientSession) -> Bool {
         let inodes = table.nodes.filter { node in
             node.state.withLock { $0.handles.opens > 0 && $0.isWritable }
@@ -118,16 +119,16 @@ final class RecallListener: Sendable {
             .flushed(flushed), session: session, Deadline(Limits.requestTimeout))
     }
 
-    /// Directories whose rights came with an answer that was lost.
+    /// Returns delegations that were granted in a reply that was lost.
     private func returnUnknown(_ directories: [InodeID], _ session: ClientSession) {
         guard !directories.isEmpty else { return }
         let deadline = nextDeadline
-        // Without an answer they are wanted again.
+        // If this fails, the leader repeats the recall.
         _ = try? metadata.change(
             .unlock(directories.map(FileLock.names)), session: session, deadline)
     }
 
-    /// Gives the right to append back when nobody here uses it.
+    /// Releases an append right once no local append uses it.
     private func releaseAppendRight(_ inode: InodeID) {
         guard let right = held.beginRelease(ofRight: inode) else { return }
         let range = FileLock(inode: inode, flavour: .append, owner: 0)
@@ -136,7 +137,7 @@ final class RecallListener: Sendable {
             try release([range], right.node, right.session, deadline)
             held.didRelease(right)
         } catch {
-            // What was written is not safe yet, or no master answers: tried again soon.
+            // The writes are not settled yet, or no master replies. The next round retries.
             held.appendUncertain(inode, right.session)
         }
     }

@@ -8,7 +8,7 @@ import Wire
 
 /// The state of the session thread.
 struct SessionKeeper: Sendable {
-    /// Orphans that one change releases: it has to fit an entry of the log.
+    /// The limit on orphans in one release, which must fit a log entry.
     private static let releases = 16_384
 
     private let metadata: MetadataClient
@@ -55,19 +55,19 @@ struct SessionKeeper: Sendable {
             .releaseOrphans(unused), session: session, Deadline(Limits.requestTimeout))
     }
 
-    /// Keeps the session alive. Unlinked files that the leader takes for open here, twice in a
-    /// row, and that are not: the leader may free them (K13). False: there is more to do soon.
+    /// Renews the session. Releases orphans that the leader has listed as open here twice in a row
+    /// although they are closed (K13). Returns false if it should be repeated soon.
     private mutating func renew() -> Bool {
-        // A master that does not answer now is asked again the next time.
+        // A failure is retried with the next renewal.
         try? masters.refresh(Deadline(Limits.requestTimeout))
-        // Some may have to wait until the old session's directories are free.
+        // Some files may have to wait until the old session's delegations have expired.
         let isReopened = reopen()
         guard let session = masters.liveSession else { return isReopened }
         do throws(FileError) {
             try registerOpenFiles(session)
             let orphans = try masters.renew(session, Deadline(Limits.sessionRenewal))
                 .filter { inode in
-                    // One that got a name here is no orphan when that is told.
+                    // A file that was linked locally stops being an orphan once that is committed.
                     !table.isOpen(inode) && !references.isRetained(inode)
                         && !delegations.knows(inode)
                 }
@@ -89,7 +89,7 @@ struct SessionKeeper: Sendable {
         }
     }
 
-    /// A new leader does not know which files are open here (K13).
+    /// Registers all open files with a new leader (K13).
     private mutating func registerOpenFiles(_ session: ClientSession) throws(FileError) {
         let leaderChanges = masters.leaderChanges
         guard registeredLeader != leaderChanges else { return }
@@ -105,14 +105,14 @@ struct SessionKeeper: Sendable {
         registeredLeader = leaderChanges
     }
 
-    /// Files whose session ended go on in a new one, at once: unlinked ones are kept for who has
-    /// them open (K13). False: not all of them yet.
+    /// Reopens the files of an ended session at once, so that unlinked ones are kept (K13). Returns
+    /// false if some remain.
     private func reopen() -> Bool {
         for node in table.nodes where node.session.isDead {
             do throws(FileError) {
                 try data.files.reopenIfExpired(node, Deadline(Limits.sessionRenewal))
             } catch {
-                // Whoever uses a file that is gone is told then.
+                // The next call on a deleted file reports the error.
                 if error != .stale { return false }
             }
         }

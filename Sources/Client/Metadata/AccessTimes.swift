@@ -1,17 +1,17 @@
-// When files and directories were read last. Nobody waits for that: the masters are told when the
-// session is renewed, and until they have it, it is laid over what they say.
+// Access times. They are sent to the masters asynchronously, with each session renewal, and applied
+// to cached attributes until then.
 //
-// Invariant: who sets the time ends what was noted before.
+// Invariant: setting the atime explicitly discards the recorded access.
 
 import Base
 import Namespace
 import Synchronization
 import Wire
 
-/// When a read counts.
+/// When a read updates the atime.
 package enum AccessRule: Hashable, Sendable {
     case never
-    /// If it is the first one after a change, or the last one is a day ago (relatime).
+    /// On the first read after a change, or if the atime is a day old (relatime).
     case relative
     case always
 
@@ -28,9 +28,9 @@ package enum AccessRule: Hashable, Sendable {
     }
 }
 
-/// What this client read.
+/// The accesses that this client has recorded.
 final class AccessTimes: Sendable {
-    /// More are forgotten: those that were told first.
+    /// The capacity. Accesses that were sent are evicted first.
     private static let most = 16_384
 
     private struct Note {
@@ -39,7 +39,7 @@ final class AccessTimes: Sendable {
     }
     private struct State {
         var notes: [InodeID: Note] = [:]
-        /// None of them was told: until some are, no new one is taken.
+        /// The table is full of unsent accesses, and records no more until some are sent.
         var isFull = false
     }
     private let rule: AccessRule
@@ -47,7 +47,7 @@ final class AccessTimes: Sendable {
 
     init(_ rule: AccessRule) { self.rule = rule }
 
-    /// Somebody read an inode that is like this.
+    /// Records a read of an inode with these attributes.
     func note(_ found: Attributes, now: Timestamp) {
         guard rule != .never, rule.wants(overlaid(found), now: now) else { return }
         let time = max(now, found.changed + Interval(nanoseconds: 1))
@@ -61,7 +61,7 @@ final class AccessTimes: Sendable {
         }
     }
 
-    /// With what was noted here.
+    /// Applies the recorded access to attributes.
     func overlaid(_ found: Attributes) -> Attributes {
         guard rule != .never else { return found }
         return state.withLock { state in
@@ -77,10 +77,10 @@ final class AccessTimes: Sendable {
         }
     }
 
-    /// Somebody sets the time.
+    /// Called when the atime is set explicitly.
     func forget(_ inode: InodeID) { state.withLock { $0.notes[inode] = nil } }
 
-    /// What is to be told now.
+    /// Returns the next batch, and marks it as sent.
     private func takeUnsent() -> [Access] {
         state.withLock { state in
             let unsent = state.notes.filter { !$0.value.isSent }.prefix(Limits.accesses)
@@ -89,7 +89,7 @@ final class AccessTimes: Sendable {
             return unsent.map { Access(inode: $0.key, time: $0.value.time) }
         }
     }
-    /// The masters did not hear it.
+    /// Marks a batch as unsent after a failure.
     private func takeBack(_ accesses: [Access]) {
         state.withLock { state in
             for access in accesses where state.notes[access.inode]?.time == access.time {
@@ -98,7 +98,7 @@ final class AccessTimes: Sendable {
         }
     }
 
-    /// Some of them: more come as long as programs read, and the session has to be renewed.
+    /// Sends only one batch, so that continuous reads cannot delay the session's renewal.
     func send(through metadata: MetadataClient, _ session: ClientSession) throws(FileError) {
         let unsent = takeUnsent()
         guard !unsent.isEmpty else { return }

@@ -1,11 +1,12 @@
-// The client's core at work (K1): its lock, the thread that tells its journal, and what must be
-// told before the masters are asked.
+// Directories that are delegated to this client (K1), and read-only caches of shared ones (K17).
+// Changes to delegated directories are applied locally, and sent to the masters in a journal.
 //
 // Invariants:
-//  1. The core's lock is held for no longer than a step takes.
-//  2. A change goes to the masters after all that was done here before it; a question about
-//     something that is here after that was told.
-//  3. What was lost with a session is said in the log, and to whoever syncs or closes a file of it.
+//  1. The lock is held only for one step of the pure core.
+//  2. A change reaches the masters after all earlier journal entries. A query reaches them after
+//     the entries that affect its subject.
+//  3. Entries that are lost with a session are logged, and reported by the next sync or close of an
+//     affected file.
 
 import Base
 import Caching
@@ -14,38 +15,37 @@ import Namespace
 import Platform
 import Wire
 
-/// What a client answers and changes by itself.
+/// Answers queries and makes changes without a request to the masters.
 final class DelegationCache: Sendable {
     private struct State {
         var core = ClientCore()
         var copies = DirectoryCopies(of: .none)
-        /// That of the core.
+        /// The session that holds the delegations and the journal.
         var session: ClientSession?
-        /// The teller has nothing to do, and waits to be woken.
+        /// The journal thread is waiting for work.
         var isIdle = false
         var isClosed = false
-        /// Changes that ended with their sessions.
+        /// The number of journal entries that were lost with their sessions.
         var lost = 0
-        /// Directories that are being made at the masters or got from them.
+        /// Requests in flight that may grant a delegation.
         var pendingGrants = 0
-        /// What is done at the masters, and that nothing new of it may begin.
+        /// Calls inside `remotely`. No new one starts while `isAcquiring`.
         var remoteCalls = 0
         var isAcquiring = false
-        /// Locks that are waited for here.
+        /// The locks for which local threads are waiting.
         var waits: [FileLock] = []
     }
-    /// While nobody waits, changes gather for so long.
+    /// Journal entries are batched for this long, unless a call waits for them.
     private static let pace = Interval.milliseconds(50)
-    /// A directory is taken over only if all that is under way ends within this.
+    /// A directory is acquired only if all remote calls end within this time.
     private static let drainTimeout = Interval.milliseconds(5)
 
     private let masters: MasterSession
     private let routes: SetRoutes
     private let state = Monitor(State(), rank: .table)
-    /// What the leader was told to be open here.
     private let pendingOpens = PendingOpens()
     private let ending = Cancellation()
-    /// Changes are made here at all.
+    /// Whether the client uses delegations.
     let isEnabled: Bool
 
     init(masters: MasterSession, routes: SetRoutes, isEnabled: Bool) {
@@ -54,7 +54,7 @@ final class DelegationCache: Sendable {
         self.isEnabled = isEnabled
     }
 
-    /// Nil: there is no session in which anything could be here.
+    /// Runs `body` under the lock. Returns nil if there is no live session.
     private func withCore<Value>(_ body: (inout ClientCore, Instant) -> Value?) -> Value? {
         guard isEnabled else { return nil }
         let now = BootClock.now()
@@ -77,9 +77,9 @@ final class DelegationCache: Sendable {
         withLeasedCore { core, _ in core.serves(inode) } ?? false
     }
 
-    // MARK: Questions
+    // MARK: Queries
 
-    /// An answer from here; nil: the masters have to be asked.
+    /// Answers from a delegated directory. Nil: query the masters.
     func ask<Value>(
         _ body: (inout ClientCore, Instant) -> Result<Value, FileError>?
     ) throws(FileError) -> Value? {
@@ -89,7 +89,7 @@ final class DelegationCache: Sendable {
     func ask<Value>(
         about inode: InodeID, _ body: (Namespace) throws(FileError) -> Value
     ) throws(FileError) -> Value? { try ask { $0.ask(about: inode, now: $1, body) } }
-    /// The same of what the masters said, one by one.
+    /// Applies local changes to attributes that the masters have reported.
     func amended(_ reported: [Attributes?]) -> [Attributes?] {
         withCore { core, _ in reported.map { $0.flatMap(core.amended) } } ?? reported
     }
@@ -99,8 +99,9 @@ final class DelegationCache: Sendable {
 
     // MARK: Changes
 
-    /// Makes a change here; nil: it is the masters', and if `returnsDelegation` what is here of it goes back
-    /// to them. Errors: those of the change, interrupted, timedOut.
+    /// Makes a change locally. Returns nil if the masters must make it; with `returnsDelegation`,
+    /// the affected directories are then returned. Errors: those of the change, interrupted,
+    /// timedOut.
     func make(
         _ change: Change, _ deadline: Deadline, returnsDelegation: Bool = true,
         isRecoverable: Bool = false
@@ -122,7 +123,7 @@ final class DelegationCache: Sendable {
         switch made {
         case .done(.failed(let error)): throw error
         case .done(let outcome):
-            // Somebody here may wait for the lock.
+            // A local thread may be waiting for the lock.
             if case .unlock = change { state.update { _ in } } else { wake() }
             return outcome
         case .masters, .later:
@@ -130,8 +131,8 @@ final class DelegationCache: Sendable {
             return nil
         }
     }
-    /// Waits here for a lock to be free; whether it is not, or nil: the masters know. Errors:
-    /// deadlock, interrupted, timedOut.
+    /// Waits for a lock on a delegated file. Returns whether it is still held, or nil if the file
+    /// is not delegated. Errors: deadlock, interrupted, timedOut.
     func isHeld(
         _ wish: FileLock, for interval: Interval, _ deadline: Deadline
     ) throws(FileError) -> Bool? {
@@ -161,8 +162,8 @@ final class DelegationCache: Sendable {
         if state.withLock({ $0.isIdle }) { state.update { $0.isIdle = false } }
     }
 
-    /// A change that makes a directory as the masters are asked for it, with the right to it, and
-    /// the session that gets that; nil for all others.
+    /// Turns a mkdir into one that also requests a delegation. Returns it with the session to send
+    /// it in, or nil for any other change.
     func beginMakeDirectory(_ change: Change) -> (Change, ClientSession)? {
         guard isEnabled, case .create(var creation) = change, creation.kind == .directory else {
             return nil
@@ -177,7 +178,7 @@ final class DelegationCache: Sendable {
         creation.isHeld = true
         return session.map { (.create(creation), $0) }
     }
-    /// What became of it; nil: nobody knows.
+    /// Ends `beginMakeDirectory`. `outcome` is nil if it is unknown.
     func endMakeDirectory(_ outcome: Outcome?, _ session: ClientSession) {
         state.update { state in
             state.pendingGrants -= 1
@@ -198,8 +199,8 @@ final class DelegationCache: Sendable {
         withCore { core, now in core.wish(for: change, now: now) }
     }
 
-    /// Runs something that changes or opens files at the masters. Until it begins a directory may
-    /// have come here; while it runs none does.
+    /// Runs a change or an open at the masters. No directory is acquired while `body` runs, but one
+    /// may have been acquired just before.
     func remotely<Value>(
         _ deadline: Deadline, _ body: () throws(FileError) -> Value
     ) throws(FileError) -> Value {
@@ -213,8 +214,7 @@ final class DelegationCache: Sendable {
         return try body()
     }
 
-    /// Takes a directory over that was there already, if `ask` gets it from the masters, and nobody
-    /// here is busy there.
+    /// Acquires an existing directory through `ask`, if no remote call is in progress.
     func acquire(_ ask: (ClientSession) -> (Attributes, DirectoryContent)?) -> Bool {
         let isFirst = state.withLock { state in
             defer { state.isAcquiring = true }
@@ -239,8 +239,8 @@ final class DelegationCache: Sendable {
         }
     }
 
-    /// Something about an inode is asked of the masters and told here, by `body`; meanwhile nobody
-    /// changes it here.
+    /// Runs a request about an inode at the masters, and applies its result locally. Local changes
+    /// to the inode wait meanwhile.
     func suspending<Value>(
         _ inode: InodeID, _ deadline: Deadline,
         _ body: () throws(FileError) -> (Value, Attributes?, Layout?)
@@ -260,19 +260,19 @@ final class DelegationCache: Sendable {
         }
     }
 
-    /// A call relies on having an inode for itself until it leaves the directory that this
-    /// returns; nil: it has not.
+    /// Pins the delegation of an inode until `leave`. Returns its directory, or nil if the inode is
+    /// not delegated.
     func enter(_ inode: InodeID) -> InodeID? { withCore { core, _ in core.enter(inode) } }
-    /// The same, and how long the kernel may believe what the call tells it.
-    func enterWithTTL(_ inode: InodeID) -> (directory: InodeID, belief: Interval)? {
+    /// Like `enter`. Also returns the time for which the kernel may cache the reply.
+    func enterWithTTL(_ inode: InodeID) -> (directory: InodeID, ttl: Interval)? {
         withLeasedCore { core, now in core.enter(inode).map { ($0, core.belief(now: now)) } }
     }
-    func leave(_ directory: InodeID, belief: Interval = .zero) {
+    func leave(_ directory: InodeID, ttl: Interval = .zero) {
         let now = BootClock.now()
-        state.withLock { $0.core.leave(directory, now: now, belief: belief) }
+        state.withLock { $0.core.leave(directory, now: now, belief: ttl) }
     }
 
-    /// Whether the file is gone with that.
+    /// Returns whether the close has deleted the file.
     func closeFile(_ inode: InodeID, isRetained: Bool) -> Bool {
         guard isEnabled else { return false }
         defer { wake() }
@@ -291,15 +291,15 @@ final class DelegationCache: Sendable {
 
     func placeNewFiles(in sets: [SetID]) { state.withLock { $0.core.placeNewFiles(in: sets) } }
 
-    // MARK: Telling
+    // MARK: The journal
 
-    /// Waits until the masters have all that was done here before the call. Errors: io (it was
-    /// lost), interrupted, timedOut.
+    /// Waits until all earlier journal entries are committed. Errors: io (they were lost),
+    /// interrupted, timedOut.
     func confirm(_ deadline: Deadline) throws(FileError) {
         guard isEnabled else { return }
         try confirm(deadline) { $0.made }
     }
-    /// The same for so many changes, and for what was done to an inode since; nil: for all.
+    /// Waits for the first `count` entries (nil: all) and for all entries that affect the inode.
     func confirm(
         _ inode: InodeID, _ deadline: Deadline, after count: UInt64?
     ) throws(FileError) {
@@ -308,8 +308,8 @@ final class DelegationCache: Sendable {
             count.map { max($0, core.lastChange(of: inode)) } ?? core.made
         }
     }
-    /// A file may be newer from now on than the masters are told, or longer too; false: they have
-    /// to be.
+    /// Announces that a file may be newer, or also longer, than the masters know. Returns false if
+    /// its size and mtime must be committed instead.
     func openEnd(
         of inode: InodeID, isLonger: Bool, _ deadline: Deadline
     ) throws(FileError) -> Bool {
@@ -327,9 +327,9 @@ final class DelegationCache: Sendable {
             core.serves(inode) && core.isEndOpen(of: inode, isLonger: isLonger)
         } ?? false
     }
-    /// Somebody will wait for what was done up to now: as many changes as this returns.
+    /// Requests an immediate commit of the journal. Returns its current position.
     func hurry() -> UInt64 {
-        // Who tells is woken only if there is something to tell.
+        // The journal thread is woken only if it has work.
         let (made, isCommitted) = state.withLock { ($0.core.made, $0.core.untold == 0) }
         if isCommitted { return made }
         return state.update { state in
@@ -354,20 +354,21 @@ final class DelegationCache: Sendable {
         if let end { throw end }
     }
 
-    /// The same for what was done to an inode.
+    /// Waits for the entries that affect an inode.
     func confirm(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
         guard isEnabled else { return }
         try confirm(deadline) { $0.lastChange(of: inode) }
     }
-    /// The same for the making of a file.
+    /// Waits for the entry that created a file.
     func confirmMade(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
         guard isEnabled else { return }
         try confirm(deadline) { $0.birth(of: inode) }
     }
-    /// The masters gave the file a place.
+    /// Records the first chunk that the masters have allocated for a file.
     func learn(_ layout: Layout) { if isEnabled { state.withLock { $0.core.learn(layout) } } }
 
-    /// What has to be told before the masters hear this.
+    /// Commits the journal entries, and returns the cached directories, that must precede a
+    /// request.
     func prepare(_ body: MetadataRequest.Body, _ deadline: Deadline) throws(FileError) {
         guard isEnabled else { return }
         switch body {
@@ -384,7 +385,8 @@ final class DelegationCache: Sendable {
         }
     }
 
-    /// Tells the masters what is done here, until `close`. For a thread of its own.
+    /// Sends the journal to the masters until `close`. Runs on its own thread. `reportLoss`
+    /// receives the inodes whose changes were lost with a session.
     func runJournal(reportLoss: ([InodeID]) -> Void) {
         while !ending.isCancelled {
             guard let session = state.withLock({ $0.session }), !session.isDead else {
@@ -430,7 +432,7 @@ final class DelegationCache: Sendable {
         let count = changed.isEmpty ? 0 : untold
         if count > 0 {
             clientLog.error("\(count) changes of names and attributes are lost with their session")
-            // Before anybody could believe that they were told; it throws nothing.
+            // The loss is reported before any waiting call can take the entries for committed.
             reportLoss(changed)
         }
         state.update { state in
@@ -447,10 +449,10 @@ final class DelegationCache: Sendable {
         state.update { $0.isClosed = true }
     }
 
-    // MARK: Giving back
+    // MARK: Returning delegations
 
-    /// Others want these. Returns those that this client does not know, and that nobody here is
-    /// about to learn of.
+    /// Starts to return recalled directories. Returns those that this client neither holds nor is
+    /// about to be granted.
     func recall(_ directories: [InodeID]) -> [InodeID] {
         state.update { state in
             let unknown = state.core.recall(directories, now: BootClock.now())
@@ -467,17 +469,17 @@ final class DelegationCache: Sendable {
                 lost: UInt32(clamping: state.lost))
         }
     }
-    /// Waits so long until some directory is to go.
+    /// Waits until a directory is to be returned, for at most `interval`.
     func waitForLeaving(atMost interval: Interval) {
         _ = state.wait(atMost: interval) { state -> Void? in
             state.isClosed || state.core.counts.leaving > 0 ? () : nil
         }
-        // The kernel may believe in it for a moment, which nobody tells the end of.
+        // The kernel's TTL may still be running, and its expiry wakes no thread.
         _ = state.wait(atMost: .milliseconds(4)) { state -> Void? in
             state.isClosed || !state.core.leaving(now: BootClock.now()).isEmpty ? () : nil
         }
     }
-    /// Directories that go, with their open files of which the masters do not know.
+    /// The directories to return, each with its open files that the leader does not know of.
     var leaving: [(directory: InodeID, files: [InodeID])] {
         withCore { core, now in
             core.leaving(now: now).prefix(Limits.unlocks).map { ($0, core.openFiles(in: $0)) }
@@ -486,11 +488,11 @@ final class DelegationCache: Sendable {
     func home(of inode: InodeID) -> InodeID? {
         state.withLock { $0.core.knows(inode) ? $0.core.home(of: inode) : nil }
     }
-    /// Open files that a change of the masters touches, and of which they do not know that.
+    /// The locally opened files that a change at the masters affects.
     func openFiles(touchedBy change: Change) -> [InodeID] {
         withCore { core, _ in core.openFiles(touchedBy: change) } ?? []
     }
-    /// Files whose content comes before a change of names, until `moved`.
+    /// The files whose content must be settled before a namespace change. Call `moved` afterwards.
     func move(for change: Change) -> [InodeID] {
         withCore { core, _ in
             let files = core.needingContent(for: change)
@@ -501,13 +503,13 @@ final class DelegationCache: Sendable {
     func moved(_ files: [InodeID]) {
         if !files.isEmpty { state.withLock { $0.core.moved(files) } }
     }
-    /// All that was written to a file was told, or is lost.
+    /// Withdraws `openEnd`, because all writes to the file are committed or lost.
     func closeEnd(of inode: InodeID, _ deadline: Deadline) throws(FileError) {
         guard withCore({ core, _ in core.hasEnd(of: inode) }) ?? false else { return }
         _ = try make(.unlock([.end(of: inode)]), deadline, returnsDelegation: false)
     }
     func isOpen(_ inode: InodeID) -> Bool { withCore { core, _ in core.isOpen(inode) } ?? false }
-    /// The masters know when these were read.
+    /// Records access times that the masters have committed.
     func note(_ accesses: [Access]) { state.withLock { $0.core.note(accesses) } }
     func handOver(_ inode: InodeID) { state.withLock { $0.core.handOver(inode) } }
     func didReturn(_ directories: [InodeID]) { state.update { $0.core.gave(directories) } }
@@ -515,9 +517,9 @@ final class DelegationCache: Sendable {
 
 // Read-only caches of shared directories (K17).
 extension DelegationCache {
-    // MARK: Questions
+    // MARK: Queries
 
-    /// An answer from a copy of a directory; nil: the masters have to be asked.
+    /// Answers from a cached directory. Nil: query the masters.
     func askCopies<Value>(
         _ body: (inout DirectoryCopies, Instant) -> Result<Value, FileError>?
     ) throws(FileError) -> Value? {
@@ -533,7 +535,8 @@ extension DelegationCache {
         about inode: InodeID, _ body: (Namespace) throws(FileError) -> Value
     ) throws(FileError) -> Value? { try askCopies { $0.ask(about: inode, now: $1, body) } }
 
-    /// Opens a file, and tells the leader; nil: only the leader can.
+    /// Opens a file of a cached directory, and notifies the leader asynchronously. Returns nil if
+    /// the open needs a request.
     func openCopy(of inode: InodeID) -> (ClientSession, Attributes, Layout)? {
         guard isEnabled else { return nil }
         let now = BootClock.now()
@@ -545,7 +548,7 @@ extension DelegationCache {
                 attributes.kind == .file
             else { return nil }
             let number = pendingOpens.begin()
-            // Under the lock: nothing gives the copy back before.
+            // Sent under the lock, so that the directory cannot be returned first.
             masters.post(.open(inode), session: session) { [pendingOpens] reply in
                 let isConfirmed = if case .outcome(.opened)? = reply { true } else { false }
                 pendingOpens.end(number, inode, isConfirmed: isConfirmed)
@@ -553,7 +556,8 @@ extension DelegationCache {
             return (session, attributes, layout)
         }
     }
-    /// False: it may not know all that is open here, and has to wait until no copy counts.
+    /// Returns false if the leader may not know all open files. It must then wait until the cached
+    /// directories expire.
     private func awaitOpens(_ session: ClientSession) -> Bool {
         let lost = pendingOpens.drain()
         for inode in lost ?? [] {
@@ -564,9 +568,10 @@ extension DelegationCache {
         return lost != nil
     }
 
-    // MARK: Having copies
+    // MARK: Caching and returning
 
-    /// Gets a copy by `ask`, which is told its number and the leadership, if it is worth having.
+    /// Caches a directory if that is worthwhile. `ask` fetches it, with the cache's number and the
+    /// leader's ballot.
     func copy(
         _ directory: InodeID,
         _ ask: (ClientSession, _ number: UInt64, _ leader: UInt64) -> (
@@ -592,11 +597,11 @@ extension DelegationCache {
     func isWorthCopying(_ directory: Attributes) -> Bool {
         state.withLock { $0.core.isWorthCopying(directory.inode, names: directory.size) }
     }
-    /// The leadership that this client has copies from; 0: it has none.
+    /// The leadership under which directories are cached, or 0 if there is none.
     var leader: UInt64 { state.withLock { $0.copies.leader } }
-    /// The session of which the leader wants to hear, with copies or without.
+    /// The session in which to poll for recalls, with or without cached directories.
     var watched: ClientSession? { isEnabled ? session : masters.liveSession }
-    /// The leader said what is in the way of others, when it was asked at that time.
+    /// Applies the recalls of cached directories from a poll that was sent at `asked`.
     func applyRecalls(
         _ leader: UInt64, _ wanted: [InodeID], asked: Instant, _ session: ClientSession
     ) {
@@ -610,7 +615,7 @@ extension DelegationCache {
             copies.heard(leader, wanted, asked: asked, now: now)
         }
     }
-    /// The leader hears that copies are gone after all that was opened by them (K13).
+    /// Returns cached directories, after the leader has confirmed all opens made from them (K13).
     private func returnCopies(
         _ session: ClientSession, _ body: (inout DirectoryCopies, Instant) -> [InodeID]
     ) {

@@ -32,7 +32,7 @@ final class MetadataClient: Sendable {
         }
     }
 
-    /// Asks a question that is answered as a change is.
+    /// Sends a query whose reply is an `Outcome`.
     func outcome(
         of query: MetadataQuery, session: ClientSession? = nil, _ deadline: Deadline
     ) throws(FileError) -> Outcome {
@@ -59,8 +59,9 @@ final class MetadataClient: Sendable {
         }
     }
 
-    /// The same, from the masters if need be. Nil: a chunk is not, or not now, of a file which
-    /// this client reaches, or the session is over. Errors: accessDenied, interrupted, timedOut.
+    /// Returns the permits for chunks, from the masters if they are not cached. Returns nil if a
+    /// chunk is not part of a file that this client may access, or if the session has ended.
+    /// Errors: accessDenied, interrupted, timedOut.
     func permits(
         _ wanted: Rights, on chunks: [ChunkID], _ session: ClientSession, _ deadline: Deadline
     ) throws(FileError) -> [Permit]? {

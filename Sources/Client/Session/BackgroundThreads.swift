@@ -11,16 +11,15 @@ final class BackgroundThreads: Sendable {
     }
     private let state = Monitor(State())
 
-    /// Starts a thread.
     func start(_ name: String, _ body: @escaping @Sendable () -> Void) {
         let thread = NamedThread(name, body)
         state.withLock { $0.threads.append(thread) }
     }
-    /// Waits so long; false when the client closes.
+    /// Sleeps for `interval`. Returns false if the client is closing.
     func pause(_ interval: Interval) -> Bool {
         state.wait(atMost: interval) { $0.isClosed ? () : nil } == nil
     }
-    /// Waits for all threads; their work must be ended first.
+    /// Joins all threads. The caller must have ended their work.
     func close() {
         let threads = state.update { state in
             state.isClosed = true

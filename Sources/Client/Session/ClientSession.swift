@@ -11,13 +11,13 @@ final class ClientSession: Sendable {
     private let dead = Atomic<Bool>(false)
     private let alive = Atomic<Int64>(0)
     private let leaseEnd = Atomic<Int64>(0)
-    /// The numbers of its changes.
+    /// The sequence numbers of its changes.
     let window = Monitor(RequestWindow(bound: Limits.repliesPerSession))
     let extends = ExtendQueue()
     let permits = Permits()
 
     init(id: SessionID) { self.id = id }
-    /// The masters forgot it: nothing of it is executed any more.
+    /// The session has ended at the masters, which execute none of its requests any more.
     var isDead: Bool { dead.load(ordering: .acquiring) }
     func die() { dead.store(true, ordering: .releasing) }
     /// Whether the session cannot have expired yet. Delegations count only while this holds.
@@ -29,7 +29,7 @@ final class ClientSession: Sendable {
         leaseEnd.max((sent + Limits.sessionTerm * 7 / 8).nanoseconds, ordering: .releasing)
     }
 
-    /// When a request was sent that the masters still answered in it.
+    /// The send time of the last request that the masters answered in this session.
     var aliveAt: Instant { Instant(nanoseconds: alive.load(ordering: .acquiring)) }
     func live(at sent: Instant) {
         alive.max(sent.nanoseconds, ordering: .releasing)

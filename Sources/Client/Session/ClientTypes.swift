@@ -1,18 +1,16 @@
-// What a user of the client module says and gets: the cell to connect to, options, errors, and
-// the token that cancels a waiting call.
+// The types of the client's interface: the target cell, options, errors and cancellation.
 
 package import Base
 import Synchronization
 package import Transport
 package import Wire
 
-/// One master of a cell and how to reach it.
+/// One master of a cell, and its address.
 package struct MasterTarget: Hashable, Sendable {
-    /// Nil: whoever answers there.
+    /// Nil accepts any master at the address.
     package var id: MasterID?
     package var address: PeerAddress
 
-    /// Both fields at once.
     package init(id: MasterID?, address: PeerAddress) {
         self.id = id
         self.address = address
@@ -25,7 +23,6 @@ package struct CellTarget: Sendable {
     package var keys: KeyRing
     package var masters: [MasterTarget]
 
-    /// All fields at once.
     package init(cell: CellID, keys: KeyRing, masters: [MasterTarget]) {
         self.cell = cell
         self.keys = keys
@@ -33,21 +30,20 @@ package struct CellTarget: Sendable {
     }
 }
 
-/// How a client behaves.
+/// The settings of a client.
 package struct ClientOptions: Sendable {
     /// Names the session in the cell's status, at most 300 bytes.
     package var label: String
-    /// Content bytes of blocks kept for reading.
+    /// The size of the block cache, in uncompressed bytes.
     package var cacheBytes: Int
-    /// Content bytes that were written but are not acknowledged; then writers wait.
+    /// The limit on unacknowledged writes, in uncompressed bytes. Writers wait beyond it.
     package var writeBufferBytes: Int
     /// Operations give up with `FileError.timedOut` after this; nil waits for ever (hard mount).
     package var deadline: Interval?
-    /// What nobody else uses is changed here, and told afterwards, if the cell allows it (K1).
+    /// Whether the client requests directory delegations and journals its changes (K1).
     package var usesJournal: Bool
     package var accessRule: AccessRule
 
-    /// Sizes in bytes; 64 MiB each unless told otherwise.
     package init(
         label: String, cacheBytes: Int = 64 << 20, writeBufferBytes: Int = 64 << 20,
         deadline: Interval? = nil, usesJournal: Bool = false, accessRule: AccessRule = .never
@@ -61,33 +57,33 @@ package struct ClientOptions: Sendable {
     }
 }
 
-/// Why a cell could not be connected to.
+/// Why a connection to a cell has failed.
 package enum ClientError: Error, Hashable, Sendable {
     /// No master answered in time.
     case unreachable(String)
-    /// A master answered and does not want this client.
+    /// A master has refused this client.
     case refused(Refused.Reason, String)
-    /// The client's own key opens nothing any more.
+    /// The client's key is revoked or has expired.
     case revoked
     /// The masters did not open a session.
     case session(String)
 }
 
-/// Ends the wait of one call, which then throws `FileError.interrupted`: when another thread says
-/// so, or when its caller has left.
+/// Ends the wait of one call, which then throws `FileError.interrupted`. Another thread can cancel
+/// the call, or its caller can have exited.
 package final class Cancellation: Sendable {
     private let state = Atomic<Bool>(false)
     private let checkedAt = Atomic<Int64>(0)
     private let hasLeft: (@Sendable () -> Bool)?
 
-    /// Not cancelled yet. `hasLeft` is asked by the waiting thread, every 100 ms.
+    /// The waiting thread calls `hasLeft` every 100 ms.
     package init(_ hasLeft: (@Sendable () -> Bool)? = nil) { self.hasLeft = hasLeft }
     /// The waiting call notices within 100 ms.
     package func cancel() { state.store(true, ordering: .releasing) }
     /// Whether the call was cancelled.
     package var isCancelled: Bool { state.load(ordering: .acquiring) }
 
-    /// The same, after a look at the caller if the last one is a while ago.
+    /// Like `isCancelled`, but also calls `hasLeft` if a poll interval has passed.
     func isCancelled(at now: Instant) -> Bool {
         if isCancelled { return true }
         let last = Instant(nanoseconds: checkedAt.load(ordering: .relaxed))
@@ -99,7 +95,7 @@ package final class Cancellation: Sendable {
 }
 
 extension InodeFlags {
-    /// Whether a file with such flags can't be opened like this.
+    /// Whether these flags forbid an open with the options.
     func forbids(_ options: OpenOptions) -> Bool {
         let isWritten = options.write || options.truncate
         if contains(.immutable) { return isWritten }
@@ -115,12 +111,11 @@ package struct OpenOptions: Hashable, Sendable {
     package var append: Bool
     /// The file is emptied first (O_TRUNC).
     package var truncate: Bool
-    /// What it takes.
+    /// The rights that the open requires.
     package var rights: Rights {
         (read ? Rights.read : []).union(write || truncate ? .write : [])
     }
 
-    /// All fields at once.
     package init(
         read: Bool = false, write: Bool = false, append: Bool = false, truncate: Bool = false
     ) {

@@ -1,15 +1,15 @@
-// Connections to chunk servers, made when they are first needed. Nothing here blocks.
+// Connections to chunk servers, opened on first use. No call blocks.
 //
 // Invariants:
 //  1. Every request ends exactly once: with its last reply or with an error.
-//  2. Reads and writes have connections of their own, so that neither waits behind the other.
+//  2. Reads and writes have separate connections, so that neither waits behind the other.
 
 import Base
 import Platform
 import Transport
 import Wire
 
-/// Asks chunk servers. Safe from any thread, event loops too.
+/// Sends requests to chunk servers. Safe on any thread, including event loops.
 final class ConnectionPool: Sendable {
     enum Purpose: Hashable { case reading, writing }
     typealias Receive = @Sendable (Result<Frame, TransportError>) -> Void
@@ -20,7 +20,7 @@ final class ConnectionPool: Sendable {
         let purpose: Purpose
     }
     private enum Place {
-        /// Requests that wait for it.
+        /// With the requests that wait for the connection.
         case connecting([Begin])
         case open(any ServerConnection)
     }
@@ -90,7 +90,7 @@ final class ConnectionPool: Sendable {
     private func dialed(_ key: Key, _ result: Result<any ServerConnection, TransportError>) {
         let waiting = places.withLock { places in
             guard case .connecting(let waiting) = places[key] else {
-                preconditionFailure("connected without a call")
+                preconditionFailure("a connection that was not requested")
             }
             if case .success(let connection) = result {
                 places[key] = .open(connection)

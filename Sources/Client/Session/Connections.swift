@@ -1,24 +1,24 @@
-// What a client needs of the network: ways to servers, and requests on them.
+// The client's interface to the network. Transport and the simulator implement it.
 
 package import Base
 package import Transport
 package import Wire
 
-/// A way to one server. Safe from any thread.
+/// A connection to one server. Safe on any thread.
 package protocol ServerConnection: AnyObject, Sendable {
     /// Whether requests can still be made.
     var isOpen: Bool { get }
-    /// Of the protocol, as both sides speak it.
+    /// The negotiated protocol version.
     var version: UInt16 { get }
-    /// Requests that wait fail.
+    /// Closes the connection. Pending requests fail.
     func close()
     /// Sends a request and waits for its reply.
     /// Errors: timedOut, closed, refused, cancelled, overloaded.
     func call(
         _ frame: Frame, timeout: Interval, isCancelled: () -> Bool
     ) throws(TransportError) -> Frame
-    /// Sends a request; `receive` gets each reply until `isLast` is true of one, or an error. What
-    /// is not `isUrgent` may wait a little for the next request.
+    /// Sends a request. `receive` gets each reply until `isLast` is true, or an error. A request
+    /// that is not `isUrgent` may be delayed briefly, to be sent with the next one.
     func start(
         _ frame: Frame, timeout: Interval, isUrgent: Bool,
         isLast: @escaping @Sendable (Frame) -> Bool,
@@ -26,9 +26,9 @@ package protocol ServerConnection: AnyObject, Sendable {
 }
 extension PeerConnection: ServerConnection {}
 
-/// Makes connections. `expects` judges who answers.
+/// Opens connections. `expects` checks the identity of the peer.
 package protocol ServerConnector: Sendable {
-    /// Servers are shown a client's own key, not the cell's.
+    /// Whether the client authenticates with a client key instead of the cell key.
     var isRestricted: Bool { get }
     /// The fingerprints of the keys that this client can use, newest first.
     var keyFingerprints: [UInt64] { get }
@@ -37,7 +37,7 @@ package protocol ServerConnector: Sendable {
         _ address: PeerAddress, expects: @escaping @Sendable (PeerIdentity) -> Bool,
         isCancelled: () -> Bool
     ) throws(TransportError) -> any ServerConnection
-    /// Connects, and tells the result on some thread that must not block.
+    /// Connects asynchronously. `result` must not block.
     func open(
         _ address: PeerAddress, expects: @escaping @Sendable (PeerIdentity) -> Bool,
         result: @escaping @Sendable (Result<any ServerConnection, TransportError>) -> Void)

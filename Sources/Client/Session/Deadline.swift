@@ -3,12 +3,12 @@
 import Base
 import Platform
 
-/// How long a caller waits.
+/// The deadline and the cancellation of one call.
 struct Deadline {
-    /// A cancelled call notices within this; one that ends sooner is never cut short.
+    /// A call notices its cancellation within this time. A shorter call is never interrupted.
     static let poll = Interval.poll
 
-    /// Nil: for ever.
+    /// Nil: no time limit.
     let end: Instant?
     private let cancellation: Cancellation?
     private let begin = BootClock.now()
@@ -22,14 +22,14 @@ struct Deadline {
         self.init(at: length.map { BootClock.now() + $0 }, cancellation: cancellation)
     }
 
-    /// Whether the caller wants to wait no more, and has waited for a poll already.
+    /// Whether the call is cancelled and has lasted at least one poll interval.
     var isCancelled: Bool {
         guard let cancellation else { return false }
         let now = BootClock.now()
         return now - begin >= Self.poll && cancellation.isCancelled(at: now)
     }
 
-    /// The longest that one try may take.
+    /// Limits the timeout of one attempt to the remaining time.
     func bounded(_ interval: Interval) -> Interval {
         guard let end else { return interval }
         return max(.milliseconds(1), min(interval, end - BootClock.now()))

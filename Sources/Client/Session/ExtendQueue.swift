@@ -1,21 +1,21 @@
-// The sizes and mtimes of several files in one change: while one is on its way, the next fills.
+// Group commit of file sizes and mtimes: while one Extend is in flight, the next collects files.
 //
 // Invariants:
-//  1. One Extend of a session is on its way at a time; what comes meanwhile leaves together. While
-//     more is about to come, the next one leaves no sooner than twice the time the last one took.
-//  2. Each file has an answer of its own, and who gives up takes nobody along: the others of his
-//     change tell it again with the next one.
+//  1. A session has one Extend in flight at a time. While more files are expected, the next one is
+//     sent no sooner than twice the latency of the last after that one was sent.
+//  2. Each file has its own result. If the sender gives up, the other files of its batch join the
+//     next one.
 
 import Base
 import Platform
 import Wire
 
-/// One change. Who joins first sends it, the others wait for its answer.
+/// One batch. The first thread to join sends it; the others wait for the reply.
 private final class ExtendChange: Sendable {
     enum Answer {
         /// One for each file, in the order in which they joined.
         case outcomes([FileEndOutcome])
-        /// By the masters, for good.
+        /// The masters have refused the batch permanently.
         case refused(FileError)
         case givenUp
     }
@@ -26,7 +26,7 @@ private final class ExtendChange: Sendable {
     }
     let state = Monitor(State())
 
-    /// The place of a file in it; nil if it is full or on its way.
+    /// Returns the file's index, or nil if the batch is full or sent.
     func join(_ file: FileEnd) -> Int? {
         state.withLock { state in
             guard !state.isClosed, state.files.count < Limits.extendedFiles else { return nil }
@@ -34,7 +34,7 @@ private final class ExtendChange: Sendable {
             return state.files.count - 1
         }
     }
-    /// Nobody can join any more. Returns who did.
+    /// Closes the batch, and returns its files.
     func close() -> [FileEnd] {
         state.withLock { state in
             state.isClosed = true
@@ -49,16 +49,16 @@ private final class ExtendChange: Sendable {
     }
 }
 
-/// What the files of one session have to tell the masters.
+/// The pending commits of one session.
 final class ExtendQueue: Sendable {
-    /// So many files are worth waiting for, but no longer than this.
+    /// A batch waits if this many flushes are expected, but for at most `longest`.
     private static let worthwhile = 4
     private static let longest = Interval.milliseconds(2)
 
     private struct State {
         var next = ExtendChange()
         var isSending = false
-        /// Flushes whose data is on its way.
+        /// Flushes whose data is in flight.
         var coming = 0
         var last = (sent: Instant.zero, answered: Instant.zero)
 
@@ -71,7 +71,7 @@ final class ExtendQueue: Sendable {
     }
     private let state = Monitor(State(), rank: .table)
 
-    /// The caller tells of a file soon: after `body`, which brings its data into safety.
+    /// Runs `body`, which sends a file's data, and counts the file as expected meanwhile.
     func expecting<Result>(
         _ body: () throws(FileError) -> Result
     ) throws(FileError) -> Result {
@@ -80,8 +80,8 @@ final class ExtendQueue: Sendable {
         return try body()
     }
 
-    /// Tells the masters of one file; `send` sends a change and returns an answer for each of its
-    /// files. Errors: those of `send`, interrupted, timedOut.
+    /// Commits one file. `send` sends a batch, and returns a result for each file. Errors: those of
+    /// `send`, interrupted, timedOut.
     func submit(
         _ file: FileEnd, _ deadline: Deadline,
         send: ([FileEnd]) throws(FileError) -> [FileEndOutcome]
@@ -101,7 +101,7 @@ final class ExtendQueue: Sendable {
         }
     }
 
-    /// Waits for the turn of a change and sends it.
+    /// Waits until no batch is in flight, and sends this one.
     private func lead(
         _ change: ExtendChange, _ deadline: Deadline,
         _ send: ([FileEnd]) throws(FileError) -> [FileEndOutcome]
@@ -113,7 +113,7 @@ final class ExtendQueue: Sendable {
             state.isSending = true
             return state.pause
         }
-        // The next change leaves before those who wait for this one wake.
+        // The next batch starts before the waiters of this one wake.
         defer { state.update { $0.isSending = false } }
         if pause > .zero { try deadline.pause(pause) }
         let sent = BootClock.now()

@@ -1,8 +1,8 @@
-// Which masters a client knows, and which of them it believes to lead. It begins with those it was
-// told of; any master that answers tells of the others (M17).
+// The masters that a client knows, and the presumed leader. The list starts with the configured
+// masters; any master that replies reports the others (M17).
 //
-// Invariant: those it was told of stay, behind the ones that it learned of: the word of a master
-// that fell behind, or an address that can't be reached from here, never leaves it without any.
+// Invariant: the configured masters stay in the list, after the reported ones. A stale report or an
+// unreachable address therefore never leaves the client without masters.
 
 package import Base
 package import Transport
@@ -20,22 +20,22 @@ struct MasterDirectory {
         targets = configured
     }
 
-    /// The one believed to lead.
+    /// The presumed leader.
     var candidate: MasterTarget { targets[index] }
 
-    /// Another one is tried: this one, or the next.
+    /// Switches to the master `id`, or to the next one.
     mutating func turn(to id: MasterID?) {
         let known = id.flatMap { id in targets.firstIndex { $0.id == id } }
         index = known ?? (index + 1) % targets.count
     }
 
-    /// A master says who they are.
+    /// Applies the membership that a master has reported.
     mutating func learn(_ reported: Membership) {
         guard reported.number >= membership.number, reported != membership else { return }
         membership = reported
         let current = candidate
         let voters = reported.voters.map { voter in
-            // The way that it was told of is known to work from here.
+            // The configured address is known to work from this host.
             configured.first { $0.id == voter.id && $0.address.network == voter.address.network }
                 ?? MasterTarget(id: voter.id, address: voter.address)
         }
@@ -45,7 +45,7 @@ struct MasterDirectory {
 }
 
 extension Dialer {
-    /// A client of a cell, under a name of its own.
+    /// Creates a dialer with a random client identity.
     package convenience init(clientOf cell: CellID, _ keys: KeyRing) {
         self.init(
             identity: PeerIdentity(cell: cell, role: .client, node: .random(in: 1 ... .max)),
@@ -54,12 +54,12 @@ extension Dialer {
 }
 
 extension MasterTarget {
-    /// Whether this is who answered.
+    /// Whether a peer is this master.
     func isMeant(by identity: PeerIdentity) -> Bool {
         identity.role == .master && (id.map { UInt64($0.rawValue) == identity.node } ?? true)
     }
 
-    /// Asks this very master what it knows, whether it leads or not.
+    /// Queries the membership from this master, whether or not it leads.
     package func ask(_ cell: CellID, _ keys: KeyRing) throws(ClientError) -> MastersView {
         let dialer = Dialer(clientOf: cell, keys)
         defer { dialer.shutDown() }

@@ -1,9 +1,9 @@
-// Talks to the masters: finds the leader, and sends each request until it has its answer.
+// Communication with the masters: finds the leader, and retries each request until it has a reply.
 //
 // Invariants:
-//  1. A change keeps its number over every try, connection and leader (M12); it is given up only
-//     when its caller is cancelled or out of time, and then its outcome is unknown (S7).
-//  2. A change is sent again under another session only if no try of it can have been executed.
+//  1. A change keeps its sequence number across retries, connections and leaders (M12). It is
+//     abandoned only on cancellation or at its deadline, and its outcome is then unknown (S7).
+//  2. A change is resent in another session only if no attempt can have been executed.
 
 import Base
 import Caching
@@ -12,23 +12,23 @@ import Synchronization
 import Transport
 import Wire
 
-/// The client's side of the masters.
+/// The connection to the leader, and the current `ClientSession`.
 final class MasterSession: Sendable {
     private struct State {
         var masters: MasterDirectory
         var connections: [MasterTarget: any ServerConnection] = [:]
-        /// Somebody connects to a master.
+        /// A thread is connecting to a master.
         var isConnecting = false
         var lastError: TransportError?
         var session: ClientSession?
-        /// Somebody opens a session.
+        /// A thread is opening a session.
         var isOpening = false
-        /// How often the leader may have been another one.
+        /// The number of possible leader changes.
         var leaderChanges = 0
-        /// The leader's time, and when this machine asked for it and got it.
+        /// The leader's time, and when this client requested and received it.
         var time = (leader: Timestamp.zero, asked: Instant.zero, came: Instant.zero)
     }
-    /// While no leader is found an election is near: no long pauses.
+    /// Without a leader an election is imminent, so retries are frequent.
     private static let electionPause = Interval.milliseconds(50)
     private static let searchPause = Interval.milliseconds(100)
 
@@ -41,10 +41,10 @@ final class MasterSession: Sendable {
     private let connector: any ServerConnector
     private let state: Monitor<State>
     let waits = WaitLog()
-    /// This client has a key of its own.
+    /// Whether the client uses a client key instead of the cell key.
     let isRestricted: Bool
     private let key = Mutex<ClientKey?>(nil)
-    /// What a guest's key opens, once the leader was found.
+    /// The rights of a restricted client's key, known after `reach`.
     var ownKey: ClientKey? { isRestricted ? key.withLock { $0 } : nil }
 
     init(masters: [MasterTarget], label: String, connector: any ServerConnector) {
@@ -57,11 +57,11 @@ final class MasterSession: Sendable {
     /// Changes whenever there may be a new leader.
     var leaderChanges: Int { state.withLock { $0.leaderChanges } }
 
-    /// Why the last try to reach a master failed.
+    /// The error of the last failed attempt to reach a master.
     var lastError: TransportError? { state.withLock { $0.lastError } }
 
-    /// The time of a write that begins now: by this machine's wall clock, as callers compare it
-    /// with that, but within what the leader's last answer allows, as that clock may be wrong.
+    /// The mtime for a write that begins now. It follows the local wall clock, with which callers
+    /// compare it. That clock may be wrong, so the leader's last reported time bounds it.
     func writeTime() -> Timestamp {
         let time = state.withLock { $0.time }
         let now = BootClock.now()
@@ -89,7 +89,7 @@ final class MasterSession: Sendable {
                 }
                 return
             } catch {
-                // Another cell or key does not get better by waiting.
+                // Retries cannot correct a wrong cell or key.
                 if error == .accessDenied { throw error }
                 if case .refused(let reason, _)? = lastError, reason.isFinal { throw error }
                 try deadline.check()
@@ -97,23 +97,22 @@ final class MasterSession: Sendable {
         }
     }
 
-    /// Asks a question, in the live session if none is given; without one where the leader must not
-    /// remember who asked.
+    /// Sends a query in `session`, or in the live session if there is one.
     func sendQuery(
         _ query: MetadataQuery, session: ClientSession? = nil, _ deadline: Deadline
     ) throws(FileError) -> MetadataReply {
-        // What this client has for itself it may ask about.
+        // With its session, a client may query its own delegated directories.
         let asking = session ?? liveSession
         let request = MetadataRequest(session: asking?.id ?? SessionID.none, query: query)
         let (reply, _) = try exchange(request, deadline)
         guard case .outcome(.sessionDead) = reply else { return reply }
         asking?.die()
-        // What needs no session hears this when its key was revoked.
+        // A restricted client's query without a session gets this reply if the key is revoked.
         throw session == nil && isRestricted ? .accessDenied : .io
     }
 
-    /// Sends a question that nobody waits for, soon, if a leader is connected; `completion` gets its
-    /// answer, nil if there is none.
+    /// Sends a query asynchronously, if the leader is connected. `completion` receives the reply,
+    /// or nil.
     func post(
         _ query: MetadataQuery, session: ClientSession,
         _ completion: @escaping @Sendable (MetadataReply?) -> Void = { _ in }
@@ -127,7 +126,8 @@ final class MasterSession: Sendable {
             receive: { completion(try? self.decode($0.get(), in: session.id)) })
     }
 
-    /// Makes a change in `session`, or in the one that is alive.
+    /// Sends a change in `session`, or in the live session. `prepare` runs before the change gets
+    /// its sequence number.
     func sendChange(
         _ change: Change, session wanted: ClientSession?, _ deadline: Deadline,
         prepare: () throws(FileError) -> Void
@@ -157,7 +157,7 @@ final class MasterSession: Sendable {
         }
     }
 
-    /// The session that is alive; opens one if there is none.
+    /// Returns the live session, and opens one if there is none.
     func session(_ deadline: Deadline) throws(FileError) -> ClientSession {
         let known = try state.wait(deadline) { state -> ClientSession?? in
             if let session = state.session, !session.isDead { return session }
@@ -185,7 +185,7 @@ final class MasterSession: Sendable {
         return session
     }
 
-    /// Keeps the session alive; returns the unlinked files it is said to hold open.
+    /// Renews the session. Returns the orphans that the leader lists as open in it.
     func renew(_ session: ClientSession, _ deadline: Deadline) throws(FileError) -> [InodeID] {
         let asked = BootClock.now()
         let reply = try sendChange(.renewSession, session: session, deadline) {}
@@ -195,13 +195,13 @@ final class MasterSession: Sendable {
         return inodes
     }
 
-    /// Asks who the masters are, so that they are found when those known so far are gone (M17).
+    /// Updates the membership, so that the client can follow a replacement of all masters (M17).
     func refresh(_ deadline: Deadline) throws(FileError) {
         guard case .masters(let view) = try sendQuery(.masters, deadline) else { return }
         state.update { $0.masters.learn(view.membership) }
     }
 
-    /// Ends every connection.
+    /// Closes all connections and shuts the connector down.
     func close() {
         for connection in state.withLock({ Array($0.connections.values) }) { connection.close() }
         connector.shutDown()
@@ -210,8 +210,8 @@ final class MasterSession: Sendable {
 
 // Finding the leader.
 extension MasterSession {
-    /// Sends a request until it has an answer from a leader. `isRepeated`: a try before the last
-    /// may have been executed.
+    /// Retries a request until a leader replies. `isRepeated`: an earlier attempt may have been
+    /// executed.
     private func exchange(
         _ request: MetadataRequest, _ deadline: Deadline
     ) throws(FileError) -> (reply: MetadataReply, isRepeated: Bool) {
@@ -259,7 +259,7 @@ extension MasterSession {
                 follow(leader, membership, from: master)
                 if leader == nil { logWait(master, "no leader is elected") }
                 try deadline.pause(leader == nil ? Self.electionPause : Limits.retryFirst)
-            // A new leader, or one who waits for others, can do it soon.
+            // The leader is new or waits for another client, and will soon be ready.
             case .outcome(.retry):
                 logWait(master, Self.retryReason)
                 try pause(&search, deadline, atMost: Self.searchPause)
@@ -272,7 +272,7 @@ extension MasterSession {
         }
     }
 
-    /// An answer without the permits that came with it.
+    /// Decodes a reply, and caches the permits that came with it.
     private func decode(_ frame: Frame, in session: SessionID) throws(TransportError)
         -> MetadataReply
     {
@@ -282,7 +282,7 @@ extension MasterSession {
             if let live = liveSession, live.id == session { live.permits.learn(permits) }
             return answer
         } catch {
-            throw .closed("an answer that does not decode: \(error)")
+            throw .closed("cannot decode the reply: \(error)")
         }
     }
 
@@ -293,7 +293,7 @@ extension MasterSession {
         try deadline.pause(min(pause, bound))
     }
 
-    /// A connection to the master believed to lead.
+    /// Returns a connection to the presumed leader.
     private func connect(
         _ deadline: Deadline, _ search: inout RetryPolicy, _ logWait: (MasterTarget, String) -> Void
     ) throws(FileError) -> (MasterTarget, any ServerConnection) {
@@ -327,7 +327,7 @@ extension MasterSession {
         }
     }
 
-    /// A master did not answer: the next one may lead.
+    /// A master has not replied, so the next one is tried.
     private func fail(_ master: MasterTarget, _ error: TransportError) {
         state.update { state in
             state.lastError = error
@@ -335,7 +335,7 @@ extension MasterSession {
             if state.masters.candidate == master { state.masters.turn(to: nil) }
         }
     }
-    /// A master does not lead; it may know who does, and who the masters are.
+    /// Follows the redirect of a master that does not lead.
     private func follow(
         _ leader: MasterID?, _ membership: Membership, from master: MasterTarget
     ) {

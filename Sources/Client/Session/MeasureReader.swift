@@ -1,11 +1,11 @@
-// Asks servers how they are, again and again, over connections that stay.
+// Reads the metrics of servers repeatedly, over persistent connections.
 
 package import Base
 import Synchronization
 import Transport
 package import Wire
 
-/// Safe from any thread; `close` it at the end.
+/// Safe on any thread. The owner must call `close`.
 package final class MeasureReader: Sendable {
     private let dialer: Dialer
     private let connections = Mutex<[PeerAddress: PeerConnection]>([:])
@@ -15,8 +15,8 @@ package final class MeasureReader: Sendable {
     }
     package func close() { dialer.shutDown() }
 
-    /// What a server measured; nil: it does not answer, or is of an older release. Blocks, some
-    /// seconds at the most.
+    /// Returns a server's metrics, or nil if it does not reply or runs an older release. Blocks for
+    /// at most a few seconds.
     package func read(_ address: PeerAddress) -> [Measure]? {
         var connection = connections.withLock { $0[address] }
         if connection?.isOpen != true {

@@ -1,5 +1,5 @@
-// What a guest may do with chunks, as the masters said last (S13). Most permits come with the
-// answer that names their chunk; the others are asked for. Who has the cell's key needs none.
+// The permits with which a restricted client accesses chunks (S13). Most arrive with the reply that
+// names their chunk; the others are requested. A client with the cell key needs none.
 
 import Base
 import Platform
@@ -8,7 +8,7 @@ import Wire
 
 /// The permits of one session. Safe from any thread.
 final class Permits: Sendable {
-    /// Of more chunks none is kept: what is missing is asked for again.
+    /// The cache is emptied at this size. Missing permits are requested again.
     private static let most = 65_536
     private let known = Mutex<[ChunkID: (permit: Permit, came: Instant)]>([:])
 
@@ -19,11 +19,11 @@ final class Permits: Sendable {
             for permit in permits { known[permit.chunk] = (permit, now) }
         }
     }
-    /// A chunk server did not take them.
+    /// Drops permits that a chunk server has refused.
     func forget(_ chunks: [ChunkID]) {
         known.withLock { known in for chunk in chunks { known[chunk] = nil } }
     }
-    /// One that will still hold when it is shown.
+    /// Returns a permit that will still be valid when a server checks it.
     fileprivate func find(_ wanted: Rights, on chunk: ChunkID) -> Permit? {
         guard let (permit, came) = known.withLock({ $0[chunk] }) else { return nil }
         let isFresh = BootClock.now() - came < Limits.permitTime / 2
@@ -32,7 +32,7 @@ final class Permits: Sendable {
 }
 
 extension MasterSession {
-    /// What a request about these chunks has to show; nil: the masters have to be asked first.
+    /// The cached permits for a request on these chunks. Nil: they must be requested first.
     func cachedPermits(
         _ wanted: Rights, on chunks: some Sequence<ChunkID>, _ session: ClientSession
     ) -> [Permit]? {

@@ -1,4 +1,4 @@
-// Where replica sets are, as the masters last said, and which disks do not answer just now.
+// The last known locations of replica sets, and the disks that are currently slow.
 // Invariant: an older configuration never replaces a newer one (C1).
 
 import Base
@@ -8,7 +8,7 @@ import Wire
 
 /// The client's table of replica sets.
 final class SetRoutes: Sendable {
-    /// A disk that did not answer is asked last for so long.
+    /// A disk that did not reply is tried last for this long.
     private static let suspicion = Interval.seconds(5)
 
     private struct State {
@@ -25,7 +25,8 @@ final class SetRoutes: Sendable {
         self.reachability = reachability
     }
 
-    /// Takes what an answer of the masters said. `asked`: to a question of then for the sets alone.
+    /// Applies views from a reply of the masters. `asked` is the send time, if the query was for
+    /// the sets alone.
     func learn(_ views: [SetView], asked: Instant = .zero) {
         guard !views.isEmpty else { return }
         state.withLock { state in
@@ -38,14 +39,14 @@ final class SetRoutes: Sendable {
             }
         }
     }
-    /// Looks at the numbers of sets, or changes them.
+    /// Accesses the committed record numbers of the sets.
     func numbers<Value>(_ body: (inout CommittedNumbers) -> Value) -> Value {
         state.withLock { body(&$0.numbers) }
     }
-    /// Where a set is, if that is known.
+    /// The cached view of a set.
     func view(of set: SetID) -> SetView? { state.withLock { $0.sets[set] } }
 
-    /// Asks the masters where sets are now.
+    /// Updates the views of sets from the masters.
     func refresh(_ sets: [SetID], _ deadline: Deadline) throws(FileError) {
         let asked = BootClock.now()
         learn(try fetch(sets, deadline), asked: asked)
@@ -64,7 +65,7 @@ final class SetRoutes: Sendable {
         return views
     }
 
-    /// Notes that a disk did not answer in time, or does again.
+    /// Records whether a disk has failed to reply in time.
     func suspect(_ disk: DiskID, _ isSuspect: Bool) {
         state.withLock { state in
             let until = BootClock.now() + Self.suspicion
@@ -72,7 +73,7 @@ final class SetRoutes: Sendable {
         }
     }
 
-    /// The members to read from: the primary first, unless it is down or did not answer lately.
+    /// The replicas in the order to read from: the primary first, unless it is down or suspect.
     func readers(of view: SetView) -> [DiskLocation] {
         let now = BootClock.now()
         let primary = view.configuration.primary
@@ -87,7 +88,7 @@ final class SetRoutes: Sendable {
         }
         return ranked.sorted { ($0.0, $0.1) < ($1.0, $1.1) }.map { $0.2 }
     }
-    /// Where the primary of a set is.
+    /// The location of a set's primary.
     static func primary(of view: SetView) -> DiskLocation? {
         view.locations.first { $0.disk == view.configuration.primary }
     }

@@ -1,5 +1,5 @@
-// What servers took long for: a program's call that took long says by it where the time went. The
-// servers' own logs have the rest of the way, to their disks.
+// The recent slow requests to servers. The log line for a slow call lists them to show where the
+// time went; the servers' logs continue from there to their disks.
 
 package import Base
 import Platform
@@ -12,12 +12,12 @@ package enum SlowRequests {
         var since: Instant
         var end: Instant
     }
-    /// Requests that took less are not looked for.
+    /// Faster requests are not recorded.
     private static let least = Interval.milliseconds(100)
     private static let bound = 64
     private static let entries = Mutex<[Entry]>([])
 
-    /// A request has its answer, or none.
+    /// Called when a request has completed or failed.
     static func note(_ frame: Frame, to whom: PeerAddress, since: Instant) {
         let end = BootClock.now()
         guard end - since >= least else { return }
@@ -30,7 +30,7 @@ package enum SlowRequests {
         }
     }
 
-    /// Those of the time since then, the longest first.
+    /// Describes the slow requests since a time, slowest first.
     package static func text(since: Instant) -> String {
         let meanwhile = entries.withLock { $0 }.filter { $0.end > since }
             .sorted { $0.end - $0.since > $1.end - $1.since }

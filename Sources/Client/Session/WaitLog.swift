@@ -1,4 +1,4 @@
-// Logs whom a request waits for, and why, while it is still waiting.
+// Logs the server for which a request waits, and the reason, while it is still waiting.
 
 import Base
 import Logging

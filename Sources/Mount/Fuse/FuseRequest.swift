@@ -53,9 +53,9 @@ struct FuseRequest {
     }
 
     /// `stored`: bytes.
-    func reply(_ attributes: Attributes, stored: UInt64, belief: Interval?) {
+    func reply(_ attributes: Attributes, stored: UInt64, ttl: Interval?) {
         var status = stat(attributes, stored: stored)
-        fuse_reply_attr(raw, &status, belief?.seconds ?? fuse_entry_param.tick)
+        fuse_reply_attr(raw, &status, ttl?.seconds ?? fuse_entry_param.tick)
     }
 
     func reply(target: [UInt8]) {
@@ -81,10 +81,10 @@ struct FuseRequest {
         fuse_reply_open(raw, info) == 0
     }
     func reply(
-        created attributes: Attributes, belief: Interval?,
+        created attributes: Attributes, ttl: Interval?,
         _ info: UnsafeMutablePointer<fuse_file_info>
     ) -> Bool {
-        var entry = fuse_entry_param(attributes, belief: belief)
+        var entry = fuse_entry_param(attributes, ttl: ttl)
         return fuse_reply_create(raw, &entry, info) == 0
     }
 }
@@ -102,17 +102,17 @@ extension fuse_entry_param {
     /// A name, or that there is none. Other names of what is no directory are looked up each time
     /// (K11). What is in a directory that this client has for itself lasts longer: its names, and
     /// the files that have no others.
-    init(_ attributes: Attributes?, belief: Interval? = nil) {
+    init(_ attributes: Attributes?, ttl: Interval? = nil) {
         self.init()
-        if let belief { entry_timeout = belief.seconds }
+        if let ttl { entry_timeout = ttl.seconds }
         guard let attributes else { return }
         let isDirectory = attributes.kind == .directory
         ino = attributes.inode.rawValue
         let isCovered = !isDirectory && attributes.links == 1
-        attr_timeout = isCovered ? belief?.seconds ?? Self.tick : Self.tick
+        attr_timeout = isCovered ? ttl?.seconds ?? Self.tick : Self.tick
         // How much is stored of it is found out when somebody asks for that.
         if attributes.flags.contains(.sparse) { attr_timeout = 0 }
-        if isDirectory, belief == nil { entry_timeout = Self.tick }
+        if isDirectory, ttl == nil { entry_timeout = Self.tick }
         attr = stat(attributes)
     }
 }

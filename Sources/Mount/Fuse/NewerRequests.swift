@@ -1,8 +1,7 @@
-// What the kernel asks and libfuse 3.14 cannot say (decision 0030).
+// Kernel requests that libfuse 3.14 does not support (decision 0030).
 //
-// libfuse has a door for each operation that it knows. A request that is younger than libfuse goes
-// through the door of one that has the same fields, or that the kernel never asks of us: its number
-// is changed before libfuse sees it.
+// libfuse dispatches only the opcodes that it knows. The mount rewrites a newer opcode before
+// libfuse sees it, to one that has the same fields or that the kernel never sends to this mount.
 
 import Base
 import CFuse

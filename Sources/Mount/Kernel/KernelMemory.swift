@@ -153,10 +153,10 @@ extension FuseOperations {
     }
 
     /// Runs a reply about a node with the time for which the kernel may cache it, if any.
-    func telling<Value>(_ number: fuse_ino_t, _ tell: (Interval?) -> Value) -> Value {
+    func withCacheTTL<Value>(_ number: fuse_ino_t, _ reply: (Interval?) -> Value) -> Value {
         let inode = inode(number)
         return nodes.withLock { $0.hasAlias(inode) }
-            ? tell(nil) : fileSystem.kernelCache.withCacheTTL(inode, tell)
+            ? reply(nil) : fileSystem.kernelCache.withCacheTTL(inode, reply)
     }
 
     /// The stored size for `stat`. Archivers skip a file without blocks, so a file that may have

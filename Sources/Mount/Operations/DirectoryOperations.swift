@@ -186,7 +186,7 @@ extension FuseOperations {
             let room = UnsafeMutableRawBufferPointer(rebasing: buffer.prefix(size))
             var names = NameBuffer(request: request, room: room)
             // The kernel remembers them as if it had looked each up.
-            telling(number) { belief in
+            withCacheTTL(number) { ttl in
                 _ = addDots(number, from: UInt64(offset)) {
                     names.add($0, fuse_entry_param(dots: $1), offset: $2)
                 }
@@ -199,7 +199,7 @@ extension FuseOperations {
                     if let found = entry.attributes,
                         let node = retain(found, at: .init(number, entry.name), for: nil)
                     {
-                        known = fuse_entry_param(found, belief: belief)
+                        known = fuse_entry_param(found, ttl: ttl)
                         known.ino = node
                     }
                     guard names.add(entry.name, known, offset: entry.cookie) else {

@@ -135,8 +135,8 @@ extension FuseOperations {
         guard let (file, attributes) = created else { return }
         handle(file, options, info)
         fileSystem.kernelCache.retain(file.inode)
-        let isTaken = telling(parent) {
-            request.reply(created: attributes, belief: $0, info)
+        let isTaken = withCacheTTL(parent) {
+            request.reply(created: attributes, ttl: $0, info)
         }
         if !isTaken {
             fileSystem.release(FileHandle.take(from: info).file)

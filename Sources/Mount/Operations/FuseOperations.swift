@@ -1,14 +1,15 @@
-// The file system as libfuse calls it: names and attributes. One short function for each
-// operation; the table that libfuse gets is in FuseTable.swift, files are in FileOperations.swift,
-// directories in DirectoryOperations.swift.
+// The FUSE operations on names and attributes, one function each. The other files of this folder
+// implement files, directories and locks; `FuseTable` registers all of them with libfuse.
 //
-// The kernel checks permissions (default_permissions).
+// The kernel checks permissions (default_permissions), except for a squashed root. The mount
+// implements locks, lseek and fsyncdir itself. A change in a delegated directory is durable only
+// once its journal entry is committed.
 //
 // Invariants:
-//  1. Node numbers of the kernel are inode ids or their aliases (DirectoryNodes.swift); 1 is the
-//     mounted directory. Inode ids are never reissued (S8), so an old handle finds no other file.
-//  2. The kernel keeps attributes and names of directories for a tick (decision 0004), and pages of
-//     open files until it hears that somebody else changed them (KernelMemory.swift).
+//  1. The kernel's node numbers are inode ids or their aliases (`DirectoryNodes`); 1 is the mounted
+//     directory. Inode ids are never reused (S8), so an old handle cannot refer to another file.
+//  2. The kernel caches attributes and names for one tick (decision 0004), or for the TTL that
+//     `KernelCache` grants. It caches the pages of open files until they are invalidated.
 
 import Base
 import CFuse
@@ -83,9 +84,9 @@ final class FuseOperations: Sendable {
         let number = found.flatMap {
             retain($0, at: try? .init(parent, self.name(name)), for: request)
         }
-        telling(parent) { belief in
-            guard found != nil || belief != nil else { return request.fail(.notFound) }
-            var entry = fuse_entry_param(found, belief: belief)
+        withCacheTTL(parent) { ttl in
+            guard found != nil || ttl != nil else { return request.fail(.notFound) }
+            var entry = fuse_entry_param(found, ttl: ttl)
             entry.ino = number ?? 0
             if !isCurrent { entry.attr_timeout = 0 }
             request.reply(entry: entry)
@@ -98,8 +99,8 @@ final class FuseOperations: Sendable {
             return (found, storedBytes(of: found, cancellation))
         }
         if let (found, stored) = found {
-            telling(number) {
-                request.reply(found, stored: stored, belief: $0)
+            withCacheTTL(number) {
+                request.reply(found, stored: stored, ttl: $0)
             }
         }
     }
@@ -142,8 +143,8 @@ final class FuseOperations: Sendable {
         if let changed {
             directories.note(changed)
             let stored = fileSystem.storedBytes(of: changed)
-            telling(number) {
-                request.reply(changed, stored: stored, belief: $0)
+            withCacheTTL(number) {
+                request.reply(changed, stored: stored, ttl: $0)
             }
         }
     }
