@@ -8,26 +8,6 @@ import Namespace
 import Synchronization
 import Wire
 
-/// When a read updates the atime.
-package enum AccessRule: Hashable, Sendable {
-    case never
-    /// On the first read after a change, or if the atime is a day old (relatime).
-    case relative
-    case always
-
-    private static let day = Interval.seconds(86_400)
-
-    func wants(_ found: Attributes, now: Timestamp) -> Bool {
-        switch self {
-        case .never: false
-        case .always: true
-        case .relative:
-            found.accessed <= found.modified || found.accessed <= found.changed
-                || now - found.accessed >= Self.day
-        }
-    }
-}
-
 /// The accesses that this client has recorded.
 final class AccessTimes: Sendable {
     /// The capacity. Accesses that were sent are evicted first.
