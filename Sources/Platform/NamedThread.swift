@@ -2,7 +2,7 @@
 
 import Glibc
 
-/// A running thread. Its owner calls `join` once.
+/// A running thread. Its owner calls `join` or `detach` once.
 package final class NamedThread: @unchecked Sendable {
     private final class Start {
         let name: String
@@ -19,28 +19,37 @@ package final class NamedThread: @unchecked Sendable {
         unsafeBitCast($0, to: SetName.self)
     }
 
-    private let waitForEnd: () -> Void
+    private enum Handle {
+        case system(pthread_t)
+        case hosted(join: () -> Void)
+    }
+    private let handle: Handle
 
     /// Runs `body` on a new thread. Linux limits `name` to 15 bytes.
     package init(_ name: String, _ body: @escaping @Sendable () -> Void) {
         if let host = Host.current {
-            waitForEnd = host.start(body)
+            handle = .hosted(join: host.start(body))
         } else {
-            let thread = Self.create(name, body)
-            waitForEnd = { pthread_join(thread, nil) }
+            handle = .system(Self.create(name, body))
         }
     }
 
     /// Waits until the thread has ended.
-    package func join() { waitForEnd() }
+    package func join() {
+        switch handle {
+        case .system(let thread): pthread_join(thread, nil)
+        case .hosted(let join): join()
+        }
+    }
+
+    /// Lets the thread end without a join.
+    package func detach() {
+        if case .system(let thread) = handle { pthread_detach(thread) }
+    }
 
     /// Starts a thread that is never joined.
     package static func detach(_ name: String, _ body: @escaping @Sendable () -> Void) {
-        if let host = Host.current {
-            _ = host.start(body)
-        } else {
-            pthread_detach(create(name, body))
-        }
+        NamedThread(name, body).detach()
     }
 
     private static func create(_ name: String, _ body: @escaping @Sendable () -> Void) -> pthread_t
