@@ -3,6 +3,7 @@
 import Base
 import Client
 import Glibc
+import Platform
 import Synchronization
 import Testing
 import Wire
@@ -57,8 +58,8 @@ extension FakeCell {
         let one = try cell.client()
         let two = try cell.client()
         let heard = Mutex<[InodeID]>([])
-        let thread = BackgroundThread {
-            two.followChanges { inode in heard.withLock { $0.append(inode) } }
+        let thread = NamedThread("test") {
+            two.kernelCache.forEachInvalidation { inode in heard.withLock { $0.append(inode) } }
         }
         let file = try one.make("a")
         try one.write(file, [1, 1, 1], at: 0)

@@ -1,0 +1,237 @@
+// The cached state of an open file, and how it follows replies of the masters, changes by other
+// clients and the end of its session.
+
+import Base
+import Caching
+import Platform
+import Wire
+
+/// The fields of a chunk request that come from the file.
+struct ChunkContextParts {
+    let truncation: UInt32
+    let cuts: [Cut]
+    let heardAt: Instant
+}
+
+/// The state of an `OpenInode`, guarded by its lock.
+struct InodeState {
+    /// For this long after a change by another client, a local change may hide a further one.
+    private static let sharing = Interval.seconds(10)
+
+    /// The session of the file's opens and writes. When it ends, the file resumes in a new one.
+    private(set) var session: ClientSession
+    private(set) var attributes: Attributes
+    private(set) var map: FileMap
+    /// This client removed the file's last name, so its content is not needed after the last close.
+    private(set) var isRemoved = false
+    // Each part changes only through its own methods.
+    var buffer = WriteBuffer()
+    var writes = WriteState()
+    var reads = ReadState()
+    var handles = HandleCounts()
+    var validity: CacheValidity
+    var pages: PageCacheState
+
+    init(
+        _ attributes: Attributes, _ layout: Layout, _ session: ClientSession,
+        _ invalidations: InvalidationQueue
+    ) {
+        self.session = session
+        self.attributes = attributes
+        // The replies to create and open contain the first chunk.
+        map = FileMap(layout, first: 0, count: 1)
+        validity = CacheValidity(attributes, truncation: layout.truncation)
+        pages = PageCacheState(of: attributes.inode, invalidations)
+    }
+
+    /// Whether the file has buffered writes or can get some.
+    var isWritable: Bool { handles.writers > 0 || !buffer.isClean }
+    /// The size, including buffered writes.
+    var size: UInt64 { max(attributes.size, buffer.end ?? 0) }
+    /// Whether the masters' size covers everything that is acknowledged.
+    var isSizeKnown: Bool {
+        let settlement = buffer.settlement(of: attributes.size)
+        return !buffer.isStranded && settlement.map { $0.end <= attributes.size } ?? true
+    }
+
+    /// The attributes, including buffered writes.
+    var shown: Attributes {
+        var shown = attributes
+        shown.size = size
+        if writes.isSparse { shown.flags.insert(.sparse) }
+        if let modified = buffer.modified {
+            shown.modified =
+                attributes.modified == writes.replacedTime
+                ? modified : max(shown.modified, modified)
+            shown.changed = max(shown.changed, modified)
+        }
+        return shown
+    }
+
+    /// Returns the mtime for a write that begins now. The mtime never decreases, except that a
+    /// write replaces one that was set into the future.
+    mutating func date(_ now: Timestamp) -> Timestamp {
+        let last = shown.modified
+        if last - now > .seconds(1) {
+            writes.noteReplaced(attributes.modified)
+            return now
+        }
+        return max(now, last + Interval(nanoseconds: 1))
+    }
+
+    func context(of block: FileBlock) -> ChunkContextParts {
+        ChunkContextParts(
+            truncation: map.truncation, cuts: map.cuts(of: block.chunk), heardAt: validity.heardAt)
+    }
+
+    /// The number of chunks to allocate, starting at `chunk`.
+    mutating func allocation(at chunk: UInt32) -> UInt32 { map.allocation(at: chunk) }
+    mutating func markRemoved() { isRemoved = true }
+
+    /// Applies attributes that came without a layout. `end` is given if they answer a local change,
+    /// and is the minimum size after that change.
+    mutating func adopt(_ new: Attributes, own end: UInt64? = nil) {
+        guard new.changed >= attributes.changed else { return }
+        let isSame = isContent(of: new) && new.changed == attributes.changed
+        let isOwn =
+            end.map { new.size == max(attributes.size, $0) }
+            ?? writes.explains(new, after: attributes.size)
+        let isShared = validity.changes > 0 && BootClock.now() - validity.changedAt < Self.sharing
+        attributes = new
+        if isSame { return }
+        if !isOwn {
+            validity.noteRemoteChange()
+            validity.noteLayout(isConsistent: false)
+        }
+        if !isOwn || isShared { invalidate() }
+    }
+
+    /// Applies attributes and a layout from the same reply.
+    mutating func adopt(_ new: Attributes, _ layout: Layout, first: UInt32, count: UInt32) {
+        let isNews = new.changed >= attributes.changed && layout.truncation >= map.truncation
+        if layout.truncation == map.truncation {
+            adopt(new)
+        } else if isNews {
+            attributes = new
+        }
+        learn(layout, first: first, count: count)
+        if isNews { validity.noteLayout(isConsistent: true) }
+    }
+
+    /// Applies the reply to a local truncation. Returns the attributes to show.
+    mutating func adopt(_ new: Attributes, _ layout: Layout, cutAt size: UInt64) -> Attributes {
+        let seen = validity.changedAt
+        writes.noteTruncation()
+        if size == 0 { pages.markEmptied() }
+        if layout.truncation == map.truncation {
+            adopt(new, own: size)
+        } else {
+            adopt(new, layout, first: 0, count: 1)
+            // The truncation was not a change by another client.
+            validity.disregardChanges(since: seen)
+        }
+        return shown
+    }
+
+    /// Applies a layout that came without attributes.
+    mutating func learn(_ layout: Layout, first: UInt32, count: UInt32) {
+        let before = map.truncation
+        map.learn(layout, first: first, count: count)
+        guard map.truncation != before else { return }
+        buffer.overtake()
+        writes.noteTruncation()
+        validity.noteRemoteChange()
+        validity.noteLayout(isConsistent: false)
+        invalidate()
+    }
+
+    /// Applies the reply to a revalidation that was sent at `asked` with this truncation number.
+    mutating func adopt(_ outcome: FileEndOutcome, truncation: UInt32, asked: Instant) {
+        switch outcome {
+        case .done(let new):
+            guard truncation == map.truncation else { return }
+            let isNews = new.changed >= attributes.changed
+            adopt(new)
+            if isNews { validity.noteLayout(isConsistent: true) }
+            validity.confirm(change: new.changed)
+        case .outdated(let new, let layout):
+            adopt(new, layout, first: 0, count: 0)
+            // A change of this client has hidden an earlier write of another one.
+            if validity.validatedChange < new.changed {
+                validity.noteRemoteChange()
+                invalidate()
+            }
+        case .failed: return
+        }
+        validity.confirm(asked: asked)
+    }
+
+    var hasUnreportedLoss: Bool { writes.reportedFailures < buffer.failures }
+    /// The error that no handle has reported yet, unless the file is removed.
+    var unreportedLoss: FileError? { hasUnreportedLoss && !isRemoved ? buffer.lastFailure : nil }
+    /// Marks all errors as reported. Returns their number and the last one.
+    mutating func reportFailures() -> (UInt64, FileError?) {
+        writes.noteReported(buffer.failures)
+        return (buffer.failures, buffer.lastFailure)
+    }
+    /// Requests a flush of all writes. Returns the tick of the last one, and the blocks to send.
+    mutating func demandAll() -> (last: UInt64, blocks: [FileBlock]) {
+        let last = buffer.tick
+        return (last, buffer.demand(through: last))
+    }
+    var hasPlainEnd: Bool { writes.hasPlainEnd(size: size, known: attributes.size) }
+    /// Returns the size and mtime to commit for acknowledged data, or for an extension to `least`.
+    /// Returns nil if the masters are up to date.
+    mutating func nextEnd(
+        of inode: InodeID, atLeast least: UInt64 = 0, _ now: Timestamp = .zero
+    ) -> (Settlement, FileEnd)? {
+        var settlement = buffer.settlement(of: attributes.size)
+        if settlement == nil, least > 0 {
+            settlement = Settlement(ofNothingAt: date(now))
+        }
+        guard let settlement else { return nil }
+        let end = FileEnd(
+            inode: inode, end: max(settlement.end, least), truncation: map.truncation,
+            modified: settlement.modified, isSparse: writes.isSparse)
+        writes.noteCommit(end)
+        return (settlement, end)
+    }
+    /// Applies the reply to a commit from `nextEnd`.
+    mutating func settle(_ settlement: Settlement, _ end: FileEnd, _ attributes: Attributes) {
+        adopt(attributes, own: end.end)
+        buffer.settle(settlement)
+    }
+
+    /// Whether these attributes describe the cached content.
+    private func isContent(of new: Attributes) -> Bool {
+        new.size == attributes.size && new.modified == attributes.modified
+    }
+
+    /// Invalidates everything that was read, in the client and in the kernel.
+    private mutating func invalidate() {
+        validity.retag(attributes, truncation: map.truncation)
+        map.forgetAbsent()
+        reads.poisonAll()
+        pages.invalidate()
+    }
+
+    /// Moves the file to a new session, in which it was just opened. Returns false if another
+    /// thread has done so. Unsettled writes are kept, unless another client could have changed the
+    /// file since the old session was last known to be alive, or they depended on a lock.
+    mutating func resume(
+        in new: ClientSession, _ attributes: Attributes, _ layout: Layout, neededRight: Bool
+    ) -> Bool {
+        guard session.isDead else { return false }
+        let isChanged =
+            layout.truncation != map.truncation || validity.changedAt > session.aliveAt
+            || !(isContent(of: attributes)
+                || writes.explains(attributes, after: self.attributes.size))
+        session = new
+        handles.takeOpens()
+        handles.countOpen()
+        if isChanged || neededRight { buffer.abandon(.io) }
+        adopt(attributes, layout, first: 0, count: 1)
+        buffer.overtake()
+        return true
+    }
+}

@@ -1,0 +1,113 @@
+// A file that is open in this client.
+//
+// Invariants:
+//  1. All handles of a file share one `OpenInode`, so each sees the others' writes at once.
+//  2. Writes and truncations are serialized by `beginWrite`, so an append sees the end of the file.
+//     Reads, flushes and attribute calls never wait for that.
+//  3. Attributes only advance. A reply older than the newest known one changes nothing.
+//  4. No read combines a size with chunks of other content. Attributes and a layout from different
+//     replies are inconsistent until one reply contains both.
+
+import Base
+import Caching
+import Platform
+
+/// Shared by the file's handles, the write-back thread and network callbacks.
+final class OpenInode: Sendable {
+
+    let inode: InodeID
+    let state: Monitor<InodeState>
+    private let budget: WriteBudget
+    /// Weak, because the list retains dirty files.
+    private weak let flushList: FlushList?
+    private let losses: LossLog
+
+    init(
+        _ attributes: Attributes, _ layout: Layout, session: ClientSession, data: DataPath
+    ) {
+        inode = attributes.inode
+        budget = data.budget
+        flushList = data.flushList
+        losses = data.losses
+        state = Monitor(InodeState(attributes, layout, session, data.invalidations), rank: .inode)
+    }
+
+    var session: ClientSession { state.withLock { $0.session } }
+    var flags: InodeFlags { state.withLock { $0.attributes.flags } }
+
+    /// Changes the write buffer. Wakes waiting threads, updates the budget and records losses.
+    func change<Result>(_ body: (inout InodeState) -> Result) -> Result {
+        var (delta, mustList) = (0, false)
+        let result = state.update { state -> Result in
+            let (before, wasDeferred) = (state.buffer.accounts, state.buffer.isDeferred)
+            let result = body(&state)
+            mustList = !state.buffer.isClean && state.writes.enterFlushList()
+            let after = state.buffer.accounts
+            delta = after.bytes - before.bytes
+            // Record a loss under the lock, before a waiting sync can see the buffer clean.
+            if after.failures > before.failures {
+                state.writes.noteLoss()
+                budget.noteLoss()
+                report(lostBytes: after.lost - before.lost, state, wasDeferred: wasDeferred)
+            }
+            if wasDeferred != state.buffer.isDeferred {
+                flushList?.countDeferred(wasDeferred ? -1 : 1)
+            }
+            return result
+        }
+        if delta != 0 { budget.adjust(inode, by: delta) }
+        if mustList { flushList?.add(self) }
+        return result
+    }
+
+    private func report(lostBytes count: Int, _ state: InodeState, wasDeferred: Bool) {
+        guard count > 0, let error = state.buffer.lastFailure, error != .stale, !state.isRemoved
+        else { return }
+        let description = "\(count) written bytes are lost: \(error)"
+        if wasDeferred || state.handles.writers == 0 {
+            losses.record(inode, error, description)
+        } else {
+            losses.log(inode, description)
+        }
+    }
+
+    /// Applies the reply for one extent.
+    func answer(_ block: FileBlock, _ outcome: ExtentOutcome) {
+        let wantsFlusher = change { state -> Bool in
+            state.buffer.answer(block, outcome)
+            return state.buffer.hasReady || state.buffer.isStranded
+                || state.buffer.unsettledBytes >= budget.settleBytes
+        }
+        if wantsFlusher { flushList?.wake() }
+    }
+
+    /// Discards the buffered writes of a removed file that has no handle left.
+    func discardIfUnused() {
+        change { state in
+            if state.handles.users == 0 { state.buffer.abandon(nil) }
+        }
+    }
+    /// The masters do not have the file. Only its open handles can miss the buffered data.
+    func abandonMissing() {
+        change { state in
+            state.markRemoved()
+            state.buffer.abandon(state.handles.users > 0 ? .io : nil)
+        }
+    }
+
+    /// Excludes other writes and truncations until `endWrite`. Errors: interrupted, timedOut.
+    func beginWrite(_ deadline: Deadline) throws(FileError) {
+        try state.wait(deadline) { state -> Void? in
+            state.pages.prefills == 0 && state.writes.beginWrite() ? () : nil
+        }
+    }
+    func endWrite() { state.update { $0.writes.endWrite() } }
+
+    /// Excludes other commits of the size until `endExtend`. Errors: interrupted, timedOut.
+    func beginExtend(_ deadline: Deadline) throws(FileError) {
+        try state.wait(deadline) { state -> Void? in
+            state.writes.beginExtend() ? () : nil
+        }
+    }
+    func endExtend() { state.update { $0.writes.endExtend() } }
+}

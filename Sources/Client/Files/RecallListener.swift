@@ -1,0 +1,144 @@
+// Polls the leader for recalls: append rights, delegations, cached directories and buffered writes
+// that other clients are waiting for. The same thread retries unlocks that have failed.
+
+import Base
+import Namespace
+import Platform
+import Wire
+
+/// Releases what this client holds.
+final class RecallListener: Sendable {
+    /// The deadline of one release. After it the thread continues with others, and retries later.
+    static let releaseTimeout = Interval.seconds(5)
+
+    private let metadata: MetadataClient
+    private let data: DataPath
+    private let table: OpenTable
+    private let ending = Cancellation()
+    private var delegations: DelegationCache { metadata.delegations }
+    private var held: HeldLocks { data.locks }
+
+    init(metadata: MetadataClient, data: DataPath, table: OpenTable) {
+        self.metadata = metadata
+        self.data = data
+        self.table = table
+    }
+
+    /// Ends the thread. The masters release the remaining locks when the session closes.
+    func close() {
+        ending.cancel()
+        held.close()
+    }
+
+    func release(
+        _ ranges: [FileLock], _ node: OpenInode, _ session: ClientSession, _ deadline: Deadline
+    ) throws(FileError) {
+        guard !session.isDead else { return }
+        // A delegated file is settled when its directory is returned.
+        if try delegations.make(.unlock(ranges), deadline) != nil { return }
+        // The file may have been closed and opened again since.
+        try data.flusher.settle(table.node(node.inode) ?? node, deadline)
+        _ = try metadata.change(.unlock(ranges), session: session, deadline)
+    }
+
+    func start() { held.startThread { [self] in run() } }
+
+    /// Leaves the release of a lock to the background thread.
+    func unlockLater(_ hold: HeldLocks.Hold) {
+        held.queueUnlock(hold)
+        start()
+    }
+
+    private var nextDeadline: Deadline {
+        Deadline(at: BootClock.now() + Self.releaseTimeout, cancellation: ending)
+    }
+
+    private func run() {
+        while !ending.isCancelled {
+            let session = held.waitForWork { delegations.watched }
+            held.retryUnlocks { hold in
+                (try? release([hold.whole], hold.node, hold.session, nextDeadline)) != nil
+            }
+            guard let session else {
+                // The remaining unlocks have just failed.
+                held.pauseBeforeRetry()
+                continue
+            }
+            let deadline = nextDeadline
+            let asked = BootClock.now()
+            let reply = try? metadata.query(
+                .wanted(delegations.backlog, leader: delegations.leader),
+                session: session, deadline)
+            var wanted: [InodeID] = []
+            if case .wanted(let inodes, let shared, let leader)? = reply {
+                wanted = inodes
+                // A new leader delays changes until the next poll shows that the client follows it.
+                if leader == delegations.leader || registerWriters(session) {
+                    delegations.applyRecalls(leader, shared, asked: asked, session)
+                }
+            } else if case .flush(let inodes)? = reply {
+                flush(inodes, session)
+            } else {
+                held.pauseBeforeRetry()
+            }
+            returnUnknown(delegations.recall(wanted.filter { !held.hasRight($0) }), session)
+            let leaving = held.recall(wanted, isOpen: table.isOpen)
+            for inode in leaving { releaseAppendRight(inode) }
+        }
+    }
+
+    /// Registers the files that may have buffered writes with a new leader (K20). Returns false on
+    /// failure.
+    private func registerWriters(_ session: ClientSession) -> Bool {
+        let inodes = table.nodes.filter { node in
+            node.state.withLock { $0.handles.opens > 0 && $0.isWritable }
+        }.map(\.inode)
+        do throws(FileError) {
+            for start in stride(from: 0, to: inodes.count, by: Limits.openFiles) {
+                let page = Array(inodes[start...].prefix(Limits.openFiles))
+                _ = try metadata.query(
+                    .writing(page), session: session, Deadline(Limits.requestTimeout))
+            }
+            return true
+        } catch {
+            return error == .notSupported
+        }
+    }
+
+    /// Flushes files that another client is about to truncate or write (K20). The leader repeats
+    /// its request for each file that is not confirmed.
+    private func flush(_ inodes: [InodeID], _ session: ClientSession) {
+        let deadline = nextDeadline
+        data.invalidations.dropPages(
+            of: inodes.filter { table.node($0)?.state.withLock { $0.handles.mappers > 0 } ?? false }
+        )
+        let flushed = inodes.filter { inode in
+            table.node(inode).map { (try? data.flusher.settle($0, deadline)) != nil } ?? true
+        }
+        _ = try? metadata.query(
+            .flushed(flushed), session: session, Deadline(Limits.requestTimeout))
+    }
+
+    /// Returns delegations that were granted in a reply that was lost.
+    private func returnUnknown(_ directories: [InodeID], _ session: ClientSession) {
+        guard !directories.isEmpty else { return }
+        let deadline = nextDeadline
+        // If this fails, the leader repeats the recall.
+        _ = try? metadata.change(
+            .unlock(directories.map(FileLock.names)), session: session, deadline)
+    }
+
+    /// Releases an append right once no local append uses it.
+    private func releaseAppendRight(_ inode: InodeID) {
+        guard let right = held.beginRelease(ofRight: inode) else { return }
+        let range = FileLock(inode: inode, flavour: .append, owner: 0)
+        do throws(FileError) {
+            let deadline = nextDeadline
+            try release([range], right.node, right.session, deadline)
+            held.didRelease(right)
+        } catch {
+            // The writes are not settled yet, or no master replies. The next round retries.
+            held.appendUncertain(inode, right.session)
+        }
+    }
+}

@@ -1,0 +1,121 @@
+// Renews the session, and keeps the leader informed of open files, orphans and access times.
+
+import Base
+import Logging
+import Platform
+import Transport
+import Wire
+
+/// The state of the session thread.
+struct SessionKeeper: Sendable {
+    /// The limit on orphans in one release, which must fit a log entry.
+    private static let releases = 16_384
+
+    private let metadata: MetadataClient
+    private let data: DataPath
+    private let table: OpenTable
+    private let references: InodeReferences
+    private let accesses: AccessTimes
+    /// Orphans that were unused at the last renewal.
+    private var suspects: [InodeID] = []
+    /// The value of `leaderChanges` when all open files were last registered.
+    private var registeredLeader = 0
+    private var masters: MasterSession { metadata.masters }
+    private var delegations: DelegationCache { metadata.delegations }
+
+    init(
+        metadata: MetadataClient, data: DataPath, table: OpenTable, references: InodeReferences,
+        accesses: AccessTimes
+    ) {
+        self.metadata = metadata
+        self.data = data
+        self.table = table
+        self.references = references
+        self.accesses = accesses
+    }
+
+    /// Runs until `threads` closes.
+    mutating func run(in threads: BackgroundThreads) {
+        var due = BootClock.now() + Limits.sessionRenewal
+        while threads.pause(Deadline.poll) {
+            releaseForgotten()
+            guard BootClock.now() >= due else { continue }
+            let isRenewed = renew()
+            due = BootClock.now() + (isRenewed ? Limits.sessionRenewal : Limits.retryLast)
+        }
+    }
+
+    private func releaseForgotten() {
+        let forgotten = references.takeReleases(atMost: Self.releases)
+        guard !forgotten.isEmpty else { return }
+        let unused = delegations.releaseOrphans(forgotten).filter { !table.isOpen($0) }
+        guard !unused.isEmpty, let session = masters.liveSession else { return }
+        // If this fails, `renew` finds the orphans again.
+        _ = try? metadata.change(
+            .releaseOrphans(unused), session: session, Deadline(Limits.requestTimeout))
+    }
+
+    /// Renews the session. Releases orphans that the leader has listed as open here twice in a row
+    /// although they are closed (K13). Returns false if it should be repeated soon.
+    private mutating func renew() -> Bool {
+        // A failure is retried with the next renewal.
+        try? masters.refresh(Deadline(Limits.requestTimeout))
+        // Some files may have to wait until the old session's delegations have expired.
+        let isReopened = reopen()
+        guard let session = masters.liveSession else { return isReopened }
+        do throws(FileError) {
+            try registerOpenFiles(session)
+            let orphans = try masters.renew(session, Deadline(Limits.sessionRenewal))
+                .filter { inode in
+                    // A file that was linked locally stops being an orphan once that is committed.
+                    !table.isOpen(inode) && !references.isRetained(inode)
+                        && !delegations.knows(inode)
+                }
+            let released = Array(orphans.filter(Set(suspects).contains).prefix(Self.releases))
+            suspects = Set(orphans).subtracting(released).sorted()
+            if !released.isEmpty {
+                let deadline = Deadline(Limits.sessionRenewal)
+                _ = try metadata.change(.releaseOrphans(released), session: session, deadline)
+            }
+            try accesses.send(through: metadata, session)
+            return isReopened
+        } catch {
+            let cause =
+                session.isDead
+                ? "it has expired, was evicted, or its key is invalid"
+                : masters.lastError.map { "\($0)" } ?? "\(error)"
+            clientLog.warning("the session was not renewed: \(cause)")
+            return false
+        }
+    }
+
+    /// Registers all open files with a new leader (K13).
+    private mutating func registerOpenFiles(_ session: ClientSession) throws(FileError) {
+        let leaderChanges = masters.leaderChanges
+        guard registeredLeader != leaderChanges else { return }
+        var rest = table.nodes.filter { node in
+            node.state.withLock { $0.session === session && $0.handles.opens > 0 }
+        }[...]
+        repeat {
+            let page = rest.prefix(Limits.openFiles)
+            rest = rest.dropFirst(page.count)
+            let query = MetadataQuery.opened(page.map(\.inode), isAll: rest.isEmpty)
+            _ = try metadata.query(query, session: session, Deadline(Limits.sessionRenewal))
+        } while !rest.isEmpty
+        registeredLeader = leaderChanges
+    }
+
+    /// Reopens the files of an ended session at once, so that unlinked ones are kept (K13). Returns
+    /// false if some remain.
+    private func reopen() -> Bool {
+        for node in table.nodes where node.session.isDead {
+            do throws(FileError) {
+                try data.files.reopenIfExpired(node, Deadline(Limits.sessionRenewal))
+            } catch {
+                // The next call on a deleted file reports the error.
+                if error != .stale { return false }
+            }
+        }
+        return true
+    }
+}

@@ -1,0 +1,31 @@
+// Reads the metrics of servers repeatedly, over persistent connections.
+
+package import Base
+import Synchronization
+import Transport
+package import Wire
+
+/// Safe on any thread. The owner must call `close`.
+package final class MeasureReader: Sendable {
+    private let dialer: Dialer
+    private let connections = Mutex<[PeerAddress: PeerConnection]>([:])
+
+    package init(of target: CellTarget) {
+        dialer = Dialer(clientOf: target.cell, target.keys)
+    }
+    package func close() { dialer.shutDown() }
+
+    /// Returns a server's metrics, or nil if it does not reply or runs an older release. Blocks for
+    /// at most a few seconds.
+    package func read(_ address: PeerAddress) -> [Measure]? {
+        var connection = connections.withLock { $0[address] }
+        if connection?.isOpen != true {
+            connection = try? dialer.connect(to: address)
+            connections.withLock { $0[address] = connection }
+        }
+        guard let connection, connection.version >= Hello.withFacts,
+            let frame = try? connection.call(Measures().frame(), timeout: Limits.requestTimeout)
+        else { return nil }
+        return (try? Measures(frame))?.list
+    }
+}

@@ -1,0 +1,280 @@
+// Reading directories as libfuse calls it. Offsets are the cell's cookies, which start at 3:
+// 1 follows ".", 2 follows "..".
+//
+// Invariants:
+//  1. An offset means the same to every open directory and for ever, so seekdir works.
+//  2. Attributes are never older than the request that carries them: an older size would make the
+//     kernel drop pages that were written meanwhile. Names may be as old as the open directory's
+//     last read from its start.
+//  3. Reading ends: a file that gets another name comes again at the end, so who renames all that
+//     he reads would never be done. After as many names as there were, every old one was seen.
+
+import Base
+import CFuse
+import Client
+import Glibc
+import Platform
+import Synchronization
+
+/// Names read ahead for one open directory.
+final class DirectoryHandle: Sendable {
+    /// Names that follow `offset`, in order.
+    struct Ahead {
+        var offset: UInt64 = 0
+        var entries: ArraySlice<DirectoryEntry> = []
+        var atEnd = false
+    }
+    let ahead = Mutex(Ahead())
+
+    /// Names that were given one after the other.
+    private struct Run {
+        var end: UInt64 = 0
+        var given = 0
+        /// Nil: the directory was not asked yet how many it has.
+        var most: Int?
+    }
+    private let run = Mutex(Run())
+
+    /// Whether names behind an offset may be older than the reading; `count`: how many there are.
+    func hasMore(
+        behind offset: UInt64, _ count: () throws(FileError) -> UInt64
+    ) throws(FileError) -> Bool {
+        let known = run.withLock { run in
+            if offset <= 2 || offset != run.end { run = Run() }
+            return run
+        }
+        // A small directory is read at once.
+        guard known.given > 0 else { return true }
+        let most: Int
+        if let known = known.most { most = known } else { most = known.given + Int(try count()) }
+        run.withLock { $0.most = most }
+        return known.given < most
+    }
+    func gave(_ count: Int, upTo end: UInt64) {
+        run.withLock { run in
+            run.given += count
+            run.end = end
+        }
+    }
+}
+
+/// Fills the kernel's buffer with names.
+private struct NameBuffer {
+    let request: FuseRequest
+    let room: UnsafeMutableRawBufferPointer
+    var used = 0
+
+    /// False if there is no room for it.
+    mutating func add(_ name: [UInt8], _ status: stat, offset: UInt64) -> Bool {
+        let request = request.raw
+        return add(name) { start, room, name in
+            withUnsafePointer(to: status) {
+                fuse_add_direntry(request, start, room, name, $0, off_t(offset))
+            }
+        }
+    }
+    /// The same with attributes; an entry without an inode number says that there are none.
+    mutating func add(_ name: [UInt8], _ entry: fuse_entry_param, offset: UInt64) -> Bool {
+        let request = request.raw
+        return add(name) { start, room, name in
+            withUnsafePointer(to: entry) {
+                fuse_add_direntry_plus(request, start, room, name, $0, off_t(offset))
+            }
+        }
+    }
+    private mutating func add(
+        _ name: [UInt8],
+        _ place: (UnsafeMutablePointer<CChar>?, Int, UnsafePointer<CChar>) -> Int
+    ) -> Bool {
+        let start = room.baseAddress! + used
+        let size = (name + [0]).withUnsafeBytes { bytes in
+            place(
+                start.assumingMemoryBound(to: CChar.self), room.count - used,
+                bytes.baseAddress!.assumingMemoryBound(to: CChar.self))
+        }
+        guard size <= room.count - used else { return false }
+        used += size
+        return true
+    }
+}
+
+extension FuseOperations {
+    func opendir(
+        _ request: FuseRequest, _ number: fuse_ino_t, _ info: UnsafeMutablePointer<fuse_file_info>
+    ) {
+        let allowed: Void? = request.attempt { (cancellation) throws(FileError) in
+            try require(.read, on: number, request, cancellation)
+        }
+        guard allowed != nil else { return }
+        let handle = Unmanaged.passRetained(DirectoryHandle())
+        info.pointee.fh = UInt64(UInt(bitPattern: handle.toOpaque()))
+        if !request.reply(open: info) { handle.release() }
+    }
+
+    func releasedir(_ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) {
+        Unmanaged<DirectoryHandle>
+            .fromOpaque(UnsafeRawPointer(bitPattern: UInt(info.pointee.fh))!).release()
+        request.replyDone()
+    }
+
+    func readdir(
+        _ request: FuseRequest, _ number: fuse_ino_t, _ size: Int, _ offset: off_t,
+        _ info: UnsafePointer<fuse_file_info>
+    ) {
+        let handle = Unmanaged<DirectoryHandle>
+            .fromOpaque(UnsafeRawPointer(bitPattern: UInt(info.pointee.fh))!)
+            .takeUnretainedValue()
+        noteReading(of: number, at: offset)
+        buffers.withBuffer { buffer in
+            let room = UnsafeMutableRawBufferPointer(rebasing: buffer.prefix(size))
+            var names = NameBuffer(request: request, room: room)
+            let used = request.attempt { (cancellation) throws(FileError) in
+                var offset = addDots(number, from: UInt64(offset)) {
+                    names.add($0, fuse_entry_param(dots: $1).attr, offset: $2)
+                }
+                var ahead = handle.ahead.withLock { $0 }
+                if ahead.offset != offset || offset <= 2 { ahead = .init(offset: offset) }
+                guard try hasMore(handle, number, offset, cancellation) else { return 0 }
+                var given = 0
+                filling: while true {
+                    if ahead.entries.isEmpty {
+                        if ahead.atEnd { break }
+                        let page = try self.names(
+                            of: number, after: offset, limit: Limits.directoryPage, cancellation)
+                        ahead.entries = page.entries[...]
+                        ahead.atEnd = page.atEnd
+                        if page.entries.isEmpty { break }
+                    }
+                    while let entry = ahead.entries.first {
+                        let status = fuse_entry_param(named: entry).attr
+                        guard names.add(entry.name, status, offset: entry.cookie) else {
+                            break filling
+                        }
+                        ahead.entries.removeFirst()
+                        given += 1
+                        offset = entry.cookie
+                    }
+                }
+                ahead.offset = offset
+                handle.ahead.withLock { $0 = ahead }
+                handle.gave(given, upTo: offset)
+                return names.used
+            }
+            if let used { request.reply(bytes: UnsafeRawBufferPointer(rebasing: room[..<used])) }
+        }
+    }
+
+    func readdirplus(
+        _ request: FuseRequest, _ number: fuse_ino_t, _ size: Int, _ offset: off_t,
+        _ info: UnsafePointer<fuse_file_info>
+    ) {
+        let handle = Unmanaged<DirectoryHandle>
+            .fromOpaque(UnsafeRawPointer(bitPattern: UInt(info.pointee.fh))!)
+            .takeUnretainedValue()
+        let page = request.attempt { (cancellation) throws(FileError) in
+            guard try hasMore(handle, number, UInt64(offset), cancellation) else {
+                return (entries: [DirectoryEntry](), atEnd: true)
+            }
+            // 152 bytes and the name: no more are asked for than can fit.
+            let limit = max(1, min(Limits.directoryPage, size / 160))
+            return try self.names(
+                of: number, after: UInt64(offset), limit: limit, withAttributes: true, cancellation)
+        }
+        guard let page else { return }
+        noteReading(of: number, at: offset)
+        buffers.withBuffer { buffer in
+            let room = UnsafeMutableRawBufferPointer(rebasing: buffer.prefix(size))
+            var names = NameBuffer(request: request, room: room)
+            // The kernel remembers them as if it had looked each up.
+            withCacheTTL(number) { ttl in
+                _ = addDots(number, from: UInt64(offset)) {
+                    names.add($0, fuse_entry_param(dots: $1), offset: $2)
+                }
+                var (given, end) = (0, UInt64(offset))
+                for entry in page.entries {
+                    if let found = entry.attributes {
+                        directories.note(found, inode(number), entry.name)
+                    }
+                    var known = fuse_entry_param(named: entry)
+                    if let found = entry.attributes,
+                        let node = retain(found, at: .init(number, entry.name), for: nil)
+                    {
+                        known = fuse_entry_param(found, ttl: ttl)
+                        known.ino = node
+                    }
+                    guard names.add(entry.name, known, offset: entry.cookie) else {
+                        if known.ino != 0 { forget(known.ino, count: 1) }
+                        break
+                    }
+                    given += 1
+                    end = entry.cookie
+                }
+                handle.gave(given, upTo: end)
+                request.reply(bytes: UnsafeRawBufferPointer(rebasing: room[..<names.used]))
+            }
+        }
+    }
+
+    private func hasMore(
+        _ handle: DirectoryHandle, _ number: fuse_ino_t, _ offset: UInt64,
+        _ cancellation: Cancellation
+    ) throws(FileError) -> Bool {
+        try handle.hasMore(behind: offset) { () throws(FileError) in
+            do throws(FileError) {
+                return try fileSystem.attributes(inode(number), cancellation).size
+            } catch {
+                // The directory is gone, and so are its names.
+                guard error == .stale else { throw error }
+                return 0
+            }
+        }
+    }
+
+    private func noteReading(of number: fuse_ino_t, at offset: off_t) {
+        guard offset == 0, options.accessRules.directories != .never,
+            let known = directories.find(inode(number))
+        else { return }
+        fileSystem.noteAccess(known.attributes)
+    }
+
+    /// Names after an offset; none where the directory is gone.
+    private func names(
+        of number: fuse_ino_t, after offset: UInt64, limit: Int, withAttributes: Bool = false,
+        _ cancellation: Cancellation
+    ) throws(FileError) -> (entries: [DirectoryEntry], atEnd: Bool) {
+        do throws(FileError) {
+            return try fileSystem.readDirectory(
+                inode(number), after: offset <= 2 ? 0 : offset, limit: limit,
+                withAttributes: withAttributes, cancellation)
+        } catch {
+            guard error == .stale else { throw error }
+            return ([], true)
+        }
+    }
+
+    /// Adds "." and ".." where the offset is before them; the offset after them.
+    private func addDots(
+        _ number: fuse_ino_t, from offset: UInt64,
+        _ add: ([UInt8], fuse_ino_t, UInt64) -> Bool
+    ) -> UInt64 {
+        var offset = offset
+        let dot = UInt8(ascii: ".")
+        if offset == 0, add([dot], number, 1) { offset = 1 }
+        if offset == 1, add([dot, dot], number, 2) { offset = 2 }
+        return offset
+    }
+}
+
+extension fuse_entry_param {
+    /// A name without attributes: the kernel takes number and type for readdir only.
+    fileprivate init(named entry: DirectoryEntry) {
+        self.init()
+        attr.st_ino = UInt(entry.inode.rawValue)
+        attr.st_mode = entry.kind.typeBits
+    }
+    fileprivate init(dots number: fuse_ino_t) {
+        self.init()
+        attr.st_ino = UInt(DirectoryNodes.inode(of: number).rawValue)
+        attr.st_mode = S_IFDIR
+    }
+}

@@ -1,0 +1,389 @@
+// The FUSE operations on names and attributes, one function each. The other files of this folder
+// implement files, directories and locks; `FuseTable` registers all of them with libfuse.
+//
+// The kernel checks permissions (default_permissions), except for a squashed root. The mount
+// implements locks, lseek and fsyncdir itself. A change in a delegated directory is durable only
+// once its journal entry is committed.
+//
+// Invariants:
+//  1. The kernel's node numbers are inode ids or their aliases (`DirectoryNodes`); 1 is the mounted
+//     directory. Inode ids are never reused (S8), so an old handle cannot refer to another file.
+//  2. The kernel caches attributes and names for one tick (decision 0004), or for the TTL that
+//     `KernelCache` grants. It caches the pages of open files until they are invalidated.
+
+import Base
+import CFuse
+import Client
+import Glibc
+import Platform
+import Synchronization
+import Wire
+
+/// The operations of one mounted cell.
+final class FuseOperations: Sendable {
+    /// The size of the largest read or write request.
+    static let maxTransfer = 1 << 20
+
+    let fileSystem: FileSystem
+    /// The directory that is mounted.
+    let root: InodeID
+    let buffers = BufferPool(size: FuseOperations.maxTransfer)
+    let pages = KernelPages()
+    let directories = KnownDirectories()
+    let nodes = Mutex(DirectoryNodes())
+    let races = LostRaces()
+    let options: SystemOptions
+    /// Root of this host is nobody (SquashedRoot.swift).
+    let squashesRoot: Bool
+
+    init(fileSystem: FileSystem, root: InodeID, options: SystemOptions) {
+        self.fileSystem = fileSystem
+        self.root = root
+        self.options = options
+        squashesRoot = fileSystem.ownKey?.squashesRoot ?? false
+    }
+
+    func inode(_ number: fuse_ino_t) -> InodeID {
+        number == UInt64(FUSE_ROOT_ID) ? root : DirectoryNodes.inode(of: number)
+    }
+
+    /// The bytes of a name; longer ones than the cell has never leave this machine.
+    func name(_ name: UnsafePointer<CChar>) throws(FileError) -> [UInt8] {
+        let count = strlen(name)
+        guard count <= Limits.nameLength else { throw .nameTooLong }
+        return Array(UnsafeRawBufferPointer(start: name, count: count))
+    }
+
+    func lookup(_ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>) {
+        noteCall(request)
+        var isCurrent = true
+        let found = request.attempt { (cancellation) throws(FileError) -> Attributes? in
+            do throws(FileError) {
+                return try inDirectory(parent, cancellation) { (directory) throws(FileError) in
+                    let name = try self.name(name)
+                    try require(.search, on: parent, request, cancellation)
+                    let found = try fileSystem.lookupName(directory, name, cancellation)
+                    directories.note(found.attributes, directory, name)
+                    isCurrent = found.isCurrent
+                    return found.attributes
+                }
+            } catch {
+                guard error == .notFound else { throw error }
+                return nil
+            }
+        }
+        if let found { reply(request, found, named: name, in: parent, isCurrent: isCurrent) }
+    }
+
+    /// Answers with the inode of a name, or with its absence. Unless `isCurrent`, the kernel
+    /// fetches the attributes before it uses them; it does not lock the parent then.
+    private func reply(
+        _ request: FuseRequest, _ found: Attributes?, named name: UnsafePointer<CChar>,
+        in parent: fuse_ino_t, isCurrent: Bool = true
+    ) {
+        let number = found.flatMap {
+            retain($0, at: try? .init(parent, self.name(name)), for: request)
+        }
+        withCacheTTL(parent) { ttl in
+            guard found != nil || ttl != nil else { return request.fail(.notFound) }
+            var entry = fuse_entry_param(found, ttl: ttl)
+            entry.ino = number ?? 0
+            if !isCurrent { entry.attr_timeout = 0 }
+            request.reply(entry: entry)
+        }
+    }
+
+    func getattr(_ request: FuseRequest, _ number: fuse_ino_t) {
+        let found = request.attempt { (cancellation) throws(FileError) in
+            let found = try attributes(number, cancellation)
+            return (found, storedBytes(of: found, cancellation))
+        }
+        if let (found, stored) = found {
+            withCacheTTL(number) {
+                request.reply(found, stored: stored, ttl: $0)
+            }
+        }
+    }
+
+    func setattr(
+        _ request: FuseRequest, _ number: fuse_ino_t, _ wanted: UnsafePointer<stat>, _ set: Int32
+    ) {
+        func isSet(_ bit: Int32) -> Bool { set & bit != 0 }
+        func time(_ bit: Int32, _ now: Int32, _ value: timespec) -> AttributeChanges.Time? {
+            isSet(now) ? .now : isSet(bit) ? .at(Timestamp(value)) : nil
+        }
+        var changes = AttributeChanges()
+        if isSet(FUSE_SET_ATTR_MODE) { changes.mode = UInt16(wanted.pointee.st_mode & 0o7777) }
+        if isSet(FUSE_SET_ATTR_UID) { changes.user = wanted.pointee.st_uid }
+        if isSet(FUSE_SET_ATTR_GID) { changes.group = wanted.pointee.st_gid }
+        changes.accessed = time(
+            FUSE_SET_ATTR_ATIME, FUSE_SET_ATTR_ATIME_NOW, wanted.pointee.st_atim)
+        changes.modified = time(
+            FUSE_SET_ATTR_MTIME, FUSE_SET_ATTR_MTIME_NOW, wanted.pointee.st_mtim)
+        let size = isSet(FUSE_SET_ATTR_SIZE) ? UInt64(wanted.pointee.st_size) : nil
+        let changed = request.attempt { (cancellation) throws(FileError) in
+            try require(changes, of: number, request, cancellation)
+            let changed = try unlessRemoved(number, request) { () throws(FileError) in
+                try fileSystem.setAttributes(inode(number), changes, size: size, cancellation)
+            } removed: { last in
+                var changed = last
+                changed.mode = changes.mode ?? last.mode
+                changed.user = changes.user ?? last.user
+                changed.group = changes.group ?? last.group
+                if case .at(let time)? = changes.accessed { changed.accessed = time }
+                if case .at(let time)? = changes.modified { changed.modified = time }
+                return changed
+            }
+            guard size != nil, changes.mode == nil, changed.mode & 0o2000 != 0 else {
+                return changed
+            }
+            try dropPrivileges(request, changed.inode, changed, cancellation)
+            return try attributes(number, cancellation)
+        }
+        if let changed {
+            directories.note(changed)
+            let stored = fileSystem.storedBytes(of: changed)
+            withCacheTTL(number) {
+                request.reply(changed, stored: stored, ttl: $0)
+            }
+        }
+    }
+
+    func readlink(_ request: FuseRequest, _ number: fuse_ino_t) {
+        let target = request.attempt { (cancellation) throws(FileError) in
+            try fileSystem.readLink(inode(number), cancellation)
+        }
+        if let target { request.reply(target: target) }
+    }
+
+    func makeNode(
+        _ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>, mode: mode_t,
+        device: dev_t
+    ) {
+        let caller = request.caller
+        let made = request.attempt { (cancellation) throws(FileError) in
+            guard let kind = FileKind(typeBits: mode) else { throw .invalid }
+            return try inDirectory(parent, cancellation) { (directory) throws(FileError) in
+                try require(name: name, in: parent, request, cancellation)
+                let name = try self.name(name)
+                let made = try fileSystem.makeNode(
+                    directory, name, kind: kind, mode: UInt16(mode & 0o7777),
+                    umask: request.umask, user: caller.user, group: caller.group,
+                    device: UInt32(truncatingIfNeeded: device), cancellation)
+                directories.note(made, directory, name)
+                return made
+            }
+        }
+        if let made { reply(request, made, named: name, in: parent) }
+    }
+
+    func symlink(
+        _ request: FuseRequest, _ target: UnsafePointer<CChar>, _ parent: fuse_ino_t,
+        _ name: UnsafePointer<CChar>
+    ) {
+        let caller = request.caller
+        let made = request.attempt { (cancellation) throws(FileError) in
+            try inDirectory(parent, cancellation) { (directory) throws(FileError) in
+                try require(name: name, in: parent, request, cancellation)
+                return try fileSystem.makeSymlink(
+                    directory, try self.name(name),
+                    target: Array(UnsafeRawBufferPointer(start: target, count: strlen(target))),
+                    user: caller.user, group: caller.group, cancellation)
+            }
+        }
+        if let made { reply(request, made, named: name, in: parent) }
+    }
+
+    func link(
+        _ request: FuseRequest, _ number: fuse_ino_t, _ parent: fuse_ino_t,
+        _ name: UnsafePointer<CChar>
+    ) {
+        let linked = request.attempt { (cancellation) throws(FileError) in
+            try inDirectory(parent, cancellation) { (directory) throws(FileError) in
+                try require(name: name, in: parent, request, cancellation)
+                return try fileSystem.link(
+                    inode(number), directory, try self.name(name), cancellation)
+            }
+        }
+        if let linked { reply(request, linked, named: name, in: parent) }
+    }
+
+    func unlink(_ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>) {
+        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+            try inDirectory(parent, cancellation) { (directory) throws(FileError) in
+                try require(name: name, in: parent, request, cancellation)
+                try fileSystem.unlink(directory, try self.name(name), cancellation)
+            }
+        }
+        if done != nil { request.replyDone() }
+    }
+
+    func rmdir(_ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>) {
+        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+            try inDirectory(parent, cancellation) { (directory) throws(FileError) in
+                try require(name: name, in: parent, request, cancellation)
+                try fileSystem.removeDirectory(directory, try self.name(name), cancellation)
+            }
+        }
+        if done != nil { request.replyDone() }
+    }
+
+    /// Flags that we do not know are refused: what they ask for must not become a plain rename.
+    func rename(
+        _ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>,
+        _ newParent: fuse_ino_t, _ newName: UnsafePointer<CChar>, flags: UInt32
+    ) {
+        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+            noteCall(request)
+            // The bits are those of the kernel.
+            guard let bits = UInt8(exactly: flags) else { throw .invalid }
+            let flags = RenameFlags(rawValue: bits)
+            let (user, group) = request.caller
+            let whiteout = flags.contains(.whiteout) ? Whiteout(user: user, group: group) : nil
+            try inDirectory(parent, cancellation) { (directory) throws(FileError) in
+                try require(name: name, in: parent, request, cancellation)
+                try require(name: newName, in: newParent, request, cancellation)
+                try fileSystem.rename(
+                    directory, try self.name(name), inode(newParent), try self.name(newName),
+                    flags: flags, whiteout: whiteout, cancellation)
+            }
+            let old = DirectoryNodes.Place(parent, try self.name(name))
+            let new = DirectoryNodes.Place(newParent, try self.name(newName))
+            nodes.withLock {
+                $0.rename(old, to: new, isExchange: flags.contains(.exchange))
+            }
+        }
+        if done != nil { request.replyDone() }
+    }
+
+    func statfs(_ request: FuseRequest) {
+        let found = request.attempt { (cancellation) throws(FileError) in
+            try fileSystem.statistics(cancellation)
+        }
+        guard let found else { return }
+        let page = UInt(Limits.page)
+        let free = UInt(found.free) / page
+        var answer = statvfs()
+        answer.f_bsize = page
+        answer.f_frsize = page
+        answer.f_blocks = UInt(found.capacity) / page
+        answer.f_bfree = free
+        answer.f_bavail = free
+        // Inodes are bounded by memory only: as many as there are free pages.
+        answer.f_files = UInt(found.files) + free
+        answer.f_ffree = free
+        answer.f_favail = free
+        answer.f_namemax = UInt(Limits.nameLength)
+        fuse_reply_statfs(request.raw, &answer)
+    }
+}
+
+// Extended attributes.
+extension FuseOperations {
+    private func check(_ name: UnsafePointer<CChar>) throws(FileError) -> [UInt8] {
+        let count = strlen(name)
+        guard count <= Limits.attributeName else { throw .range }
+        return Array(UnsafeRawBufferPointer(start: name, count: count))
+    }
+
+    func getxattr(
+        _ request: FuseRequest, _ number: fuse_ino_t, _ name: UnsafePointer<CChar>, _ room: Int
+    ) {
+        let value = request.attempt { (cancellation) throws(FileError) in
+            if strcmp(name, "security.capability") == 0 {
+                guard let found = try fileSystem.capability(inode(number), cancellation) else {
+                    throw .noAttribute
+                }
+                return found
+            }
+            if isAccessList(name), hasNoAccessList(number) {
+                throw .noAttribute
+            }
+            do throws(FileError) {
+                return try fileSystem.extendedAttribute(
+                    inode(number), try check(name), cancellation)
+            } catch {
+                // A removed directory keeps its last attributes, without extended ones.
+                if error == .stale, directories.find(inode(number)) != nil { throw .noAttribute }
+                // `ls -l` asks for the label of each file, until it hears that there are none.
+                let isLabel = strcmp(name, "security.selinux") == 0
+                throw isLabel && error == .noAttribute ? .notSupported : error
+            }
+        }
+        if let value { request.reply(extended: value, room: room) }
+    }
+
+    private func isAccessList(_ name: UnsafePointer<CChar>) -> Bool {
+        strncmp(name, "system.posix_acl_", 17) == 0
+    }
+    /// The kernel asks in each directory on the way of a path, just after it has looked it up.
+    private func hasNoAccessList(_ number: fuse_ino_t) -> Bool {
+        directories.findNews(of: inode(number)).map { !$0.flags.contains(.accessList) } ?? false
+    }
+
+    func listxattr(_ request: FuseRequest, _ number: fuse_ino_t, _ room: Int) {
+        let isPrivileged = request.caller.user == 0 && !squashesRoot
+        let names = request.attempt { (cancellation) throws(FileError) in
+            let names = try unlessRemoved(number, request) { () throws(FileError) in
+                try fileSystem.extendedAttributes(inode(number), cancellation)
+            } removed: { _ in
+                []
+            }
+            return names.filter {
+                // As xattr(7) has it: others do not even see these.
+                isPrivileged || !$0.starts(with: "trusted.".utf8)
+            }
+        }
+        if let names { request.reply(extended: names.flatMap { $0 + [0] }, room: room) }
+    }
+
+    func setxattr(
+        _ request: FuseRequest, _ number: fuse_ino_t, _ name: UnsafePointer<CChar>,
+        _ value: UnsafeRawBufferPointer, _ flags: Int32
+    ) {
+        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+            guard flags & ~(MARTLET_XATTR_CREATE | MARTLET_XATTR_REPLACE) == 0 else {
+                throw .invalid
+            }
+            var wanted: ExtendedFlags = []
+            if flags & MARTLET_XATTR_CREATE != 0 { wanted.insert(.create) }
+            if flags & MARTLET_XATTR_REPLACE != 0 { wanted.insert(.replace) }
+            if isAccessList(name) { try requireOwner(of: number, request, cancellation) }
+            try require(.write, on: number, request, cancellation)
+            let isStored = try unlessRemoved(number, request) { () throws(FileError) in
+                try fileSystem.setExtendedAttribute(
+                    inode(number), try check(name), Array(value), flags: wanted, cancellation)
+                return true
+            } removed: { _ in
+                false
+            }
+            guard isStored, isAccessList(name) else { return }
+            let file = try attributes(number, cancellation)
+            // A default ACL does not change the mode.
+            guard strcmp(name, "system.posix_acl_access") == 0 else { return }
+            // Who is not in the group must not give its rights to others.
+            let isPrivileged = request.caller.user == 0 || request.isMember(of: file.group)
+            if file.mode & 0o2000 != 0, !isPrivileged {
+                var changes = AttributeChanges()
+                changes.mode = file.mode & ~0o2000
+                _ = try fileSystem.setAttributes(inode(number), changes, size: nil, cancellation)
+            }
+        }
+        if done != nil { request.replyDone() }
+    }
+
+    func removexattr(
+        _ request: FuseRequest, _ number: fuse_ino_t, _ name: UnsafePointer<CChar>
+    ) {
+        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+            if isAccessList(name) { try requireOwner(of: number, request, cancellation) }
+            try require(.write, on: number, request, cancellation)
+            try unlessRemoved(number, request) { () throws(FileError) in
+                try fileSystem.removeExtendedAttribute(inode(number), try check(name), cancellation)
+            } removed: { _ in
+            }
+            if isAccessList(name) { _ = try attributes(number, cancellation) }
+        }
+        if done != nil { request.replyDone() }
+    }
+}
