@@ -77,6 +77,7 @@ let package = Package(
 
         // Pure: value types without I/O, clock, randomness or locks.
         module("Base", "CISAL", "CCrypto"),
+        module("Platform", "Base"),
         module("Consensus", "Base"),
         module("Namespace", "Base"),
         module("Placement", "Base"),
@@ -87,21 +88,26 @@ let package = Package(
         module("Wire", "Base"),
 
         // Doors: the disk and the sockets.
-        module("Storage", "Base", "Store", log),
+        module("Storage", "Base", "Platform", "Store", log),
         module(
             "Transport", "Base", "Wire", "CCrypto", log, nio[0], nio[1], nio[2], nio[3]),
-        module("Node", "Base", "Store", "Storage", "Wire", "Transport", log, nio[0], nio[1]),
+        module(
+            "Node", "Base", "Platform", "Store", "Storage", "Wire", "Transport", log, nio[0], nio[1]
+        ),
 
         // Roles.
         module(
-            "Master", "Base", "Consensus", "Namespace", "Placement", "Store", "Storage", "Wire",
+            "Master", "Base", "Platform", "Consensus", "Namespace", "Placement", "Store", "Storage",
+            "Wire",
             "Transport", "Node", log),
         module(
             "ChunkServer", "Base", "Replication", "Store", "Storage", "Wire", "Transport", "Node",
             deque, log),
-        module("Client", "Base", "Namespace", "Caching", "Blocks", "Wire", "Transport", log),
-        module("Mount", "Base", "Wire", "Transport", "Client", "CFuse", log),
-        module("MartletKit", "Base", "Wire", "Transport", "Client", log),
+        module(
+            "Client", "Base", "Platform", "Namespace", "Caching", "Blocks", "Wire", "Transport", log
+        ),
+        module("Mount", "Base", "Platform", "Wire", "Transport", "Client", "CFuse", log),
+        module("MartletKit", "Base", "Platform", "Wire", "Transport", "Client", log),
         module(
             "MartletAdmin", "Base", "Placement", "Wire", "Transport", "Node", "Master", "Client",
             "MartletKit", log, settings: unoptimized),
@@ -119,7 +125,8 @@ let package = Package(
             "NodeTests", "Base", "Store", "Storage", "Wire", "Transport", "Node", log, nio[0],
             nio[1]),
         module(
-            "Simulation", "Base", "Store", "Consensus", "Namespace", "Replication", "Caching",
+            "Simulation", "Base", "Platform", "Store", "Consensus", "Namespace", "Replication",
+            "Caching",
             "Wire", "Transport", "Node", "Master", "ChunkServer", "Client", path: "Tests/Simulation"
         ),
         tests("SimulationTests", "Base", "Store", "Node", "Wire", "Simulation"),
@@ -133,7 +140,8 @@ let package = Package(
         program("reconnect", "MartletKit", path: "tools/reconnect"),
         program("lossyfs", "CFuse", path: "tools/lossyfs"),
         program(
-            "bench", "Base", "Namespace", "Store", "Storage", "Transport", "Client", "Wire", log,
+            "bench", "Base", "Platform", "Namespace", "Store", "Storage", "Transport", "Client",
+            "Wire", log,
             path: "tools/bench", scripts: ["compare-target", "network-target", "failover"]),
         tests("ReplicationTests", "Base", "Replication"),
         tests("NamespaceTests", "Base", "Namespace"),
@@ -148,7 +156,8 @@ let package = Package(
         tests("BlocksTests", "Base", "Blocks"),
         tests("CachingTests", "Base", "Namespace", "Caching"),
         tests(
-            "ClientTests", "Base", "Blocks", "Client", "Transport", "Wire", nio[0], nio[1],
+            "ClientTests", "Base", "Platform", "Blocks", "Client", "Transport", "Wire", nio[0],
+            nio[1],
             settings: unoptimized),
         tests(
             "MartletAdminTests", "Base", "Wire", "MartletKit", "MartletAdmin", settings: unoptimized

@@ -64,33 +64,38 @@ package struct Admin: Sendable {
     }
 
     package func status(_ what: String = "status") throws(MartletError) -> CellStatus {
-        try request(what) { () throws(FileError) in try fileSystem.status(cancellation) }
+        try request(what) { () throws(FileError) in try fileSystem.admin.status(cancellation) }
     }
 
     func operations(_ what: String = "operations") throws(MartletError) -> CellOperations {
-        try request(what) { () throws(FileError) in try fileSystem.operations(cancellation) }
+        try request(what) { () throws(FileError) in try fileSystem.admin.operations(cancellation) }
     }
 
     func clients(_ what: String) throws(MartletError) -> [ClientView] {
-        try request(what) { () throws(FileError) in try fileSystem.clients() }
+        try request(what) { () throws(FileError) in try fileSystem.admin.clients() }
     }
 
     /// Nil if the leader runs an older release.
     func facts() throws(MartletError) -> CellFacts? {
-        try ifSupported("facts") { () throws(FileError) in try fileSystem.facts(cancellation) }
+        try ifSupported("facts") { () throws(FileError) in try fileSystem.admin.facts(cancellation)
+        }
     }
 
     /// Nil if the leader runs an older release.
     func reply(
         to query: CellQuery, _ what: String = "diagnostics"
     ) throws(MartletError) -> CellReply? {
-        try ifSupported(what) { () throws(FileError) in try fileSystem.query(query, cancellation) }
+        try ifSupported(what) { () throws(FileError) in
+            try fileSystem.admin.query(query, cancellation)
+        }
     }
 
     package func overview() throws(MartletError) -> CellOverview {
         CellOverview(
             status: try status(),
-            sets: try request("map") { () throws(FileError) in try fileSystem.map(cancellation) },
+            sets: try request("map") { () throws(FileError) in
+                try fileSystem.admin.map(cancellation)
+            },
             operations: try operations(), facts: try facts() ?? CellFacts(),
             diagnostics: try diagnostics())
     }
@@ -128,7 +133,7 @@ package func carryOut(
 ) throws(MartletError) {
     let refusal: Refusal?
     do throws(FileError) {
-        refusal = try fileSystem.operate(operation)
+        refusal = try fileSystem.admin.operate(operation)
     } catch {
         throw error == .notSupported ? .olderMasters : MartletError(file: error, what)
     }
@@ -140,7 +145,8 @@ extension FileSystem {
     package func clientDetails() throws(MartletError) -> [ClientDetail] {
         var all: [ClientDetail] = []
         do throws(FileError) {
-            while case .clients(let page) = try query(.clients(after: all.last?.session ?? .none)),
+            while case .clients(let page) = try admin.query(
+                .clients(after: all.last?.session ?? .none)),
                 !page.isEmpty
             {
                 all += page

@@ -10,6 +10,7 @@ import Consensus
 package import Logging
 import Namespace
 package import Node
+import Platform
 import Storage
 package import Store
 

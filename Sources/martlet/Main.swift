@@ -10,10 +10,12 @@ import Glibc
 import MartletAdmin
 import MartletKit
 import Synchronization
+import Transport
 
 @main
 struct Main {
     static func main() {
+        Memory.keepFreed()
         StandardOutput.keepStandardDescriptors()
         Warnings.redirect { write(error: "martlet: warning: \($0)") }
         let name = Arguments.given.first.map { $0.pathBytes.lastPart.text } ?? "martlet"

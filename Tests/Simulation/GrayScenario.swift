@@ -12,6 +12,7 @@ import ChunkServer
 import Client
 import Master
 import Node
+import Platform
 import Wire
 
 /// The scenario; see the head of the file.
@@ -73,7 +74,7 @@ final class GrayScenario: Scenario, WorldObserver, @unchecked Sendable {
                 let tenth = Int(world.now.nanoseconds / 100_000_000)
                 while written.count <= tenth { written.append(0) }
                 written[tenth] += 1
-                if number == 9 { set = try files.places(of: file.inode, size: 1).first?.set }
+                if number == 9 { set = try files.admin.places(of: file.inode, size: 1).first?.set }
                 host.sleep(for: nil, until: host.now + Self.pace)
             }
         } catch { world.fail("errors", "\(error)") }

@@ -63,7 +63,9 @@ final class KeyKeeper: @unchecked Sendable {
         }
     }
     private func operate(_ operation: Operation) {
-        persist { () throws(FileError) in try keeper.files.operate(operation) == nil ? () : nil }
+        persist { () throws(FileError) in
+            try keeper.files.admin.operate(operation) == nil ? () : nil
+        }
     }
     private func directory(_ name: String, in parent: InodeID, _ program: SimProgram)
         throws(FileError) -> InodeID

@@ -4,6 +4,7 @@
 
 import Base
 import Client
+import Platform
 import Wire
 
 /// The threads of a program in one process.
@@ -127,7 +128,7 @@ final class NamesProgram: SimProgram, @unchecked Sendable {
         do throws(FileError) {
             found = .success(try files.lookup(place.directory, place.name))
         } catch { found = .failure(error) }
-        files.telling(place.directory) { belief in
+        files.kernelCache.withCacheTTL(place.directory) { belief in
             guard let belief else { return }
             believed[place] = (found, world.now + belief)
             if history.maker(of: place.directory) != process.number { reached.insert("taken-over") }

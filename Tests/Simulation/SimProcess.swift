@@ -4,6 +4,7 @@
 import Base
 import Client
 import Node
+import Platform
 import Transport
 import Wire
 
@@ -45,7 +46,7 @@ final class SimProcess: SimClient, @unchecked Sendable {
         asHost {
             files = FileSystem(
                 masters: targets, options: options,
-                door: SimDoor(process: self, isOfGuest: grant != nil))
+                connector: SimConnector(process: self, isRestricted: grant != nil))
         }
     }
 
@@ -174,9 +175,9 @@ private final class SimConnection: ServerConnection, @unchecked Sendable {
 }
 
 /// How a process gets its connections.
-private struct SimDoor: ServerDoor, @unchecked Sendable {
+private struct SimConnector: ServerConnector, @unchecked Sendable {
     unowned let process: SimProcess
-    let isOfGuest: Bool
+    let isRestricted: Bool
     var keyFingerprints: [UInt64] { [] }
 
     func open(

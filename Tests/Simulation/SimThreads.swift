@@ -10,6 +10,7 @@
 import Base
 import Client
 import Glibc
+import Platform
 
 /// The host of one client; see the head of the file.
 final class SimThreads: ThreadHost, @unchecked Sendable {

@@ -9,7 +9,8 @@ private let pureModules: Set<String> = [
 ]
 /// Who may speak to the system directly.
 private let systemModules: Set<String> = [
-    "Storage", "Transport", "Node", "Client", "Mount", "MartletKit", "MartletAdmin", "martlet",
+    "Platform", "Storage", "Transport", "Node", "Client", "Mount", "MartletKit", "MartletAdmin",
+    "martlet",
 ]
 
 private func isPure(_ file: TextFile) -> Bool {

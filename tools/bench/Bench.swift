@@ -9,10 +9,12 @@
 //                                          starts of the store of a disk with so much data (100)
 
 @preconcurrency import Glibc
+import Transport
 
 @main
 enum Program {
     static func main() throws {
+        Transport.Memory.keepFreed()
         setvbuf(stdout, nil, _IOLBF, 0)
         let words = Array(CommandLine.arguments.dropFirst())
         switch words.first {

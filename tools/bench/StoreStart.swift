@@ -8,6 +8,7 @@
 import Base
 import Glibc
 import Logging
+import Platform
 import Storage
 import Store
 

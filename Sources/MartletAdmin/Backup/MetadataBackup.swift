@@ -24,7 +24,7 @@ package struct MetadataBackup {
         for _ in 0..<4 {
             var mark: SnapshotMark?
             do throws(FileError) {
-                let newest = try admin.fileSystem.snapshot()
+                let newest = try admin.fileSystem.admin.snapshot()
                 if try Self.copy(newest, of: admin, to: output) { mark = newest }
             } catch {
                 guard error == .stale else { throw MartletError(file: error, "meta dump") }
@@ -43,7 +43,7 @@ package struct MetadataBackup {
     private static func copy(
         _ mark: SnapshotMark, of admin: Admin, to output: DumpOutput
     ) throws(FileError) -> Bool {
-        let bytes = try admin.fileSystem.part(.plan, of: mark)
+        let bytes = try admin.fileSystem.admin.part(.plan, of: mark)
         guard ShortHash(of: bytes) == mark.root,
             let plan = try? SnapshotPlan(decoding: bytes[...])
         else { return false }
@@ -51,7 +51,8 @@ package struct MetadataBackup {
         let header = DumpHeader(cell: admin.target.cell, plan: plan, written: NodeTime.current.wall)
         output.write(header.bytes + bytes)
         for (number, block) in plan.blocks.enumerated() {
-            let bytes = try admin.fileSystem.part(SnapshotPart(rawValue: UInt32(number)), of: mark)
+            let bytes = try admin.fileSystem.admin.part(
+                SnapshotPart(rawValue: UInt32(number)), of: mark)
             guard ShortHash(of: bytes) == block.hash else { return false }
             output.write(bytes)
         }

@@ -115,7 +115,7 @@ package struct MetadataRestore {
         throws(MartletError) -> String
     {
         let refusal = try attempt("meta adopt") { () throws(FileError) in
-            try admin.fileSystem.operate(.adopt(withoutMissing: withoutMissing))
+            try admin.fileSystem.admin.operate(.adopt(withoutMissing: withoutMissing))
         }
         if let refusal, refusal.cause == .nothingToAdopt { return "\(refusal)" }
         if let refusal { throw MartletError(.refusedAsUnsafe, "meta adopt: \(refusal)") }

@@ -86,7 +86,7 @@ struct DamagedFile {
         let end = (UInt64(place.chunk.index) + 1) * UInt64(Limits.chunk)
         let chunks = try admin.request("health") { () throws(FileError) -> [LayoutChunk]? in
             do throws(FileError) {
-                return try admin.fileSystem.places(
+                return try admin.fileSystem.admin.places(
                     of: place.chunk.inode, size: end, admin.cancellation)
             } catch {
                 if error == .notFound || error == .stale { return nil }

@@ -81,7 +81,7 @@ package struct VerifyReport: Report {
         try attempt(path) { () throws(FileError) in
             let open = try admin.fileSystem.open(file.inode, options: OpenOptions(read: true)).0
             defer { admin.fileSystem.release(open) }
-            try admin.fileSystem.verify(open) { block in
+            try admin.fileSystem.admin.verify(open) { block in
                 blocks += 1
                 copies += UInt64(block.copies.count)
                 if !block.areAlike { found += Self.problems(block, path, overview) }

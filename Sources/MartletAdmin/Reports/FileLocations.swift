@@ -38,7 +38,8 @@ package struct FileLocations {
         var chunks: [LayoutChunk] = []
         if found.kind == .file {
             chunks = try admin.request(path.text) { () throws(FileError) in
-                try admin.fileSystem.places(of: found.inode, size: found.size, admin.cancellation)
+                try admin.fileSystem.admin.places(
+                    of: found.inode, size: found.size, admin.cancellation)
             }
         }
         var places: [SetID: [UInt32]] = [:]

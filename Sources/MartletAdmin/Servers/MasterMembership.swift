@@ -32,7 +32,7 @@ package struct MasterMembership {
     }
 
     private func order(_ order: MasterOrder) throws(MartletError) -> Refusal? {
-        try attempt(what) { () throws(FileError) in try admin.fileSystem.order(order) }
+        try attempt(what) { () throws(FileError) in try admin.fileSystem.admin.order(order) }
     }
     private func fail(_ refusal: Refusal) -> MartletError {
         MartletError(

@@ -1,6 +1,7 @@
 // Worker threads: a bounded job queue, and a parallel map.
 
 import Glibc
+import Platform
 import Synchronization
 
 /// A queue between threads; adding waits while it is full, taking while it is empty.
@@ -60,30 +61,15 @@ package final class JobQueue<Job: Sendable>: @unchecked Sendable {
 
 /// Threads that run the same function.
 package struct ThreadGroup: ~Copyable {
-    private var threads: [pthread_t] = []
+    private let threads: [NamedThread]
 
     package init(count: Int, _ body: @escaping @Sendable () -> Void) {
-        final class Box {
-            let body: @Sendable () -> Void
-            init(_ body: @escaping @Sendable () -> Void) { self.body = body }
-        }
-        for _ in 0..<count {
-            var thread = pthread_t()
-            let box = Unmanaged.passRetained(Box(body))
-            let result = pthread_create(
-                &thread, nil,
-                { argument in
-                    Unmanaged<Box>.fromOpaque(argument!).takeRetainedValue().body()
-                    return nil
-                }, box.toOpaque())
-            precondition(result == 0, "cannot create a thread: errno \(result)")
-            threads.append(thread)
-        }
+        threads = (0..<count).map { _ in NamedThread("worker", body) }
     }
 
-    package consuming func join() { for thread in threads { pthread_join(thread, nil) } }
+    package consuming func join() { for thread in threads { thread.join() } }
     /// Lets the threads run on without a join.
-    package consuming func detach() { for thread in threads { pthread_detach(thread) } }
+    package consuming func detach() { for thread in threads { thread.detach() } }
 }
 
 /// The state that the threads of `inParallel` share.

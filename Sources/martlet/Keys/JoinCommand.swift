@@ -40,7 +40,9 @@ struct KeyToken: ParsableCommand {
         let target = try cell.target()
         let fileSystem = try cell.connect("key token")
         defer { fileSystem.close() }
-        let masters = try attempt("key token") { () throws(FileError) in try fileSystem.masters() }
+        let masters = try attempt("key token") { () throws(FileError) in
+            try fileSystem.admin.masters()
+        }
         let id = UInt64.random(in: 1 ... .max)
         let own = target.keys.current.granted(id)
         let token = ClientKey(
@@ -154,8 +156,8 @@ struct JoinCommand: ParsableCommand {
         }
         let (masters, sealed): (Membership, [UInt8])
         do throws(FileError) {
-            masters = try fileSystem.masters()
-            sealed = try fileSystem.keys().first?.sealed ?? []
+            masters = try fileSystem.admin.masters()
+            sealed = try fileSystem.admin.keys().first?.sealed ?? []
         } catch {
             throw error == .accessDenied ? spent : MartletError(file: error, "join")
         }

@@ -43,7 +43,9 @@ struct KeyAuthority: ParsableCommand {
             try cell.address().resolveHosts(within: cell.interval)
             let fileSystem = try CellOptions.connect(to: target, options)
             defer { fileSystem.close() }
-            let status = try attempt("status") { () throws(FileError) in try fileSystem.status() }
+            let status = try attempt("status") { () throws(FileError) in
+                try fileSystem.admin.status()
+            }
             // A server with `--listen NAME:PORT` advertises its IP address. NAME:PORT is its
             // default name, followed by /DISK if it has several disks.
             return status.masters.map(\.address.network) + status.servers.map(\.address.network)

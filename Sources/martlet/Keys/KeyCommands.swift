@@ -40,7 +40,7 @@ extension FileSystem {
     fileprivate func expiredKeys() throws(MartletError) -> [ClientKey] {
         guard ownKey == nil else { return [] }
         do throws(FileError) {
-            guard case .expiredKeys(let keys) = try query(.expiredKeys) else { throw .io }
+            guard case .expiredKeys(let keys) = try admin.query(.expiredKeys) else { throw .io }
             return keys.sorted { $0.name < $1.name }
         } catch {
             guard error == .notSupported else { throw MartletError(file: error, "keys") }
@@ -55,7 +55,7 @@ extension FileSystem {
     /// Keys and tokens, by name.
     func listedKeys() throws(MartletError) -> [ClientKey] {
         do throws(FileError) {
-            return try keys().sorted { $0.name < $1.name }
+            return try admin.keys().sorted { $0.name < $1.name }
         } catch {
             throw error == .notSupported ? .olderMasters : MartletError(file: error, "keys")
         }
@@ -64,7 +64,8 @@ extension FileSystem {
     func end(after time: String?) throws(MartletError) -> Timestamp {
         guard let time else { return .zero }
         let seconds = try keyLifetime(time)
-        return try attempt("key") { () throws(FileError) in try now() } + .seconds(Int64(seconds))
+        return try attempt("key") { () throws(FileError) in try admin.now() }
+            + .seconds(Int64(seconds))
     }
 }
 

@@ -21,7 +21,7 @@ struct ServerCalls {
     private let answers: [(name: String, result: Result<UInt16, TransportError>)]
 
     init(_ target: CellTarget, _ fileSystem: FileSystem) throws(MartletError) {
-        let status = try attempt("status") { () throws(FileError) in try fileSystem.status() }
+        let status = try attempt("status") { () throws(FileError) in try fileSystem.admin.status() }
         let servers =
             status.masters.map { (name: "master \($0.id)", address: $0.address) }
             + status.servers.map { (name: $0.name, address: $0.address) }

@@ -131,7 +131,7 @@ struct CellStarter {
             }
             if isConnected {
                 do throws(FileError) {
-                    let status = try fileSystem.status()
+                    let status = try fileSystem.admin.status()
                     description.goal = Int(status.goal)
                     // Until the disks of all masters are in their configuration, none may be
                     // missing (M18).
@@ -180,7 +180,7 @@ struct CellStarter {
         }.map(\.reason)
         if waits.isEmpty, status.sets.waiting > 0 {
             // Those of a loaded state wait for an operator.
-            let waiting = try fileSystem.map().count { !$0.isServing && $0.held == nil }
+            let waiting = try fileSystem.admin.map().count { !$0.isServing && $0.held == nil }
             if waiting > 0 { waits.append("\(waiting) of \(status.sets.total) sets are offline") }
         }
         return (waits, lost)

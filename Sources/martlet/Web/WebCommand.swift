@@ -20,7 +20,7 @@ struct WebCommand: ParsableCommand {
     mutating func run() throws {
         let fileSystem = try cell.connect("web")
         defer { fileSystem.close() }
-        let status = try attempt("web") { () throws(FileError) in try fileSystem.status() }
+        let status = try attempt("web") { () throws(FileError) in try fileSystem.admin.status() }
         let key = try cell.target().keys.current
         let addresses = status.masters.filter(\.isUp).map { master in
             let scheme = key.isSecure && master.address.isOnNetwork ? "https" : "http"
