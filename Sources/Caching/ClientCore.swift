@@ -19,7 +19,7 @@
 //     holds the directory (`enter`).
 
 package import Base
-import Namespace
+import FileTree
 
 /// What became of a call here.
 package enum Local<Value: Sendable>: Sendable {
@@ -54,7 +54,7 @@ package struct ClientCore: Sendable {
         var believed = Instant.zero
     }
     package private(set) var session = SessionID.none
-    var part = Namespace(partOf: .none)
+    var part = FileTree.partial
     var rights: [InodeID: Right] = [:]
     private var going: Set<InodeID> = []
     /// When others wanted something last.
@@ -119,7 +119,7 @@ package struct ClientCore: Sendable {
         let numbers = made
         self = ClientCore()
         self.session = session
-        part = Namespace(partOf: session)
+        part = FileTree.partial
         (made, told) = (numbers, numbers)
     }
 
@@ -340,7 +340,7 @@ package struct ClientCore: Sendable {
         guard journal.count < Limits.journalLength else { return .later }
         if case .lock(let wish, _) = change, let held = part.obstacle(to: wish, of: session) {
             // Linux gives up a whole file's lock before it asks for another kind of it.
-            if wish.flavour == .flock, part.hasLock(like: wish, session) {
+            if wish.flavour == .flock, part.locks.hasLock(like: wish, session) {
                 write(.unlock([wish]), at: time)
             }
             return .done(.held(held.session, held.lock))
@@ -363,7 +363,7 @@ package struct ClientCore: Sendable {
         }
         switch change {
         case .create(var creation):
-            guard let inode = part.reservations.next else { return nil }
+            guard let inode = part.delegations.reservations.next else { return nil }
             creation.inode = inode
             creation.isOpen = false
             creation.isHeld = creation.kind == .directory && rights.count < Limits.rights
@@ -375,7 +375,7 @@ package struct ClientCore: Sendable {
         case .rename(
             let parent, let name, let newParent, let newName, let flags, let own, var left):
             if left != nil {
-                guard let inode = part.reservations.next else { return nil }
+                guard let inode = part.delegations.reservations.next else { return nil }
                 left?.inode = inode
             }
             return .rename(
@@ -400,7 +400,6 @@ package struct ClientCore: Sendable {
         let entry = JournalEntry(time: lastTime, change: change)
         var touched = part.touched(by: change)
         let outcome = part.execute(entry, by: session)
-        part.tidy()
         guard outcome.isSuccess else { return outcome }
         for gone in touched where rights[gone] != nil && !part.knows(gone) {
             rights[gone] = nil
@@ -440,7 +439,7 @@ package struct ClientCore: Sendable {
         session != .none && (flying == 0 && !journal.isEmpty || needsInodes)
     }
     private var needsInodes: Bool {
-        !isOff && !isReserving && part.reservations.count < Self.fewInodes
+        !isOff && !isReserving && part.delegations.reservations.count < Self.fewInodes
     }
 
     /// What is to be told or asked now; each has to be `answered`.
@@ -448,7 +447,7 @@ package struct ClientCore: Sendable {
         guard session != .none else { return nil }
         if needsInodes {
             isReserving = true
-            return .reserve(UInt32(Limits.reservedInodes - part.reservations.count))
+            return .reserve(UInt32(Limits.reservedInodes - part.delegations.reservations.count))
         }
         guard flying == 0, !journal.isEmpty else { return nil }
         var bytes = 0
@@ -466,7 +465,7 @@ package struct ClientCore: Sendable {
         case (.reserve, .reserved(let reservation)):
             isReserving = false
             part.take(reservation, for: session)
-            isOff = part.reservations.count == 0
+            isOff = part.delegations.reservations.count == 0
             // Later sets come with the space grants, which know whom this client can reach.
             if !isPlacedByGrants { sets = reservation.sets.map(\.configuration.set) }
         case (.journal, .done):

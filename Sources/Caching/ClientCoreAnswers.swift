@@ -3,7 +3,7 @@
 // Invariant: an answer has all that was done here, told or not, whoever gave the rest of it.
 
 package import Base
-package import Namespace
+package import FileTree
 
 /// Directories of which the names are known here: those that this client has, or copies.
 package protocol KnownNames {
@@ -11,7 +11,7 @@ package protocol KnownNames {
     func serves(_ inode: InodeID) -> Bool
     /// Answers a question about an inode from here; nil: the masters have to be asked.
     mutating func ask<Value>(
-        about inode: InodeID, now: Instant, _ body: (Namespace) throws(FileError) -> Value
+        about inode: InodeID, now: Instant, _ body: (FileTree) throws(FileError) -> Value
     ) -> Result<Value, FileError>?
 }
 
@@ -64,7 +64,7 @@ extension ClientCore: KnownNames {
 
     /// Answers a question about an inode from here; nil: the masters have to be asked.
     package mutating func ask<Value>(
-        about inode: InodeID, now: Instant, _ body: (Namespace) throws(FileError) -> Value
+        about inode: InodeID, now: Instant, _ body: (FileTree) throws(FileError) -> Value
     ) -> Result<Value, FileError>? {
         guard use(inode, now) else { return nil }
         do throws(FileError) { return .success(try body(part)) } catch { return .failure(error) }
@@ -82,7 +82,7 @@ extension ClientCore: KnownNames {
 
     /// Whether that one waits for the owner of this one.
     package func closesCycle(_ wish: FileLock, waiting: [FileLock]) -> Bool {
-        part.closesCycle(wish, of: session, waiting: waiting.map { (session, $0) })
+        part.locks.closesCycle(wish, of: session, waiting: waiting.map { (session, $0) })
     }
 
     // MARK: Open files

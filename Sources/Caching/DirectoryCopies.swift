@@ -12,7 +12,7 @@
 // `Limits.shareTerm` before, and said then what others want to change.
 
 package import Base
-package import Namespace
+package import FileTree
 
 /// See the head of this file.
 package struct DirectoryCopies: KnownNames, Sendable {
@@ -20,7 +20,7 @@ package struct DirectoryCopies: KnownNames, Sendable {
     private static let idle = Interval.seconds(5)
 
     private let session: SessionID
-    private var part: Namespace
+    private var part: FileTree
     /// When each was used last.
     private var used: [InodeID: Instant] = [:]
     private var coming: [InodeID: UInt64] = [:]
@@ -33,7 +33,7 @@ package struct DirectoryCopies: KnownNames, Sendable {
     /// None, of a session.
     package init(of session: SessionID) {
         self.session = session
-        part = Namespace(partOf: session)
+        part = FileTree.partial
     }
     package var count: Int { used.count }
 
@@ -102,7 +102,7 @@ package struct DirectoryCopies: KnownNames, Sendable {
 
     /// Answers a question about an inode; nil: the masters have to be asked.
     package mutating func ask<Value>(
-        about inode: InodeID, now: Instant, _ body: (Namespace) throws(FileError) -> Value
+        about inode: InodeID, now: Instant, _ body: (FileTree) throws(FileError) -> Value
     ) -> Result<Value, FileError>? {
         guard now < until, serves(inode), let home = part.home(of: inode) else { return nil }
         used[home] = now

@@ -23,7 +23,7 @@
 
 package import Base
 package import Consensus
-import Namespace
+import MasterState
 package import Node
 import Store
 import Wire
@@ -151,7 +151,7 @@ package struct MasterCore: NodeCore, Sendable {
     private var ticketBase: UInt64 = 0
     /// Nil while the log is replayed.
     package internal(set) var paxos: PaxosNode?
-    var namespace: Namespace
+    var namespace: MasterState
     /// What only a leader has.
     var lead: Leadership?
     var random: SeededRandom
@@ -178,7 +178,7 @@ package struct MasterCore: NodeCore, Sendable {
                 cell: configuration.cell, owner: .master(configuration.id),
                 disk: configuration.disk, segmentSize: configuration.segmentSize,
                 hasCheckpoints: true))
-        namespace = Namespace(
+        namespace = MasterState(
             rootMode: configuration.rootMode, rootUser: configuration.rootUser,
             rootGroup: configuration.rootGroup)
         random = SeededRandom(seed: configuration.seed)
@@ -473,19 +473,19 @@ package struct MasterCore: NodeCore, Sendable {
 
     private mutating func startLeading(_ ballot: Ballot) {
         report("leads in ballot \(ballot)")
-        let sessions = namespace.sessionViews.map(\.id)
+        let sessions = namespace.sessions.views.map(\.id)
         lead = Leadership(
             now: time.now, time: max(namespace.time, time.wall), sessions: sessions,
             shared: SharedDirectories(
                 leader: ballot.mark, older: sessions, pause: configuration.aloneTime / 60,
                 now: time.now),
-            servers: namespace.serverRecords, sets: namespace.setRecords)
+            servers: namespace.cluster.serverRecords, sets: namespace.cluster.setRecords)
         lead?.secret = Digest(hmacOf: Array("\(ballot.mark)".utf8), key: configuration.secret).bytes
         for index in lead?.sets.states.indices ?? 0..<0 { _ = hold(at: index) }
-        lead?.transitions = TransitionWatch(after: namespace.events)
+        lead?.transitions = TransitionWatch(after: namespace.events.all)
         inferGoal()
         recordElection()
-        let held = namespace.heldCount
+        let held = namespace.restore.heldCount
         if held > 0 {
             report(
                 "this state was loaded from a dump: \(held) sets wait until all chunk servers "

@@ -2,7 +2,7 @@
 
 import Base
 import Consensus
-import Namespace
+import MasterState
 import Node
 import Wire
 
@@ -128,7 +128,7 @@ extension MasterCore {
         case .createSet, .changeEpoch, .fillSet: setChanged(command.purpose, outcome)
         case .tick:
             let known = lead?.trackedSessions ?? []
-            for session in known where !namespace.hasSession(session) { lead?.end(session) }
+            for session in known where !namespace.sessions.contains(session) { lead?.end(session) }
             oweFences()
         // After a conflict the next regular round tries again.
         case .seed, .event: return

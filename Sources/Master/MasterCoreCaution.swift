@@ -9,7 +9,7 @@
 //     forget members (Namespace).
 
 import Base
-import Namespace
+import MasterState
 import Node
 import Wire
 
@@ -23,9 +23,9 @@ struct Departures: Sendable {
     private(set) var widestMembership = 0
 
     /// Looks at a command before it is applied.
-    mutating func note(_ command: Command, _ state: Namespace) {
+    mutating func note(_ command: Command, _ state: MasterState) {
         guard case .changeEpoch(let next, _) = command.action,
-            let old = state.set(next.set)?.configuration, old.epoch < next.epoch
+            let old = state.cluster.set(next.set)?.configuration, old.epoch < next.epoch
         else { return }
         for disk in next.members { times[disk] = nil }
         guard next.members.count < old.members.count else { return }
@@ -43,7 +43,7 @@ extension MasterCore {
     func silence(of server: ServerID) -> (length: Interval, isLonger: Bool) {
         guard let lead else { return (.zero, true) }
         if let reported = lead.server(server)?.reported { return (time.now - reported, false) }
-        let left = namespace.diskRecords.filter { $0.server == server }
+        let left = namespace.cluster.diskRecords.filter { $0.server == server }
             .compactMap { departures.time(of: $0.id) }.min()
         // It was silent before it had to leave.
         let before = Limits.serverSilence + Limits.eviction
@@ -69,18 +69,20 @@ extension MasterCore {
             ? nil : neededSet(of: gone).map { .refused(Refusal(.mayBeNeeded, $0.rawValue)) }
     }
     private func holdsCopy(_ server: ServerID) -> Bool {
-        namespace.diskRecords.contains { $0.server == server && namespace.holdsCopy($0.id) }
+        namespace.cluster.diskRecords.contains {
+            $0.server == server && namespace.cluster.holdsCopy($0.id)
+        }
     }
 
     /// A set with data that would lack copies without these servers, and of which one of them may
     /// have a copy; nil: the cell can do without them.
     func neededSet(of gone: [ServerID]) -> SetID? {
-        let disks = namespace.diskRecords.filter { gone.contains($0.server) }
+        let disks = namespace.cluster.diskRecords.filter { gone.contains($0.server) }
         guard let lead, !disks.isEmpty else { return nil }
         let isHeard = gone.allSatisfy { lead.server($0)?.reported != nil }
         let needed = lead.sets.states.first { state in
             let current = state.record.configuration
-            guard namespace.set(state.id)?.chunks ?? 0 > 0 else { return false }
+            guard namespace.cluster.set(state.id)?.chunks ?? 0 > 0 else { return false }
             let there = current.members.count { member in
                 !disks.contains { $0.id == member } && isUsable(member)
                     && replica(state.id, member).map { !$0.hasRot } ?? false
@@ -97,8 +99,8 @@ extension MasterCore {
 
     /// Forgets a server in whose place another one answers, when nothing that it had is needed.
     mutating func watchLostServers() {
-        guard let lead, !lead.isOperating, namespace.heldCount == 0 else { return }
-        let records = namespace.serverRecords
+        guard let lead, !lead.isOperating, namespace.restore.heldCount == 0 else { return }
+        let records = namespace.cluster.serverRecords
         let lost = records.first { old in
             guard let state = lead.server(old.id), !state.isUp,
                 silence(of: old.id).length >= initialRepairDelay,
@@ -118,15 +120,17 @@ extension MasterCore {
 
     /// A chunk server as operators know it; with its id where another has the same name.
     func name(of server: ServerID) -> String {
-        let record = namespace.server(server) ?? lead?.server(server)?.record
+        let record = namespace.cluster.server(server) ?? lead?.server(server)?.record
         guard let name = record?.name, !name.isEmpty else { return "server \(server)" }
-        let isDouble = namespace.serverRecords.contains { $0.id != server && $0.name == name }
+        let isDouble = namespace.cluster.serverRecords.contains {
+            $0.id != server && $0.name == name
+        }
         return isDouble ? "\(name) (\(server))" : name
     }
     /// A disk by its server, and by its id where that has another one now.
     func name(of disk: DiskID) -> String {
-        guard let record = namespace.disk(disk) else { return "disk \(disk)" }
-        let isAlone = !namespace.diskRecords.contains {
+        guard let record = namespace.cluster.disk(disk) else { return "disk \(disk)" }
+        let isAlone = !namespace.cluster.diskRecords.contains {
             $0.server == record.server && $0.id != disk
         }
         return name(of: record.server) + (isAlone ? "" : " (disk \(disk))")

@@ -6,7 +6,7 @@
 
 import Base
 import Consensus
-import Namespace
+import MasterState
 import Node
 import Wire
 
@@ -69,7 +69,7 @@ extension MasterCore {
         let (server, now) = (notice.from, time.now)
         // A busy leader also makes servers try other masters, but it still gets their reports.
         guard let heard = lead.map({ $0.server(server)?.reported ?? $0.since }),
-            now - heard >= CutOffServers.gap, !namespace.hasRemoved(server)
+            now - heard >= CutOffServers.gap, !namespace.cluster.hasRemoved(server)
         else { return }
         if cutOff.noticed.updateValue(now, forKey: server) == nil {
             report(

@@ -12,7 +12,7 @@
 //     were damaged.
 
 import Base
-import Namespace
+import MasterState
 import Node
 import Wire
 
@@ -20,7 +20,7 @@ extension MasterCore {
     /// Disks that the log knows, and that their server does not report any more. Of a server that
     /// is down nobody knows.
     func lostDisks(of server: ServerID) -> [DiskID] {
-        namespace.diskRecords.filter { $0.server == server && isLost($0) }.map(\.id)
+        namespace.cluster.diskRecords.filter { $0.server == server && isLost($0) }.map(\.id)
     }
     private func isLost(_ disk: DiskRecord) -> Bool {
         guard let state = lead?.server(disk.server), let heard = state.heard else { return false }
@@ -36,10 +36,10 @@ extension MasterCore {
 
     mutating func watchLostDisks() {
         guard let lead, !lead.isOperating else { return }
-        let lost = namespace.diskRecords.first { disk in
+        let lost = namespace.cluster.diskRecords.first { disk in
             guard let since = lead.downSince[disk.id] else { return false }
             return time.now - since >= initialRepairDelay && isLost(disk)
-                && !namespace.holdsCopy(disk.id)
+                && !namespace.cluster.holdsCopy(disk.id)
         }
         guard let lost else { return }
         report(
@@ -53,14 +53,14 @@ extension MasterCore {
     mutating func watchWornDisks() {
         for server in lead?.servers ?? [] where server.isUp {
             let damaged = server.present.map(\.scrub.everDamaged).max() ?? 0
-            if namespace.drainingServers.contains(server.id) {
+            if namespace.cluster.draining.contains(server.id) {
                 lead?.update(server.id) { $0.spared = damaged }
                 continue
             }
             guard damaged >= server.spared + Limits.wornRecords, lead?.isOperating == false
             else { continue }
             let up = lead?.servers.count(where: \.isUp) ?? 0
-            guard namespace.drainingServers.count * 3 < up, namespace.mayDrain(server.id)
+            guard namespace.cluster.draining.count * 3 < up, namespace.cluster.mayDrain(server.id)
             else { continue }
             report(
                 "\(damaged) records of \(name(of: server.id)) were found damaged: it is drained",

@@ -2,7 +2,7 @@
 
 import Base
 import Consensus
-import Namespace
+import MasterState
 import Node
 import Wire
 

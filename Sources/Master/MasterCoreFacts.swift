@@ -12,7 +12,7 @@
 
 import Base
 import Consensus
-import Namespace
+import MasterState
 import Node
 import Placement
 import Wire
@@ -43,7 +43,7 @@ extension MasterCore {
 
     /// A set that lost a member gets another one after this.
     var repairDelay: Interval {
-        namespace.settings.repairDelay.map { .seconds(Int64($0)) } ?? initialRepairDelay
+        namespace.settings.values.repairDelay.map { .seconds(Int64($0)) } ?? initialRepairDelay
     }
 
     /// For how long a set waits for a member in maintenance: one that left its sets when this one
@@ -52,7 +52,7 @@ extension MasterCore {
         let members = state.record.configuration.members
         let waits = namespace.resting.filter { rest in
             guard lead?.server(rest.server)?.isUp == false else { return false }
-            return namespace.diskRecords.contains { disk in
+            return namespace.cluster.diskRecords.contains { disk in
                 guard disk.server == rest.server, !members.contains(disk.id),
                     let left = departures.time(of: disk.id)
                 else { return false }
@@ -65,7 +65,7 @@ extension MasterCore {
     /// How long a writable set waits for servers in maintenance that could complete it; nil if they
     /// could not. This includes sets that were created without those servers.
     func maintenanceWait(of set: SetConfiguration) -> Interval? {
-        let homes = Set(set.members.compactMap { namespace.disk($0)?.server.unit })
+        let homes = Set(set.members.compactMap { namespace.cluster.disk($0)?.server.unit })
         let away = namespace.resting.filter { rest in
             rest.until > logTime && lead?.server(rest.server)?.isUp == false
                 && !homes.contains(rest.server.unit)
@@ -79,20 +79,21 @@ extension MasterCore {
     private static let leaving = Interval.seconds(5)
 
     mutating func balance() {
-        let percent = namespace.settings.balance ?? Limits.balancePercent
+        let percent = namespace.settings.values.balance ?? Limits.balancePercent
         guard let lead, time.now >= lead.nextBalance else { return }
         self.lead?.nextBalance = time.now + configuration.balancePause
-        let last = namespace.lastRebalance
-        guard percent > 0, namespace.format >= 1, !lead.isOperating, namespace.mayBalance else {
+        let last = namespace.rebalancer.plan
+        guard percent > 0, namespace.format >= 1, !lead.isOperating, namespace.settings.mayBalance
+        else {
             return
         }
         if let last, last.state.isOpen {
-            guard last.id == namespace.ownPlan, isStuck(last) else { return }
+            guard last.id == namespace.settings.ownPlan, isStuck(last) else { return }
             report("plan \(last.id) of moves is given up: its places can't be used")
             self.lead?.isOperating = true
             return submit(.balance(nil), for: .operate)
         }
-        guard namespace.drainingServers.isEmpty, namespace.resting.isEmpty,
+        guard namespace.cluster.draining.isEmpty, namespace.resting.isEmpty,
             lead.sets.states.allSatisfy({ $0.task == nil && !$0.isWaiting && $0.held == nil })
         else { return }
         let sets = lead.sets.states.map { state in

@@ -16,7 +16,7 @@
 //  2. What is known of gray disks is soft: a new leader learns it anew.
 
 import Base
-import Namespace
+import MasterState
 import Node
 import Placement
 import Wire
@@ -62,11 +62,11 @@ extension MasterCore {
     }
 
     private mutating func callGray(_ disk: DiskID, in set: SetID) {
-        let others = namespace.diskRecords.filter {
+        let others = namespace.cluster.diskRecords.filter {
             $0.id != disk && isUp($0) && !isGray($0.id)
         }
-        let gray = namespace.diskRecords.count { isGray($0.id) }
-        guard gray * 3 < namespace.diskRecords.count(where: { isUp($0) }),
+        let gray = namespace.cluster.diskRecords.count { isGray($0.id) }
+        guard gray * 3 < namespace.cluster.diskRecords.count(where: { isUp($0) }),
             Set(others.map(\.server)).count >= PlacementPolicy.minimum(goal: goal)
         else { return }
         var pause = configuration.grayPause

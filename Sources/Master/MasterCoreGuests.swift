@@ -1,5 +1,5 @@
 // Guests: clients with keys of their own (S12). The loop says by which connection one comes. What
-// it changes is looked at when that is applied (Namespace/NamespaceKeys.swift), what it asks here:
+// it changes is looked at when that is applied (MasterState/Auth), what it asks here:
 //
 //   the request                                  the answer
 //   with a key that the log does not have        sessionDead, or without a session accessDenied
@@ -13,7 +13,8 @@
 
 import Base
 import Consensus
-import Namespace
+import FileTree
+import MasterState
 package import Node
 import Wire
 
@@ -28,7 +29,7 @@ extension MasterCore {
 
     /// The client keys with which connections are accepted.
     package var validKeys: ValidKeys {
-        ValidKeys(ids: namespace.clientKeys.map(\.id), isCurrent: lead != nil || hasCaughtUp)
+        ValidKeys(ids: namespace.keys.all.map(\.id), isCurrent: lead != nil || hasCaughtUp)
     }
     /// Whether this follower has applied everything that its leader reported as chosen.
     private var hasCaughtUp: Bool {
@@ -42,7 +43,7 @@ extension MasterCore {
 
     /// Ends a request of which nothing may be done, or noted, before its answer; false: it goes on.
     mutating func turnsAway(_ request: inout MetadataRequest, _ address: ReplyAddress) -> Bool {
-        guard let key = namespace.clientKey(address.grant) else {
+        guard let key = namespace.keys.key(address.grant) else {
             let query = QueuedQuery(
                 address: address, session: request.session, query: .keys,
                 barrier: .init(rawValue: 0), isOfStranger: true)
@@ -54,7 +55,7 @@ extension MasterCore {
             return true
         }
         // A session that is not there may be somebody else's when the answer is due.
-        if case .query = request.body, !namespace.hasSession(request.session) {
+        if case .query = request.body, !namespace.sessions.contains(request.session) {
             request.session = .none
         }
         if case .change(let change) = request.body {
@@ -67,7 +68,7 @@ extension MasterCore {
     }
     private func refusal(of request: MetadataRequest, with key: ClientKey) -> FileError? {
         let session = request.session
-        if namespace.hasSession(session), namespace.grant(of: session) != key.id {
+        if namespace.sessions.contains(session), namespace.keys.grant(of: session) != key.id {
             return .accessDenied
         }
         guard case .query(let query) = request.body else { return nil }
@@ -83,18 +84,18 @@ extension MasterCore {
     private mutating func confined(_ change: Change, to key: ClientKey, _ session: SessionID)
         -> Change
     {
-        let state = namespace
+        let tree = namespace.tree
         func isOutside(_ inode: InodeID) -> Bool {
-            state.knows(inode) && !state.reaches(inode, with: key, by: session)
+            tree.knows(inode) && !tree.reaches(inode, with: key, by: session)
         }
-        var touched = state.touched(by: change)
+        var touched = tree.touched(by: change)
         switch change {
         case .extend(let files, let numbers):
             return .extend(
-                state.hiding(files, without: [], with: key, by: session), numbers: numbers)
+                tree.hiding(files, without: [], with: key, by: session), numbers: numbers)
         case .unlock(let ranges):
             return .unlock(
-                ranges.filter { !isOutside($0.inode) || state.hasLock(like: $0, session) })
+                ranges.filter { !isOutside($0.inode) || tree.locks.hasLock(like: $0, session) })
         case .lock(let wish, _): touched = [wish.inode]
         default: break
         }
@@ -110,7 +111,7 @@ extension MasterCore {
     /// The answer to a question that a key does not open as it is; nil: as for others.
     mutating func answer(guest query: inout QueuedQuery) -> MetadataReply? {
         let session = query.session
-        guard let key = namespace.clientKey(query.address.grant) else {
+        guard let key = namespace.keys.key(query.address.grant) else {
             return session == .none ? denial(.accessDenied) : .outcome(.sessionDead)
         }
         if query.isOfStranger { return .outcome(.retry) }
@@ -118,13 +119,13 @@ extension MasterCore {
         // A token tells what it has to the one session that it opens.
         case .keys: return .keys(key.isToken && session == .none ? [] : [key])
         case .permits(let chunks):
-            guard namespace.hasSession(session) else { return .outcome(.sessionDead) }
+            guard namespace.sessions.contains(session) else { return .outcome(.sessionDead) }
             return .permits(permits(for: chunks, key, session))
         // What the guest takes for the root.
         case .attributes(.root), .lookup(key.root, [0x2E, 0x2E]):
             query.query = .attributes(key.root)
         case .look(let files):
-            query.query = .look(namespace.hiding(files, without: [], with: key, by: session))
+            query.query = .look(namespace.tree.hiding(files, without: [], with: key, by: session))
             return nil
         default: break
         }
@@ -133,7 +134,7 @@ extension MasterCore {
     }
     /// Whether anybody would have got that error: programs ask for files that were just removed.
     private func isGone(_ inodes: [InodeID], _ error: FileError) -> Bool {
-        error == .stale && !inodes.allSatisfy(namespace.knows)
+        error == .stale && !inodes.allSatisfy(namespace.tree.knows)
     }
 
     private func refusal(
@@ -152,7 +153,7 @@ extension MasterCore {
             wanted = []
         }
         for inode in query.subjects {
-            guard let rights = namespace.rights(on: inode, with: key, by: session) else {
+            guard let rights = namespace.tree.rights(on: inode, with: key, by: session) else {
                 return .stale
             }
             guard rights.contains(wanted) else { return .accessDenied }
@@ -169,9 +170,9 @@ extension MasterCore {
         }
         switch query {
         case .extendedAttribute(let inode, let name):
-            return isRoots(name, of: try? namespace.attributes(of: inode))
+            return isRoots(name, of: try? namespace.tree.attributes(of: inode))
         case .content(let directory, let cookie):
-            guard let page = try? namespace.content(of: directory, after: cookie) else {
+            guard let page = try? namespace.tree.content(of: directory, after: cookie) else {
                 return false
             }
             return page.extended.contains { isRoots($0.name, of: nil) }
@@ -190,7 +191,9 @@ extension MasterCore {
         }
         guard case .extend(_, let numbers) = change else { return true }
         return numbers.allSatisfy { said in
-            guard let set = namespace.set(said.set), said.number > set.number else { return true }
+            guard let set = namespace.cluster.set(said.set), said.number > set.number else {
+                return true
+            }
             let reported = set.configuration.members.compactMap { replica(said.set, $0)?.prepared }
             return said.number.rawValue <= (reported.max() ?? set.number).rawValue + Self.unreported
         }
@@ -206,13 +209,13 @@ extension MasterCore {
         }
         if case .failed(let error) = outcome,
             [.accessDenied, .notPermitted, .readOnly, .stale].contains(error),
-            !isGone(namespace.touched(by: change), error)
+            !isGone(namespace.tree.touched(by: change), error)
         {
             unpermitted += 1
         }
         // What a client made by itself it is about to write.
         let begun = change.begunFiles.compactMap {
-            try? namespace.layout($0, first: 0, count: 1).chunks.first?.chunk
+            try? namespace.tree.layout($0, first: 0, count: 1).chunks.first?.chunk
         }
         reply(withPermits(.outcome(outcome), also: begun, session, to), to: to)
     }
@@ -222,7 +225,7 @@ extension MasterCore {
         _ reply: MetadataReply, also others: [ChunkID] = [], _ session: SessionID,
         _ address: ReplyAddress
     ) -> MetadataReply {
-        guard address.grant != 0, let key = namespace.key(of: session), key.id == address.grant
+        guard address.grant != 0, let key = namespace.keys.key(of: session), key.id == address.grant
         else { return reply }
         let named: [LayoutChunk] =
             switch reply {
@@ -240,9 +243,10 @@ extension MasterCore {
     {
         let secret = permitSecret(keys: [])
         return chunks.prefix(Permit.most).compactMap { chunk in
-            guard let layout = try? namespace.layout(chunk.inode, first: chunk.index, count: 1),
+            guard
+                let layout = try? namespace.tree.layout(chunk.inode, first: chunk.index, count: 1),
                 let place = layout.chunks.first, place.chunk == chunk,
-                let rights = namespace.rights(on: chunk.inode, with: key, by: session)
+                let rights = namespace.tree.rights(on: chunk.inode, with: key, by: session)
             else { return nil }
             return Permit(
                 rights, on: chunk, truncation: layout.truncation,
@@ -259,7 +263,7 @@ extension MasterCore {
     /// With their orders chunk servers hear how permits are checked, and which keys there are.
     mutating func tellSecret(to server: ServerID) {
         guard versions[.server(server), default: 0] >= Hello.withKeys else { return }
-        send(.server(server), permitSecret(keys: namespace.clientKeys.map(\.id)).frame())
+        send(.server(server), permitSecret(keys: namespace.keys.all.map(\.id)).frame())
     }
 }
 

@@ -7,7 +7,7 @@
 
 import Base
 import Consensus
-import Namespace
+import MasterState
 import Node
 import Placement
 import Wire

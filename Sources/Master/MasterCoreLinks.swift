@@ -10,7 +10,7 @@
 // Invariant: a client's report never reduces the number of replicas.
 
 package import Base
-import Namespace
+import MasterState
 import Node
 import Placement
 package import Wire
@@ -63,7 +63,7 @@ extension MasterCore {
             return
         }
         let servers = (lead?.servers ?? []).filter {
-            $0.isUp && !$0.isRefused && namespace.server($0.id) != nil
+            $0.isUp && !$0.isRefused && namespace.cluster.server($0.id) != nil
                 && versions[.server($0.id), default: 0] >= Hello.withDiagnostics
         }
         for server in servers where awaitsProbe(server.id) {
@@ -71,7 +71,7 @@ extension MasterCore {
             lead?.sets.links.suspect(peer.id, server.id)
         }
         for path in lead?.sets.links.advance(servers: servers.map(\.id), now: now) ?? [] {
-            guard let address = namespace.server(path.to)?.address else { continue }
+            guard let address = namespace.cluster.server(path.to)?.address else { continue }
             let probe = LinkProbe(
                 leader: configuration.id, from: path.from, to: path.to, address: address)
             send(.server(path.from), probe.frame())
@@ -101,7 +101,8 @@ extension MasterCore {
 
     /// Has the link between the servers of two disks probed.
     mutating func suspectLink(_ one: DiskID, _ other: DiskID) {
-        guard let one = namespace.disk(one), let other = namespace.disk(other) else { return }
+        guard let one = namespace.cluster.disk(one), let other = namespace.cluster.disk(other)
+        else { return }
         lead?.sets.links.suspect(one.server, other.server)
     }
 
@@ -142,7 +143,8 @@ extension MasterCore {
     }
 
     func isAvoided(_ disk: DiskID, _ state: SetState) -> Bool {
-        namespace.disk(disk).map { state.avoided.contains($0.server, now: time.now) } ?? false
+        namespace.cluster.disk(disk).map { state.avoided.contains($0.server, now: time.now) }
+            ?? false
     }
 
     /// The next configuration of a set whose primary has a broken link to a member; nil if the set
@@ -174,11 +176,11 @@ extension MasterCore {
     /// take over. Callers may repeat the call with every report.
     package mutating func movePrimary(of set: SetID, awayFrom servers: Set<ServerID>) {
         guard let current = lead?.sets[set]?.record.configuration,
-            let home = namespace.disk(current.primary)?.server, servers.contains(home)
+            let home = namespace.cluster.disk(current.primary)?.server, servers.contains(home)
         else { return }
         let now = time.now
         guard current.members.count > 1 else { return relocate(current, awayFrom: servers) }
-        let homes = current.members.compactMap { namespace.disk($0)?.server }
+        let homes = current.members.compactMap { namespace.cluster.disk($0)?.server }
         lead?.sets.update(set) { $0.avoided.insert(homes.filter(servers.contains), now: now) }
         guard let state = lead?.sets[set], !state.isWaiting, !state.isFrozen, !state.isChanging,
             let hub = hubs(of: state, reaching: current.members + [state.fill].compactMap { $0 })
@@ -193,11 +195,11 @@ extension MasterCore {
 
     /// A set of goal 1 has no backup that could take over, so MasterCoreRepair moves its replica.
     private mutating func relocate(_ set: SetConfiguration, awayFrom servers: Set<ServerID>) {
-        guard namespace.enforcedGoal == 1, let view = lead?.view,
+        guard namespace.settings.enforcedGoal == 1, let view = lead?.view,
             view.disks.contains(where: { disk in
                 !servers.contains(disk.server) && view.obstacle(disk.id) == nil
                     && view.connects(set.primary, to: [disk.id])
-            }), let home = namespace.disk(set.primary)?.server
+            }), let home = namespace.cluster.disk(set.primary)?.server
         else { return }
         let now = time.now
         var isNew = false

@@ -2,7 +2,8 @@
 
 import Base
 import Consensus
-import Namespace
+import FileTree
+import MasterState
 import Node
 import Wire
 
@@ -33,14 +34,14 @@ extension MasterCore {
             ("healthy", status.sets.healthy), ("waiting", status.sets.waiting),
             ("under_replicated", status.sets.underReplicated),
         ].map { Measure(.sets, $0.1, MeasureLabel("state", $0.0)) }
-        let kept = namespace.keptCounts
+        let kept = namespace.tree.locks.counts
         return own + masters + servers + sets + [
             Measure(.files, status.files), Measure(.directories, status.directories),
             Measure(.fileBytes, status.fileBytes), Measure(.sessions, status.sessions),
             Measure(.rights, UInt64(kept.directories)), Measure(.locks, UInt64(kept.locks)),
             Measure(.repairBytes, operations.repairBytes),
             Measure(.copyRate, operations.copyRate),
-            Measure(.drops, UInt64(namespace.pendingCounts.drops)),
+            Measure(.drops, UInt64(namespace.tree.chunks.pendingCounts.drops)),
         ] + clientUse.measures
     }
 }

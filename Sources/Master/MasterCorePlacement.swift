@@ -7,7 +7,7 @@
 
 import Base
 import Consensus
-import Namespace
+import MasterState
 import Node
 import Placement
 import Wire
@@ -84,9 +84,9 @@ extension MasterCore {
     mutating func refreshView() {
         guard let lead else { return }
         self.lead?.shares = FileSystemShares(lead.servers)
-        let draining = namespace.drainingServers
+        let draining = namespace.cluster.draining
         let presumed = time.now - lead.since < Limits.serverSilence
-        let servers = namespace.serverRecords.map { record in
+        let servers = namespace.cluster.serverRecords.map { record in
             let machine = record.address.machine
             let state = lead.server(record.id)
             return ClusterView.Server(
@@ -95,7 +95,7 @@ extension MasterCore {
                 isUp: state?.isUp ?? false || presumed && state?.heard == nil,
                 isDraining: draining.contains(record.id))
         }
-        let disks = namespace.diskRecords.map { record in
+        let disks = namespace.cluster.diskRecords.map { record in
             let report = diskReport(record.id)
             return ClusterView.Disk(
                 id: record.id, server: record.server,
@@ -129,7 +129,7 @@ extension MasterCore {
 
     /// The last report of a disk, with its share of the file system.
     private func diskReport(_ id: DiskID) -> DiskReport? {
-        guard let disk = namespace.disk(id), let state = lead?.server(disk.server),
+        guard let disk = namespace.cluster.disk(id), let state = lead?.server(disk.server),
             let report = state.disks.first(where: { $0.disk == id })
         else { return nil }
         return counted(report, state)

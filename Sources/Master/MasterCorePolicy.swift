@@ -4,7 +4,7 @@
 // existing data had. An upgrade or a restore therefore never removes a replica.
 
 import Base
-import Namespace
+import MasterState
 import Node
 import Wire
 
@@ -56,7 +56,7 @@ extension MasterCore {
         }
         if !namespace.policy.isSeeded {
             widest = max(widest, departures.widestMembership)
-            for set in namespace.setRecords.map(\.configuration) {
+            for set in namespace.cluster.setRecords.map(\.configuration) {
                 widest = max(widest, Int(set.minMembers), set.members.count)
             }
         }
@@ -66,10 +66,10 @@ extension MasterCore {
     /// Whether the membership in a report is evidence of the goal.
     private func reflectsGoal(_ report: SetReport) -> Bool {
         // An empty stray replica may date from before an operator lowered the goal.
-        guard let set = namespace.set(report.set),
+        guard let set = namespace.cluster.set(report.set),
             report.epoch >= set.configuration.epoch || report.prepared > .none
         else { return false }
-        if report.members.count > 2 || namespace.isHeld(report.set) { return true }
+        if report.members.count > 2 || namespace.restore.isHeld(report.set) { return true }
         // A move at goal 1 has two members for one epoch, and does not set `memberLeft`.
         return set.memberLeft > .zero && !set.configuration.members.contains(report.disk)
     }

@@ -23,7 +23,7 @@
 
 import Base
 import Consensus
-import Namespace
+import MasterState
 import Node
 import Placement
 import Wire
@@ -69,7 +69,7 @@ extension MasterCore {
     }
 
     private mutating func skipStalledMove() {
-        guard let plan = namespace.lastRebalance, plan.state == .running, namespace.format >= 3,
+        guard let plan = namespace.rebalancer.plan, plan.state == .running, namespace.format >= 3,
             lead?.isOperating == false
         else { return }
         let stalled = plan.moves.first { move in
@@ -88,7 +88,7 @@ extension MasterCore {
 
     /// Moves of the open plan that are still to come, by set.
     var openMoves: [SetID: ReplicaMove] {
-        guard let plan = namespace.lastRebalance, plan.state == .running else { return [:] }
+        guard let plan = namespace.rebalancer.plan, plan.state == .running else { return [:] }
         var moves: [SetID: ReplicaMove] = [:]
         for move in plan.moves where move.state == .waiting { moves[move.set] = move }
         return moves
@@ -98,7 +98,7 @@ extension MasterCore {
         let members = state.record.configuration.members
         if members.count < goal { return SetTask(kind: .repair) }
         if hasSurplus(state.record.configuration) { return nil }
-        if let from = members.first(where: namespace.isDraining) {
+        if let from = members.first(where: namespace.cluster.isDraining) {
             return SetTask(kind: .drain, from: from)
         }
         if members.count == 1, state.avoided.relocates(members[0], now: time.now) {
@@ -145,7 +145,7 @@ extension MasterCore {
         }
     }
     private func isResting(_ disk: DiskID) -> Bool {
-        namespace.resting.contains { $0.server == namespace.disk(disk)?.server }
+        namespace.resting.contains { $0.server == namespace.cluster.disk(disk)?.server }
     }
 
     /// The learner that the primary of the present epoch reports.
@@ -191,7 +191,7 @@ extension MasterCore {
                 set.waits = nil
             }
             report("set \(state.id): \(name(of: choice)) is to become a member")
-            if let server = namespace.disk(current.primary)?.server { lead?.owe(server) }
+            if let server = namespace.cluster.disk(current.primary)?.server { lead?.owe(server) }
         }
     }
 
@@ -229,7 +229,8 @@ extension MasterCore {
         }
         let name = name(of: target)
         report("set \(state.id): abandoned the copy to \(name): \(reason)")
-        guard state.watch.lastFailure?.target != target, let disk = namespace.disk(target) else {
+        guard state.watch.lastFailure?.target != target, let disk = namespace.cluster.disk(target)
+        else {
             return
         }
         record(.copyAbandoned, subject: disk.server.rawValue, name: name)
@@ -262,7 +263,7 @@ extension MasterCore {
         }
         var stay = current.members.filter { $0 != state.task?.from }
         // The next primary must be a current member (C2), so a sole member leaves one epoch later.
-        if stay.isEmpty, namespace.enforcedGoal != nil { stay = current.members }
+        if stay.isEmpty, namespace.settings.enforcedGoal != nil { stay = current.members }
         propose((stay + [learner.disk]).sorted(), for: state.record)
     }
 
@@ -272,7 +273,7 @@ extension MasterCore {
     }
 
     func isUsable(_ disk: DiskID) -> Bool {
-        namespace.disk(disk).map { isUp($0) } ?? false
+        namespace.cluster.disk(disk).map { isUp($0) } ?? false
     }
 
     /// No disk is filled now; without a reason the next round tries again.
@@ -332,7 +333,7 @@ extension MasterCore {
     private func returnedDisks(of state: SetState, _ view: ClusterView) -> [DiskID] {
         let current = state.record.configuration
         let isEmpty = replica(state.id, current.primary)?.prepared == RecordNumber.none
-        return namespace.diskRecords.filter { disk in
+        return namespace.cluster.diskRecords.filter { disk in
             guard !current.members.contains(disk.id), let copy = replica(state.id, disk.id),
                 isUp(disk), !isUnseen(copy)
             else { return false }
@@ -364,7 +365,8 @@ extension MasterCore {
         let current = state.record.configuration
         let stay = current.members.filter { $0 != task.from }
         let bytes = replica(state.id, current.primary)?.stored ?? 0
-        let isRelocation = task.kind == .drain && task.from.map(namespace.isDraining) == false
+        let isRelocation =
+            task.kind == .drain && task.from.map(namespace.cluster.isDraining) == false
         let allowed = Set(
             view.disks.map(\.id).filter { disk in
                 guard !current.members.contains(disk), canJoin(disk, state, view),
@@ -391,7 +393,7 @@ extension MasterCore {
         guard isFree(disk) else {
             return .failure(NoChoice(reason: .busy(disk)))
         }
-        guard let plan = namespace.lastRebalance, mayBegin(plan) else {
+        guard let plan = namespace.rebalancer.plan, mayBegin(plan) else {
             return .failure(NoChoice(reason: .planRate))
         }
         return .success(disk)
@@ -441,9 +443,10 @@ extension MasterCore {
         for state in lead?.sets.states ?? [] where orders.count < Limits.reportedSets {
             let current = state.record.configuration
             guard let fill = state.fill, !state.isFrozen, !state.isChanging,
-                namespace.disk(current.primary)?.server == server,
+                namespace.cluster.disk(current.primary)?.server == server,
                 replica(state.id, current.primary)?.learner?.disk != fill,
-                let disk = namespace.disk(fill), let home = namespace.server(disk.server)
+                let disk = namespace.cluster.disk(fill),
+                let home = namespace.cluster.server(disk.server)
             else { continue }
             let location = DiskLocation(
                 disk: fill, server: disk.server, address: home.address, isUp: isUp(disk))
@@ -487,8 +490,8 @@ extension MasterCore {
     /// plan took it from, it moved: the one in its place has all of it.
     private func keepsTrash(_ state: SetState, on disk: DiskID) -> Bool {
         let hasMoved =
-            namespace.isDraining(disk)
-            || namespace.lastRebalance?.moves.contains {
+            namespace.cluster.isDraining(disk)
+            || namespace.rebalancer.plan?.moves.contains {
                 $0.set == state.id && $0.from == disk && $0.state == .done
             } ?? false
         return !hasMoved && keepsTrash(state)

@@ -8,7 +8,8 @@
 
 import Base
 import Consensus
-import Namespace
+import FileTree
+import MasterState
 import Node
 import Placement
 import Wire
@@ -89,8 +90,10 @@ extension MasterCore {
             return reply(.done, to: address)
         case .report(let report): return receive(report, session, address)
         case .writing(let inodes):
-            guard namespace.hasSession(session) else { return reply(.sessionDead, to: address) }
-            for inode in inodes where namespace.knows(inode) { addWriter(session, to: inode) }
+            guard namespace.sessions.contains(session) else {
+                return reply(.sessionDead, to: address)
+            }
+            for inode in inodes where namespace.tree.knows(inode) { addWriter(session, to: inode) }
             return reply(.done, to: address)
         case .flushed(let inodes):
             lead?.writers.confirm(inodes, by: session)
@@ -107,13 +110,13 @@ extension MasterCore {
             lead?.shared.remove(directories, through: number, of: session)
             return reply(.done, to: address)
         case .open(let inode), .openForWriting(let inode):
-            guard namespace.hasSession(session) else {
+            guard namespace.sessions.contains(session) else {
                 return reply(.sessionDead, to: address)
             }
             lead?.files.open(inode, by: session)
             barrier = lead?.removalTag ?? barrier
         case .wanted(_, let leader):
-            guard namespace.hasSession(session) else {
+            guard namespace.sessions.contains(session) else {
                 return reply(.sessionDead, to: address)
             }
             lead?.shared.heard(session, follows: leader, now: time.now)
@@ -142,7 +145,7 @@ extension MasterCore {
         _ report: ClientReport, _ session: SessionID, _ address: ReplyAddress
     ) {
         // Only the log may declare a session dead; this master may have lost its leadership.
-        guard namespace.hasSession(session), let disks = lead?.view.disks else {
+        guard namespace.sessions.contains(session), let disks = lead?.view.disks else {
             return reply(.grant(SpaceGrant()), to: address)
         }
         var report = report
@@ -227,14 +230,14 @@ extension MasterCore {
     ) -> MetadataReply {
         do throws(FileError) {
             if case .obstacle(let wish) = query {
-                let found = namespace.obstacle(to: wish, of: session)
+                let found = namespace.tree.obstacle(to: wish, of: session)
                 return .outcome(found.map { .held($0.session, $0.lock) } ?? .done)
             }
             // What it changed there by itself may be still to come.
-            if case .share(let inode, _, _) = query, namespace.isHeld(inode, by: session) {
+            if case .share(let inode, _, _) = query, namespace.tree.isHeld(inode, by: session) {
                 return .outcome(.held(session, .names(of: inode)))
             }
-            if let inode = query.openedFile, namespace.isForeignOrphan(inode, for: session) {
+            if let inode = query.openedFile, namespace.tree.isForeignOrphan(inode, for: session) {
                 throw FileError.stale
             }
             let result = try result(of: query, by: session)
@@ -252,7 +255,7 @@ extension MasterCore {
     }
 
     private func look(_ file: FileEnd, by session: SessionID) -> FileEndOutcome {
-        let outcome = namespace.look(file)
+        let outcome = namespace.tree.look(file)
         if file.end > 0, case .done(let attributes) = outcome,
             lead?.audit.hasLostData(attributes) == true
         {
@@ -260,7 +263,7 @@ extension MasterCore {
         }
         guard case .done(let attributes) = outcome, file.modified != .zero,
             lead?.writes.isWritten(attributes, after: file.modified, notBy: session) == true,
-            let layout = try? namespace.layout(file.inode, first: 0, count: 0)
+            let layout = try? namespace.tree.layout(file.inode, first: 0, count: 0)
         else { return outcome }
         return .outdated(attributes, layout)
     }
@@ -270,33 +273,33 @@ extension MasterCore {
     {
         switch query {
         case .lookup(let parent, let name):
-            return .outcome(.entry(try namespace.lookup(parent, name)))
+            return .outcome(.entry(try namespace.tree.lookup(parent, name)))
         case .attributes(let inode):
-            return .outcome(.entry(try namespace.attributes(of: inode)))
-        case .readLink(let inode): return .bytes(try namespace.readLink(inode))
+            return .outcome(.entry(try namespace.tree.attributes(of: inode)))
+        case .readLink(let inode): return .bytes(try namespace.tree.readLink(inode))
         case .readDirectory(let inode, let cookie, let limit, let withAttributes):
-            let page = try namespace.readDirectory(
+            let page = try namespace.tree.readDirectory(
                 inode, after: cookie, limit: limit, withAttributes: withAttributes)
             return .directory(page.entries, atEnd: page.atEnd)
         case .extendedAttribute(let inode, let name):
-            return .bytes(try namespace.extendedAttribute(inode, name))
+            return .bytes(try namespace.tree.extendedAttribute(inode, name))
         case .extendedAttributes(let inode):
-            return .names(try namespace.extendedAttributes(inode))
+            return .names(try namespace.tree.extendedAttributes(inode))
         case .layout(let inode, let first, let count):
-            let layout = try namespace.layout(inode, first: first, count: count)
+            let layout = try namespace.tree.layout(inode, first: first, count: count)
             return .outcome(.layout(resolve(layout)))
         case .content(let inode, let cookie):
-            return .content(try namespace.content(of: inode, after: cookie))
+            return .content(try namespace.tree.content(of: inode, after: cookie))
         case .share(let inode, _, _):
-            return .outcome(.entry(try namespace.attributes(ofShared: inode)))
+            return .outcome(.entry(try namespace.tree.attributes(ofShared: inode)))
         case .look(let files): return .outcome(.extended(files.map { look($0, by: session) }))
         case .open(let inode), .openForWriting(let inode):
             let count = UInt32(Limits.chunksPerAllocation)
-            let layout = try namespace.layout(inode, first: 0, count: count)
-            return .outcome(.opened(try namespace.attributes(of: inode), resolve(layout)))
+            let layout = try namespace.tree.layout(inode, first: 0, count: count)
+            return .outcome(.opened(try namespace.tree.attributes(of: inode), resolve(layout)))
         case .close, .opened: return .outcome(.done)
         case .sets(let sets):
-            return .sets(sets.compactMap { namespace.setView($0, isUp: isUp) })
+            return .sets(sets.compactMap { namespace.cluster.setView($0, isUp: isUp) })
         case .statistics: return knowsSpace ? .statistics(statistics) : .outcome(.retry)
         case .status: return .status(status)
         case .map(let after): return .map(map(after: after))
@@ -310,16 +313,16 @@ extension MasterCore {
             return .clients(clients)
         case .masters: return .masters(mastersView)
         case .facts: return .facts(namespace.cellFacts)
-        case .keys: return .keys(namespace.clientKeys)
+        case .keys: return .keys(namespace.keys.all)
         case .permits: return .permits([])
-        case .events(let last): return .events(namespace.events(after: last))
+        case .events(let last): return .events(namespace.events.page(after: last))
         case .cell(let query): return .cell(answer(query))
         case .order, .snapshot, .part, .awaitLock, .wanted, .obstacle, .unshare, .report, .writing,
             .flushed:
             preconditionFailure("handled elsewhere")
         }
     }
-    func resolve(_ layout: Layout) -> Layout { namespace.resolve(layout, isUp: isUp) }
+    func resolve(_ layout: Layout) -> Layout { namespace.cluster.resolve(layout, isUp: isUp) }
 
     // MARK: Changes
 
@@ -429,7 +432,7 @@ extension MasterCore {
         _ parent: InodeID, _ name: [UInt8], removedBy session: SessionID, isRetained: Bool
     ) -> [SessionID] {
         let place = NamePlace(parent: parent, name: name)
-        let inode = namespace.child(parent, name)
+        let inode = namespace.tree.child(parent, name)
         var found = Set(lead?.lookups.sessions(.name(place), now: time.now) ?? [])
         if let inode { found.formUnion(lead?.lookups.sessions(.inode(inode), now: time.now) ?? []) }
         if isRetained { found.insert(session) } else { found.remove(session) }
@@ -439,7 +442,7 @@ extension MasterCore {
         } else if let inode {
             found.formUnion(lead?.files.holders(of: inode) ?? [])
         }
-        return found.filter(namespace.hasSession).sorted()
+        return found.filter(namespace.sessions.contains).sorted()
     }
 }
 

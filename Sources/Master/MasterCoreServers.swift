@@ -14,7 +14,7 @@
 
 import Base
 import Consensus
-import Namespace
+import MasterState
 import Node
 import Wire
 
@@ -212,9 +212,9 @@ extension MasterCore {
 
     /// Whether the log does not know it yet. Capacities that shift a little are no news.
     private func isNews(_ record: ServerRecord, _ disks: [DiskReport]) -> Bool {
-        guard namespace.server(record.id) == record else { return true }
+        guard namespace.cluster.server(record.id) == record else { return true }
         return disks.contains { report in
-            guard let known = namespace.disk(report.disk) else { return true }
+            guard let known = namespace.cluster.disk(report.disk) else { return true }
             let (low, high) = (
                 min(known.capacity, report.capacity), max(known.capacity, report.capacity)
             )
@@ -249,7 +249,7 @@ extension MasterCore {
                 isAlarm: true)
         }
         let isFull = set.stored >= Limits.setStored || set.chunks >= Limits.setChunks
-        if isFull, !state.isChanging, namespace.set(set.set)?.isFull == false {
+        if isFull, !state.isChanging, namespace.cluster.set(set.set)?.isFull == false {
             lead?.sets.update(set.set) { $0.isChanging = true }
             submit(.setFull(set.set), for: .fillSet(set.set))
         }
@@ -288,7 +288,7 @@ extension MasterCore {
     }
     /// Orders go to the servers of the primaries, and only for sets that are as they should be.
     private func isOrdered(_ set: SetRecord, from server: ServerID) -> Bool {
-        namespace.disk(set.configuration.primary)?.server == server
+        namespace.cluster.disk(set.configuration.primary)?.server == server
             && lead?.sets[set.configuration.set]?.isFrozen == false
     }
     private func pendingDrops(of server: ServerID, limit: Int) -> [DropOrder] {
@@ -302,7 +302,7 @@ extension MasterCore {
 
     /// Sessions expired: every server hears of it at once (C16).
     mutating func oweFences() {
-        let version = namespace.fenceVersion
+        let version = namespace.sessions.fenceVersion
         for server in lead?.servers ?? [] where server.isUp && server.toldFences != version {
             lead?.owe(server.id)
         }
@@ -335,10 +335,10 @@ extension MasterCore {
             isLeader: true, leader: configuration.id, wantsAllSets: false, configurations: [],
             drops: [], cuts: [], masters: located)
         let mayAsk = lead?.server(server)?.mayAskForAll(time.now) ?? true
-        if lead?.server(server)?.askedIn == 0, namespace.heldCount > 0 {
+        if lead?.server(server)?.askedIn == 0, namespace.restore.heldCount > 0 {
             orders.wantsAllSets = true
         }
-        let disks = namespace.diskRecords.filter { $0.server == server }.map(\.id)
+        let disks = namespace.cluster.diskRecords.filter { $0.server == server }.map(\.id)
         var outdated: [SetID] = []
         for state in lead?.sets.states ?? [] where !state.isFrozen {
             let configuration = state.record.configuration
@@ -352,9 +352,11 @@ extension MasterCore {
         }
         let last = lead?.server(server)?.lastConfigured ?? SetID(rawValue: 0)
         let rotated = outdated.filter { $0 > last } + outdated.filter { $0 <= last }
-        orders.configurations = rotated.lazy.compactMap { namespace.setView($0, isUp: isUp) }
-            .prefix(fitting: ServerOrders.bytesPerList)
-        orders.isRemoved = namespace.hasRemoved(server)
+        orders.configurations = rotated.lazy.compactMap {
+            namespace.cluster.setView($0, isUp: isUp)
+        }
+        .prefix(fitting: ServerOrders.bytesPerList)
+        orders.isRemoved = namespace.cluster.hasRemoved(server)
         orders.drops = pendingDrops(of: server, limit: ServerOrders.dropsPerPage)
         orders.cuts = pendingCuts(of: server, limit: ServerOrders.cutsPerPage)
         orders.ends = namespace.owedEnds(
@@ -362,18 +364,18 @@ extension MasterCore {
         ) { isOrdered($0, from: server) }
         orders.fills = fillOrders(for: server).prefix(fitting: ServerOrders.bytesPerList)
         orders.discards = discardOrders(for: server).prefix(fitting: ServerOrders.bytesPerList)
-        orders.scrub = namespace.scrubOrder(of: server)
-        let version = namespace.fenceVersion
+        orders.scrub = namespace.scrubs.order(of: server)
+        let version = namespace.sessions.fenceVersion
         let isNews = lead?.server(server)?.fences != version
         orders.fences = FenceList(
-            version: version, sessions: isNews ? namespace.fencedSessions : nil)
+            version: version, sessions: isNews ? namespace.sessions.fences : nil)
         return orders
     }
 
     /// What the present incarnation of a disk reported of a set.
     func replica(_ set: SetID, _ disk: DiskID) -> SetReport? {
         guard let state = lead?.replicas[ReplicaKey(set: set, disk: disk)],
-            state.incarnation == namespace.disk(disk)?.incarnation
+            state.incarnation == namespace.cluster.disk(disk)?.incarnation
         else { return nil }
         return state.report
     }

@@ -14,7 +14,7 @@
 
 package import Base
 import Consensus
-import Namespace
+import MasterState
 import Node
 import Store
 import Wire
@@ -41,7 +41,7 @@ struct SnapshotState: Sendable {
     var entries: UInt64 = 0
     var bytes: UInt64 = 0
     /// The state after a `snapshot` command that was applied in this turn.
-    var due: (slot: Slot, state: Namespace, masters: KnownMasters)?
+    var due: (slot: Slot, state: MasterState, masters: KnownMasters)?
     var making: Making?
     var fetch: SnapshotFetch?
     /// Since when others have let go of log that this master lacks.

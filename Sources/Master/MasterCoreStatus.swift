@@ -2,7 +2,7 @@
 
 import Base
 import Consensus
-import Namespace
+import MasterState
 import Node
 import Wire
 
@@ -11,7 +11,7 @@ extension MasterCore {
     /// begun to lead would call a cell full that is not.
     var knowsSpace: Bool {
         guard let lead, time.now - lead.since < Limits.serverSilence else { return true }
-        return namespace.serverRecords.allSatisfy { lead.server($0.id)?.reported != nil }
+        return namespace.cluster.serverRecords.allSatisfy { lead.server($0.id)?.reported != nil }
     }
 
     /// Capacity and free space as one copy sees them.
@@ -60,7 +60,7 @@ extension MasterCore {
     }
 
     private var serverStatus: [ServerStatus] {
-        namespace.serverRecords.map { record in
+        namespace.cluster.serverRecords.map { record in
             let state = lead?.server(record.id)
             let isUp = state?.isUp ?? false
             let away = isUp ? (length: Interval.zero, isLonger: false) : silence(of: record.id)
@@ -77,7 +77,7 @@ extension MasterCore {
     /// As last reported; of a server that this leader never heard, what the log knows.
     private func disks(of server: ServerID, _ state: ServerState?) -> [DiskReport] {
         if let state, state.heard != nil { return counted(state) }
-        return namespace.diskRecords.filter { $0.server == server }.map { record in
+        return namespace.cluster.diskRecords.filter { $0.server == server }.map { record in
             DiskReport(
                 disk: record.id, incarnation: record.incarnation, capacity: record.capacity,
                 used: 0, stored: 0, logical: 0, recentBytes: 0, hasFailed: false)

@@ -6,7 +6,7 @@
 //  2. A replica is removed only while the set serves on all members and those that stay are sound.
 
 import Base
-import Namespace
+import MasterState
 import Node
 import Placement
 import Wire
@@ -17,17 +17,19 @@ extension MasterCore {
 
     /// The fewest members with which the set's next epoch accepts writes.
     func requiredMembers(of set: SetConfiguration) -> Int {
-        Int(namespace.enforcedGoal == nil ? set.minMembers : min(set.minMembers, minMembers))
+        Int(
+            namespace.settings.enforcedGoal == nil
+                ? set.minMembers : min(set.minMembers, minMembers))
     }
 
     /// The `minMembers` of a set's next epoch. It rises only once the set has enough members, so
     /// raising the goal never blocks writes.
     func nextMinMembers(of set: SetConfiguration, count: Int) -> UInt8 {
-        namespace.enforcedGoal != nil && count >= minMembers ? minMembers : set.minMembers
+        namespace.settings.enforcedGoal != nil && count >= minMembers ? minMembers : set.minMembers
     }
 
     func hasSurplus(_ set: SetConfiguration) -> Bool {
-        namespace.enforcedGoal != nil && set.members.count > goal
+        namespace.settings.enforcedGoal != nil && set.members.count > goal
     }
 
     /// Removes surplus replicas and brings `minMembers` in line with the goal.
@@ -65,7 +67,7 @@ extension MasterCore {
         while kept.count > goal {
             let leaving =
                 kept.first {
-                    $0 == source || namespace.isDraining($0)
+                    $0 == source || namespace.cluster.isDraining($0)
                         || state.avoided.relocates($0, now: time.now)
                 }
                 ?? kept.first { view.disk($0).map { view.isIsolated($0.server) } ?? false }

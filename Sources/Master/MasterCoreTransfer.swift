@@ -19,7 +19,7 @@
 
 import Base
 import Consensus
-import Namespace
+import MasterState
 import Node
 import Store
 import Wire
@@ -40,7 +40,7 @@ struct SnapshotFetch: Sendable {
     /// How often another master was tried.
     var tries = 0
     /// The state, when all of it came, and the masters by the plan.
-    var state: Namespace?
+    var state: MasterState?
     var masters: KnownMasters?
     var isFrozen = false
     /// Where a start from it begins to read the log.

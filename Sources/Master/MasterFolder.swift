@@ -8,7 +8,7 @@
 package import Base
 import Consensus
 package import Logging
-import Namespace
+import MasterState
 package import Node
 import Storage
 package import Store

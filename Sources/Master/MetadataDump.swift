@@ -4,7 +4,7 @@
 // Invariant: what `read` returns was checked as a whole; anything else is refused with the reason.
 
 package import Base
-package import Namespace
+package import MasterState
 
 /// Why a file is no dump that can be used.
 package enum DumpFault: Error, Hashable, Sendable, CustomStringConvertible {
@@ -103,7 +103,7 @@ package struct MetadataDump: Sendable {
     package let header: DumpHeader
     let entry: ShortHash
     let masters: KnownMasters
-    package private(set) var state: Namespace
+    package private(set) var state: MasterState
 
     /// The ids of the masters that the cell had.
     package var masterIDs: [MasterID] { masters.membership.members.map(\.id) }
@@ -114,7 +114,7 @@ package struct MetadataDump: Sendable {
     package var directories: UInt64 { state.counts.directories }
     /// Of all files.
     package var bytes: UInt64 { state.counts.fileBytes }
-    package var sets: Int { state.setRecords.count }
+    package var sets: Int { state.cluster.setRecords.count }
 
     /// Reads and checks all of a dump. `next` gives so many of the following bytes, and fewer at
     /// the end of the file only.
@@ -153,7 +153,7 @@ package struct MetadataDump: Sendable {
     }
 
     /// Equal states are equal bytes.
-    private static func blocks(of state: Namespace) -> [SnapshotPlan.Block] {
+    private static func blocks(of state: MasterState) -> [SnapshotPlan.Block] {
         var encoder = SnapshotEncoder(state)
         var blocks: [SnapshotPlan.Block] = []
         while true {

@@ -10,7 +10,8 @@
 //  3. A cell that was never restored sends nothing.
 
 package import Base
-package import Namespace
+import FileTree
+package import MasterState
 package import Node
 package import Wire
 
@@ -48,24 +49,25 @@ package struct RestoreAudit: Sendable {
 
     /// Returns the requests to send. `versions` has the protocol versions of connected peers.
     package mutating func step(
-        _ namespace: Namespace, versions: [Peer: UInt16], now: Instant
+        _ namespace: MasterState, versions: [Peer: UInt16], now: Instant
     ) -> [(Peer, Frame)] {
-        guard namespace.restoredBelow > 0, inFlight.isEmpty || now - sentAt >= Self.timeout
+        guard namespace.tree.firstTruncation > 0, inFlight.isEmpty || now - sentAt >= Self.timeout
         else { return [] }
         inFlight = []
         if unsent.isEmpty {
             finishBatch(namespace)
             let isScanning = uncheckedCount(namespace) > 0
-            let awaitsOperator = namespace.heldCount > 0 && namespace.adoption == .notOrdered
+            let awaitsOperator =
+                namespace.restore.heldCount > 0 && namespace.restore.adoption == .notOrdered
             guard !awaitsOperator, now - sentAt >= (isScanning ? Self.scanPause : Self.recheckPause)
             else { return [] }
             if unvisited?.isEmpty == true { recheck(namespace) } else { scan(namespace) }
         }
         sentAt = now
         var requests: [ServerID: [ChunkProbe]] = [:]
-        for probe in unsent.prefix(AuditRequest.limit) where !namespace.isHeld(probe.set) {
-            guard let primary = namespace.set(probe.set)?.configuration.primary,
-                let server = namespace.disk(primary)?.server,
+        for probe in unsent.prefix(AuditRequest.limit) where !namespace.restore.isHeld(probe.set) {
+            guard let primary = namespace.cluster.set(probe.set)?.configuration.primary,
+                let server = namespace.cluster.disk(primary)?.server,
                 versions[.server(server), default: 0] >= Hello.withDiagnostics
             else { continue }
             requests[server, default: []].append(probe)
@@ -92,16 +94,18 @@ package struct RestoreAudit: Sendable {
 
     // MARK: Choosing files
 
-    private mutating func scan(_ namespace: Namespace) {
-        var slots = unvisited ?? namespace.inodeSlots
+    private mutating func scan(_ namespace: MasterState) {
+        var slots = unvisited ?? namespace.tree.inodeSlots
         for _ in 0..<Self.stride {
             guard unsent.count < AuditRequest.limit, let slot = slots.popFirst() else { break }
-            if let file = namespace.restoredFile(at: slot) { add(file, finding: nil, namespace) }
+            if let file = namespace.tree.restoredFile(at: slot) {
+                add(file, finding: nil, namespace)
+            }
         }
         unvisited = slots
     }
 
-    private mutating func recheck(_ namespace: Namespace) {
+    private mutating func recheck(_ namespace: MasterState) {
         if recheckCursor == findings.count {
             if counts.removeValue(forKey: .intact) != nil {
                 findings.removeAll { $0.verdict == .intact }
@@ -111,7 +115,7 @@ package struct RestoreAudit: Sendable {
         var work = 0
         while work < Self.stride, recheckCursor < findings.count {
             let finding = findings[recheckCursor]
-            let file = namespace.restoredFile(at: finding.slot)
+            let file = namespace.tree.restoredFile(at: finding.slot)
             if let file, finding.verdict == .unchecked || file.changed != finding.changed {
                 add(file, finding: recheckCursor, namespace)
             } else if file == nil {
@@ -122,11 +126,11 @@ package struct RestoreAudit: Sendable {
         }
     }
 
-    private mutating func add(_ file: RestoredFile, finding: Int?, _ namespace: Namespace) {
+    private mutating func add(_ file: RestoredFile, finding: Int?, _ namespace: MasterState) {
         batch.append((file, finding))
         // A truncation that the dump knew can explain a hole only in a sparse file.
         let known = file.isDense ? 0 : file.truncation &- Limits.loadedTruncations
-        let end = namespace.restoredBelow
+        let end = namespace.tree.firstTruncation
         unsent += file.chunks.map { place in
             ChunkProbe(
                 set: place.set, chunk: place.chunk, length: file.length(of: place.chunk),
@@ -136,13 +140,13 @@ package struct RestoreAudit: Sendable {
 
     // MARK: Verdicts
 
-    private mutating func finishBatch(_ namespace: Namespace) {
+    private mutating func finishBatch(_ namespace: MasterState) {
         guard !batch.isEmpty else { return }
         for (file, index) in batch {
             var finding = judge(file)
             // A truncation may have overtaken the probes.
             if finding.verdict != .intact,
-                namespace.restoredFile(at: finding.slot)?.truncation != file.truncation
+                namespace.tree.restoredFile(at: finding.slot)?.truncation != file.truncation
             {
                 finding.verdict = .unchecked
             }
@@ -194,8 +198,8 @@ package struct RestoreAudit: Sendable {
 
     // MARK: Result
 
-    private func uncheckedCount(_ namespace: Namespace) -> Int {
-        (unvisited ?? namespace.inodeSlots).count + counts[.unchecked, default: 0]
+    private func uncheckedCount(_ namespace: MasterState) -> Int {
+        (unvisited ?? namespace.tree.inodeSlots).count + counts[.unchecked, default: 0]
             + batch.count { $0.finding == nil }
     }
 
@@ -218,8 +222,8 @@ package struct RestoreAudit: Sendable {
     }
 
     /// One page of affected files. The first page has the cursor 0.
-    package func losses(after cursor: UInt64, in namespace: Namespace) -> RestoreLosses {
-        guard namespace.restoredBelow > 0 else { return RestoreLosses() }
+    package func losses(after cursor: UInt64, in namespace: MasterState) -> RestoreLosses {
+        guard namespace.tree.firstTruncation > 0 else { return RestoreLosses() }
         var page = RestoreLosses(
             lost: UInt64(counts[.lost, default: 0]), unchecked: UInt64(uncheckedCount(namespace)))
         for index in (firstFinding(after: cursor)..<findings.count).prefix(16 * Self.stride) {
@@ -227,7 +231,7 @@ package struct RestoreAudit: Sendable {
             let finding = findings[index]
             page.next = index + 1 < findings.count ? UInt64(finding.slot) : nil
             guard finding.verdict == .lost || finding.verdict == .suspect,
-                let file = namespace.restoredFile(at: finding.slot),
+                let file = namespace.tree.restoredFile(at: finding.slot),
                 let place = file.chunks.first(where: { $0.chunk.index == finding.chunk })
             else { continue }
             page.files.append(
@@ -236,7 +240,7 @@ package struct RestoreAudit: Sendable {
                     offset: UInt64(finding.chunk) * UInt64(Limits.chunk),
                     length: file.length(of: place.chunk), isCertain: finding.verdict == .lost))
         }
-        let paths = namespace.paths(of: page.files.map(\.inode), limit: RestoreLoss.pathLimit)
+        let paths = namespace.tree.paths(of: page.files.map(\.inode), limit: RestoreLoss.pathLimit)
         for (index, path) in paths.enumerated() { page.files[index].path = path }
         return page
     }

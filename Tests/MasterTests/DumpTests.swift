@@ -1,8 +1,9 @@
 // Dumps of the masters' state: what is refused, and cells that start from one.
 
 import Base
+import FileTree
 import Master
-import Namespace
+import MasterState
 import Node
 import Store
 import Testing
@@ -120,10 +121,10 @@ func loadedMasters() throws {
     _ = old.change(session, 102, .unlink(parent: .root, name: Array("file-100".utf8)))
     let reused = try #require(old.create(session, 103, "reused"))
     var dump = try read(bytes)
-    let attributes = try dump.state.lookup(.root, Array("file-7".utf8))
+    let attributes = try dump.state.tree.lookup(.root, Array("file-7".utf8))
     try dump.startOver()
     #expect(dump.state.counts.files == 100 && dump.state.counts.sessions == 0)
-    #expect(try dump.state.lookup(.root, Array("file-7".utf8)) == attributes)
+    #expect(try dump.state.tree.lookup(.root, Array("file-7".utf8)) == attributes)
     let group = MasterGroup(masters: 3, segmentSize: 64 << 10)
     group.start(on: (0..<3).map { folder(dump, $0) })
     group.crash(1)

@@ -1,8 +1,9 @@
 // What the leader answers to clients with keys of their own (S12, S13).
 
 import Base
+import FileTree
 import Master
-import Namespace
+import MasterState
 import Node
 import Testing
 import Wire

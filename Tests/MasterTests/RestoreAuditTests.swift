@@ -1,14 +1,15 @@
 // The audit after a metadata restore, against a scripted chunk server.
 
 import Base
+import FileTree
 import Master
-import Namespace
+import MasterState
 import Node
 import Testing
 import Wire
 
 private final class RestoredCell {
-    private(set) var namespace = Namespace()
+    private(set) var namespace = MasterState()
     private(set) var audit = RestoreAudit()
     private let (server, disk) = (ServerID(rawValue: 1), DiskID(rawValue: 1))
     private let (set, incarnation) = (SetID(rawValue: 1), Incarnation(rawValue: 1))
@@ -34,7 +35,7 @@ private final class RestoredCell {
         namespace.apply(Command(time: .zero, action: action), slot: namespace.applied.next)
     }
     @discardableResult func change(_ change: Change) -> Outcome {
-        if !namespace.hasSession(session),
+        if !namespace.sessions.contains(session),
             case .session(let id, _) = apply(.openSession(nonce: number.rawValue + 1, label: ""))
         {
             (session, number) = (id, RequestNumber(rawValue: 0))
@@ -52,10 +53,11 @@ private final class RestoredCell {
                 Creation(
                     parent: .root, name: Array(name.utf8), kind: .file, mode: 0o644, user: 0,
                     group: 0, device: 0, target: [], set: set)))
-        let inode = try namespace.lookup(.root, Array(name.utf8)).inode
+        let inode = try namespace.tree.lookup(.root, Array(name.utf8)).inode
         change(.allocate(inode, first: 0, sets: Array(repeating: set, count: chunks)))
         let end = FileEnd(
-            inode: inode, end: UInt64(chunks * Limits.chunk), truncation: namespace.restoredBelow,
+            inode: inode, end: UInt64(chunks * Limits.chunk),
+            truncation: namespace.tree.firstTruncation,
             modified: .zero, isSparse: isSparse)
         change(.extend([end]))
         presence[inode] = found
@@ -65,7 +67,7 @@ private final class RestoredCell {
     func restore() throws {
         #expect(namespace.startOver() == nil)
         apply(.operate(.adopt(withoutMissing: false)))
-        var next = try #require(namespace.set(set)).configuration
+        var next = try #require(namespace.cluster.set(set)).configuration
         let base = next.epoch
         next.epoch = Epoch(rawValue: base.rawValue + Limits.loadedEpochs)
         #expect(apply(.adoptSet(next, base: base, incarnations: [incarnation])) == .set(next))
@@ -133,7 +135,7 @@ struct RestoreAuditTests {
         let result = try cell.run()
         #expect(result.names == ["/patched"] && result.lost == 1)
         let failing = try files[1...].map {
-            cell.audit.hasLostData(try cell.namespace.attributes(of: $0))
+            cell.audit.hasLostData(try cell.namespace.tree.attributes(of: $0))
         }
         #expect(failing == [false, false, true])
     }

@@ -1,7 +1,7 @@
 // Directories that clients read from copies of their own: who waits for whom (K17).
 
 import Base
-import Namespace
+import MasterState
 import Node
 import Testing
 import Wire

@@ -2,11 +2,12 @@
 // directory. Time is CPU time of this one thread.
 
 import Base
+import FileTree
 import Glibc
-import Namespace
+import MasterState
 
 struct NamespaceBench {
-    private var namespace = Namespace()
+    private var namespace = MasterState()
     private var slot = Slot.none
     private var time = Timestamp(nanoseconds: 1_000)
     private var session = SessionID.none
@@ -26,7 +27,7 @@ struct NamespaceBench {
         let changing = bench.measure { $0.change(times: lookups, files: files) }
         var blocks: [[UInt8]] = []
         let encoding = bench.measure { blocks = $0.encode() }
-        bench.namespace = Namespace()
+        bench.namespace = MasterState()
         let loading = bench.measure { $0.load(blocks) }
         func nanoseconds(_ time: Double, _ count: Int) -> String {
             "\(Int(time / Double(count) * 1e9)) ns"
@@ -159,7 +160,7 @@ struct NamespaceBench {
 
     private func look(_ names: [(InodeID, [UInt8])]) {
         for (directory, name) in names {
-            guard (try? namespace.lookup(directory, name)) != nil else {
+            guard (try? namespace.tree.lookup(directory, name)) != nil else {
                 fatalError("\(name) is not there")
             }
         }

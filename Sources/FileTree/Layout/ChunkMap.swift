@@ -1,0 +1,331 @@
+// The replica set of every chunk, and the truncations and deletions that sets have yet to confirm.
+//
+// The location of a file's first chunk is stored in its `InodeRecord`, so a small file needs no
+// entry here. Methods therefore take the record along with the inode number.
+//
+// Invariants:
+//  1. A chunk leaves a layout only into the deletion queue, and leaves that queue only when its
+//     set confirms the deletion (S6).
+//  2. A chunk's version is its file's truncation number at allocation. That number rises whenever
+//     chunks leave the layout, so a `ChunkID` is never reused.
+//  3. `cuts` and `cutOrders` contain the same pending truncations. The sizes of a file's pending
+//     truncations ascend, because a shorter one supersedes earlier, longer ones.
+//  4. A partial tree queues no deletions and does not know every chunk.
+
+package import Base
+
+package struct ChunkMap: Sendable {
+    private let isPart: Bool
+    private(set) var places = OrderedTable<ChunkPlace>()
+    /// Pending truncations by file, and the same by replica set.
+    private(set) var cuts = OrderedTable<FileCuts>()
+    private(set) var cutOrders = OrderedTable<CutOrder>()
+    /// Chunks released since the last tick, which are in no deletion order yet.
+    private(set) var loose: [LooseChunk] = []
+    /// Deletion orders by number, and their index by replica set.
+    private(set) var dropOrders = OrderedTable<DropOrder>()
+    private var dropsBySet = OrderedTable<SetDrop>()
+    /// The number of the last deletion order.
+    package private(set) var lastOrder: UInt64
+
+    init(isPart: Bool, lastOrder: UInt64) {
+        self.isPart = isPart
+        self.lastOrder = lastOrder
+    }
+
+    // MARK: Layouts
+
+    /// The location of one chunk, or nil if it is not allocated.
+    func chunk(_ index: UInt32, of inode: InodeID, _ record: InodeRecord) -> LayoutChunk? {
+        guard index == 0 else { return places[ChunkPlace.Key(inode: inode, index: index)]?.chunk }
+        guard let set = record.firstSet else { return nil }
+        return LayoutChunk(
+            chunk: ChunkID(inode: inode, index: 0, version: record.auxiliary), set: set)
+    }
+
+    /// Chunks `first ..< first + count` and the pending truncations. `Layout.sets` is empty.
+    func layout(of inode: InodeID, _ record: InodeRecord, first: UInt32, count: UInt32) -> Layout {
+        guard record.kind == .file else {
+            return Layout(inode: inode, truncation: 0, cuts: [], chunks: [], sets: [])
+        }
+        let end = UInt64(first) + UInt64(count)
+        var chunks: [LayoutChunk] = []
+        if first == 0, count > 0, let head = chunk(0, of: inode, record) { chunks.append(head) }
+        if end > 1, !places.isEmpty {
+            let start = ChunkPlace.Key(inode: inode, index: max(first, 1))
+            for place in places.elements(from: start) {
+                guard place.key.inode == inode, UInt64(place.key.index) < end else { break }
+                chunks.append(place.chunk)
+            }
+        }
+        return Layout(
+            inode: inode, truncation: record.truncation, cuts: cuts[inode]?.cuts ?? [],
+            chunks: chunks, sets: [])
+    }
+
+    mutating func allocate(
+        _ index: UInt32, of inode: InodeID, _ record: inout InodeRecord, in set: SetID
+    ) {
+        if index == 0 {
+            record.place = set.rawValue
+            record.auxiliary = record.truncation
+        } else {
+            let key = ChunkPlace.Key(inode: inode, index: index)
+            places.insert(ChunkPlace(key: key, version: record.truncation, set: set))
+        }
+    }
+
+    /// Discards a file's data from `size` on. Returns false, and changes nothing, while the file
+    /// has too many pending truncations.
+    mutating func truncate(_ inode: InodeID, _ record: inout InodeRecord, to size: UInt64) -> Bool {
+        let kept = cuts[inode]?.cuts.count { $0.size < size } ?? 0
+        let cut = Cut(truncation: record.truncation + 1, size: size)
+        let order = order(for: cut, of: inode, record)
+        guard order == nil || kept < Limits.cuts else { return false }
+        removeCuts(of: inode, record) { $0.size >= size }
+        record.truncation += 1
+        if let order {
+            setCuts((cuts[inode]?.cuts ?? []) + [cut], of: inode)
+            cutOrders.insert(order)
+        }
+        let chunk = UInt64(Limits.chunk)
+        releaseChunks(of: inode, &record, from: UInt32((size + chunk - 1) / chunk))
+        return true
+    }
+
+    /// Queues all chunks of a file for deletion.
+    mutating func removeFile(_ inode: InodeID, _ record: inout InodeRecord) {
+        removeCuts(of: inode, record) { _ in true }
+        releaseChunks(of: inode, &record, from: 0)
+    }
+
+    private mutating func releaseChunks(
+        of inode: InodeID, _ record: inout InodeRecord, from first: UInt32
+    ) {
+        if first == 0, let head = chunk(0, of: inode, record) {
+            release(head)
+            record.place = 0
+            record.auxiliary = 0
+        }
+        let start = ChunkPlace.Key(inode: inode, index: first)
+        for place in places.elements(from: start).prefix(while: { $0.key.inode == inode }) {
+            release(place.chunk)
+            places.remove(place.key)
+        }
+    }
+
+    /// Every chunk that leaves a layout passes through here.
+    mutating func release(_ chunk: LayoutChunk) {
+        if !isPart { loose.append(LooseChunk(set: chunk.set, chunk: chunk.chunk)) }
+    }
+
+    // MARK: Pending truncations
+
+    /// The order for the chunk in which a truncation ends. Returns nil if the truncation ends at a
+    /// chunk boundary or in a chunk that is not allocated.
+    private func order(for cut: Cut, of inode: InodeID, _ record: InodeRecord) -> CutOrder? {
+        let (index, offset) = cut.size.quotientAndRemainder(dividingBy: UInt64(Limits.chunk))
+        guard offset != 0, let last = chunk(UInt32(index), of: inode, record) else { return nil }
+        return CutOrder(
+            set: last.set, chunk: last.chunk, truncation: cut.truncation, from: UInt32(offset))
+    }
+
+    /// Replaces the list of a file, without changing the orders.
+    mutating func setCuts(_ list: [Cut], of inode: InodeID) {
+        if list.isEmpty {
+            cuts.remove(inode)
+        } else {
+            cuts.insert(FileCuts(inode: inode, cuts: list))
+        }
+    }
+
+    private mutating func removeCuts(
+        of inode: InodeID, _ record: InodeRecord, where isGone: (Cut) -> Bool
+    ) {
+        guard let list = cuts[inode]?.cuts else { return }
+        for cut in list where !isPart && isGone(cut) {
+            guard let order = order(for: cut, of: inode, record) else {
+                preconditionFailure("a pending truncation ends in an allocated chunk")
+            }
+            cutOrders.remove(order.key)
+        }
+        setCuts(list.filter { !isGone($0) }, of: inode)
+    }
+
+    mutating func confirm(_ cut: CutOrder, _ record: InodeRecord) {
+        guard cutOrders.contains(cut.key) else { return }
+        removeCuts(of: cut.chunk.inode, record) { $0.truncation == cut.truncation }
+    }
+
+    /// Unconfirmed cuts of the sets that are wanted, by set, chunk and truncation, at most
+    /// `limit`. `isWanted` is asked once for each set that has any.
+    package func pendingCuts(
+        limit: Int, where isWanted: (SetID) -> Bool
+    ) -> [CutOrder] {
+        var found: [CutOrder] = []
+        var next = cutOrders.makeIterator()
+        while found.count < limit, let first = next.next() {
+            if isWanted(first.set) {
+                let cuts = cutOrders.elements(from: first.key).lazy
+                found += cuts.prefix { $0.set == first.set }.prefix(limit - found.count)
+            }
+            let none = ChunkID(inode: InodeID(rawValue: 0), index: 0, version: 0)
+            let following = SetID(rawValue: first.set.rawValue + 1)
+            next = cutOrders.elements(
+                from: CutOrder.Key(set: following, chunk: none, truncation: 0))
+        }
+        return found
+    }
+
+    // MARK: Pending deletions
+
+    /// Makes orders of the chunks that left since the last tick. An order is never added to:
+    /// its primary may have it already.
+    mutating func sealDrops() {
+        loose.sort { ($0.set, $0.chunk) < ($1.set, $1.chunk) }
+        var start = 0
+        while start < loose.count {
+            let set = loose[start].set
+            var end = start
+            while end < loose.count, end - start < Record.chunksPerDrop, loose[end].set == set {
+                end += 1
+            }
+            lastOrder += 1
+            dropOrders.insert(
+                DropOrder(
+                    order: lastOrder, set: set, chunks: loose[start..<end].map(\.chunk)))
+            dropsBySet.insert(SetDrop(set: set, order: lastOrder))
+            start = end
+        }
+        loose = []
+    }
+
+    /// Removes a deletion order and returns it, or nil if it was already confirmed.
+    mutating func confirmDrop(_ order: UInt64) -> DropOrder? {
+        guard let drop = dropOrders.remove(order) else { return nil }
+        dropsBySet.remove(SetDrop(set: drop.set, order: order))
+        return drop
+    }
+
+    /// Unconfirmed drops of the sets that are wanted, by set and order, at most `limit`.
+    /// `isWanted` is asked once for each set that has any.
+    package func pendingDrops(
+        limit: Int, where isWanted: (SetID) -> Bool
+    ) -> [DropOrder] {
+        var found: [DropOrder] = []
+        var next = dropsBySet.makeIterator()
+        while found.count < limit, let first = next.next() {
+            guard isWanted(first.set) else {
+                next = dropsBySet.elements(
+                    from: SetDrop(set: SetID(rawValue: first.set.rawValue + 1), order: 0))
+                continue
+            }
+            let orders = dropsBySet.elements(from: first).lazy.prefix { $0.set == first.set }
+            for drop in orders.prefix(limit - found.count) {
+                if let drop = dropOrders[drop.order] { found.append(drop) }
+            }
+            next = dropsBySet.elements(
+                from: SetDrop(set: SetID(rawValue: first.set.rawValue + 1), order: 0))
+        }
+        return found
+    }
+
+    /// How many chunks wait to be dropped, and how many cuts to be confirmed.
+    package var pendingCounts: (drops: Int, cuts: Int) {
+        (loose.count + dropOrders.reduce(0) { $0 + $1.chunks.count }, cutOrders.count)
+    }
+
+    // MARK: Snapshots and restores
+
+    mutating func skipOrders(_ count: UInt64) { lastOrder += count }
+
+    // Each of these returns false if the snapshot item is invalid or out of order.
+
+    mutating func restore(_ place: ChunkPlace) -> Bool {
+        place.key.index > 0 && places.append(place)
+    }
+
+    mutating func restore(_ list: FileCuts, _ record: InodeRecord) -> Bool {
+        for cut in list.cuts {
+            guard cut.size < Limits.fileSize, let order = order(for: cut, of: list.inode, record)
+            else { return false }
+            cutOrders.insert(order)
+        }
+        return cuts.append(list)
+    }
+
+    mutating func restore(_ drop: DropOrder) -> Bool {
+        guard drop.order <= lastOrder, dropOrders.append(drop) else { return false }
+        dropsBySet.insert(SetDrop(set: drop.set, order: drop.order))
+        return true
+    }
+}
+
+/// A chunk after a file's first that has a place.
+struct ChunkPlace: Keyed, Sendable {
+    struct Key: Comparable, Sendable {
+        var inode: InodeID
+        var index: UInt32
+        static func < (left: Key, right: Key) -> Bool {
+            left.inode != right.inode ? left.inode < right.inode : left.index < right.index
+        }
+    }
+    var key: Key
+    var version: UInt32
+    var set: SetID
+
+    var chunk: LayoutChunk {
+        LayoutChunk(chunk: ChunkID(inode: key.inode, index: key.index, version: version), set: set)
+    }
+    func encode(into writer: inout ByteWriter) {
+        writer.write(key.inode)
+        writer.write(key.index)
+        writer.write(version)
+        writer.write(set)
+    }
+}
+
+/// The unconfirmed cuts of a file; never empty, at most `Limits.cuts`, sizes ascending.
+struct FileCuts: Keyed, Sendable {
+    var inode: InodeID
+    var cuts: [Cut]
+    var key: InodeID { inode }
+}
+
+/// A chunk that is in no layout any more and in no order yet.
+struct LooseChunk: Sendable {
+    var set: SetID
+    var chunk: ChunkID
+
+    func encode(into writer: inout ByteWriter) {
+        writer.write(set)
+        writer.write(chunk)
+    }
+}
+
+/// The orders of a set.
+struct SetDrop: Keyed, Comparable, Sendable {
+    var set: SetID
+    var order: UInt64
+    var key: SetDrop { self }
+    static func < (left: SetDrop, right: SetDrop) -> Bool {
+        left.set != right.set ? left.set < right.set : left.order < right.order
+    }
+}
+
+extension DropOrder: Keyed {
+    package var key: UInt64 { order }
+}
+
+extension CutOrder: Keyed {
+    package struct Key: Comparable, Sendable {
+        var set: SetID
+        var chunk: ChunkID
+        var truncation: UInt32
+        package static func < (left: Key, right: Key) -> Bool {
+            (left.set, left.chunk, left.truncation)
+                < (right.set, right.chunk, right.truncation)
+        }
+    }
+    package var key: Key { Key(set: set, chunk: chunk, truncation: truncation) }
+}

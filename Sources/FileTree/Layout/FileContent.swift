@@ -1,0 +1,119 @@
+// File sizes and layouts: truncation, extension and chunk allocation.
+
+package import Base
+
+extension FileTree {
+    /// The slot of a regular file that is there.
+    func fileSlot(_ inode: InodeID) throws(FileError) -> Int {
+        let slot = try slot(inode)
+        switch inodes[slot].kind {
+        case .file: return slot
+        case .directory: throw .isDirectory
+        default: throw .invalid
+        }
+    }
+
+    mutating func truncate(_ inode: InodeID, _ size: UInt64) throws(FileError) -> Outcome {
+        if size == Change.currentSize { return try trimTail(inode) }
+        let slot = try fileSlot(inode)
+        let old = inodes[slot].size
+        // A client that empties a file by itself may have sent more than it has told of.
+        if size < old || size == 0 && (context.isReplay || inodes.isPart) {
+            guard try discardContent(slot, from: size) else { return .retry }
+        }
+        if size > old { inodes[slot].flags.insert(.sparse) }
+        if size == 0 { inodes[slot].flags.remove(.sparse) }
+        setSize(slot, size)
+        touch(slot)
+        return .opened(attributes(slot), headLayout(slot))
+    }
+
+    /// Discards the data that lost writes may have left beyond the end of the file (K21).
+    private mutating func trimTail(_ inode: InodeID) throws(FileError) -> Outcome {
+        guard context.format >= 3, !context.isReplay else { throw .tooLarge }
+        let slot = try fileSlot(inode)
+        guard try discardContent(slot, from: inodes[slot].size) else { return .retry }
+        return .opened(attributes(slot), headLayout(slot))
+    }
+
+    /// Returns false, and changes nothing, while the file has too many pending truncations.
+    private mutating func discardContent(_ slot: Int, from size: UInt64) throws(FileError) -> Bool {
+        guard inodes[slot].truncation < .max else { throw .tooLarge }
+        return chunks.truncate(inodes.id(slot), &inodes[slot], to: size)
+    }
+
+    /// What is wrong with one file is its answer alone.
+    mutating func extend(_ files: [FileEnd]) -> Outcome {
+        var outcomes: [FileEndOutcome] = []
+        outcomes.reserveCapacity(files.count)
+        for file in files {
+            do throws(FileError) {
+                outcomes.append(try extend(file))
+            } catch {
+                outcomes.append(.failed(error))
+            }
+        }
+        return .extended(outcomes)
+    }
+
+    private mutating func extend(_ file: FileEnd) throws(FileError) -> FileEndOutcome {
+        guard file.end <= Limits.fileSize else { throw .tooLarge }
+        let slot = try fileSlot(file.inode)
+        guard inodes[slot].truncation == file.truncation else {
+            return .outdated(attributes(slot), layout(slot, first: 0, count: 0))
+        }
+        closeEnd(of: file.inode)
+        if file.isSparse { inodes[slot].flags.insert(.sparse) }
+        // Writers' clocks may lag behind each other, so the latest write counts; but a write
+        // replaces a time that someone set in the future.
+        let old = inodes[slot].modified
+        let new = min(file.modified, context.time)
+        // The time of these writes is known, for instance because somebody set it after them.
+        if new == old, file.end <= inodes[slot].size { return .done(attributes(slot)) }
+        setSize(slot, max(inodes[slot].size, file.end))
+        if new > old || old - context.time > Limits.journalDrift { inodes[slot].modified = new }
+        noteWrite(slot, at: new)
+        return .done(attributes(slot))
+    }
+
+    mutating func setSize(_ slot: Int, _ size: UInt64) {
+        fileBytes = fileBytes - UInt128(inodes[slot].size) + UInt128(size)
+        inodes[slot].size = size
+    }
+
+    /// The offsets from `first` of the chunks in a range that are not allocated.
+    package func missingChunks(of inode: InodeID, first: UInt32, count: Int) throws(FileError)
+        -> [Int]
+    {
+        let record = inodes[try fileSlot(inode)]
+        return (0..<count).filter { chunks.chunk(first + UInt32($0), of: inode, record) == nil }
+    }
+
+    /// Allocates chunk `first + offset` in `sets[offset]`, for offsets from `missingChunks`.
+    package mutating func allocate(
+        _ inode: InodeID, _ first: UInt32, _ sets: [SetID], at offsets: [Int]
+    ) throws(FileError) -> Outcome {
+        let slot = try fileSlot(inode)
+        for offset in offsets {
+            chunks.allocate(first + UInt32(offset), of: inode, &inodes[slot], in: sets[offset])
+        }
+        return .layout(layout(slot, first: first, count: UInt32(sets.count)))
+    }
+
+    func layout(_ slot: Int, first: UInt32, count: UInt32) -> Layout {
+        chunks.layout(of: inodes.id(slot), inodes[slot], first: first, count: count)
+    }
+
+    func headLayout(_ slot: Int) -> Layout {
+        layout(slot, first: 0, count: UInt32(Limits.chunksPerAllocation))
+    }
+
+    /// Groups the chunks released since the last call into deletion orders.
+    package mutating func sealDrops() { chunks.sealDrops() }
+    /// Removes a deletion order and returns it, or nil if it was already confirmed.
+    package mutating func confirmDrop(_ order: UInt64) -> DropOrder? { chunks.confirmDrop(order) }
+
+    package mutating func confirmCut(_ cut: CutOrder) {
+        if let slot = inodes.find(cut.chunk.inode) { chunks.confirm(cut, inodes[slot]) }
+    }
+}

@@ -1,0 +1,157 @@
+// Directories that one session has for itself (K1), as a lock of them: it changes the names there,
+// and the files that have all their names there, by these same rules in a part of the namespace
+// that it keeps, and tells of it afterwards.
+//
+// Invariants:
+//  1. No other session reads or changes what a right covers: the log refuses the change for now,
+//     and the leader has the right given back before it answers.
+//  2. What is told was decided by these rules on an equal state: nothing of it is refused. If it
+//     is, the session is over, and what follows in its journal with it.
+//  3. The home of an inode follows from the names alone, so no snapshot says it.
+
+package import Base
+
+/// Whether the cell grants delegations, and the inode numbers reserved for journalled creates.
+/// A delegation itself is a `.names` entry of the `LockTable`.
+package struct Delegations: Sendable {
+    /// Set by an operator or when the cell is created; nil until then.
+    package private(set) var isEnabled: Bool?
+    private(set) var reserved = OrderedTable<Holding>()
+
+    /// The number of reserved inodes, and the first of them. For partial trees.
+    package var reservations: (count: Int, next: InodeID?) {
+        (reserved.count, reserved.makeIterator().first { _ in true }?.inode)
+    }
+    func reservations(of session: SessionID) -> [InodeID] { reserved.inodes(of: session) }
+
+    mutating func setEnabled(_ isEnabled: Bool) { self.isEnabled = isEnabled }
+
+    mutating func reserve(_ inodes: [InodeID], for session: SessionID) {
+        for inode in inodes { reserved.insert(Holding(session: session, inode: inode)) }
+    }
+    mutating func removeReservation(_ inode: InodeID, of session: SessionID) {
+        reserved.remove(Holding(session: session, inode: inode))
+    }
+    /// Adds a reservation from a snapshot. Returns false if it is out of order.
+    mutating func restore(_ holding: Holding) -> Bool { reserved.append(holding) }
+}
+
+extension FileTree {
+    package mutating func enableDelegations(_ isEnabled: Bool) { delegations.setEnabled(isEnabled) }
+
+    /// The directory whose right covers an inode: a directory's is its own, another's that which
+    /// has all of its names.
+    package func home(of inode: InodeID) -> InodeID? {
+        guard let slot = inodes.find(inode) else { return nil }
+        let record = inodes[slot]
+        if record.kind == .directory { return inode }
+        if record.links == 1, record.home != 0 { return InodeID(rawValue: record.home) }
+        guard record.links > 1, let first = homes.directories(of: inode).first,
+            first.links == record.links
+        else { return nil }
+        return first.directory
+    }
+
+    /// Whether the session alone changes an inode: by the right over its home, or because it has
+    /// open what has no name any more.
+    package func isHeld(_ inode: InodeID, by session: SessionID) -> Bool {
+        guard let home = home(of: inode) else {
+            return orphans.isHeld(inode, by: session)
+                && orphans.holderCount(of: inode) == 1
+        }
+        return locks.isDelegated(home, to: session)
+    }
+
+    /// Whether the inode has no name and only another session holds it. That session may change
+    /// and lock the inode locally, so nobody else may start to use it.
+    package func isForeignOrphan(_ inode: InodeID, for session: SessionID) -> Bool {
+        orphans.holderCount(of: inode) == 1 && !isHeld(inode, by: session)
+    }
+
+    /// Whether a change needs such an inode. Size updates and unlocks follow an `open`, which the
+    /// leader has checked.
+    package func usesForeignOrphan(_ change: Change, by session: SessionID) -> Bool {
+        switch change {
+        case .extend, .unlock: false
+        default:
+            !orphans.isEmpty
+                && touched(by: change).contains { isForeignOrphan($0, for: session) }
+        }
+    }
+
+    /// The first right of another session over one of these.
+    package func foreignRight(
+        over inodes: [InodeID], of session: SessionID
+    ) -> (session: SessionID, lock: FileLock)? {
+        guard locks.directoryCount > 0 else { return nil }
+        for inode in inodes {
+            guard let home = home(of: inode) else { continue }
+            if let found = obstacle(to: .names(of: home), of: session) { return found }
+        }
+        return nil
+    }
+
+    /// The right that keeps a session from making a change now. A directory that is moved, replaced
+    /// or removed by its name may be nobody's, not even the session's own: its client would not
+    /// know.
+    package func obstacle(to change: Change, of session: SessionID) -> FileLock? {
+        guard locks.directoryCount > 0 else { return nil }
+        if let found = foreignRight(over: touched(by: change), of: session) { return found.lock }
+        return named(by: change).lazy.compactMap { inode in
+            home(of: inode) == inode ? obstacle(to: .names(of: inode), of: .none)?.lock : nil
+        }.first
+    }
+
+    /// The attributes of a directory of which sessions may have copies.
+    package func attributes(ofShared directory: InodeID) throws(FileError) -> Attributes {
+        let slot = try directorySlot(directory)
+        guard inodes[slot].size <= Limits.heldNames else { throw .notPermitted }
+        return attributes(slot)
+    }
+
+    /// The slot of a directory that a session may have for itself.
+    func heldSlot(_ wish: FileLock, _ session: SessionID) throws(FileError) -> Int {
+        let slot = try directorySlot(wish.inode)
+        guard wish.inode != .root, delegations.isEnabled == true,
+            inodes[slot].size <= Limits.heldNames,
+            !hasLocks(in: slot)
+        else { throw .notPermitted }
+        guard locks.hasRoom(for: session) else { throw .noLocks }
+        return slot
+    }
+
+    /// Whether any file in the directory is locked.
+    private func hasLocks(in slot: Int) -> Bool {
+        guard locks.locks.count > locks.directoryCount else { return false }
+        return directory(slot).entries.contains { locks.isLocked($0.inode) }
+    }
+
+    // MARK: Journals
+
+    func isReserved(_ inode: InodeID, by session: SessionID) -> Bool {
+        delegations.reserved.contains(Holding(session: session, inode: inode))
+            && inodes.isUnused(inode)
+    }
+
+    mutating func reserve(_ count: UInt32, for session: SessionID) -> Outcome {
+        var made: [InodeID] = []
+        if delegations.isEnabled == true {
+            let room = Limits.reservedInodes - delegations.reservations(of: session).count
+            for _ in 0..<min(Int(count), room) { made.append(inodes.reserve()) }
+        }
+        delegations.reserve(made, for: session)
+        return .reserved(Reservation(inodes: made, truncation: firstTruncation))
+    }
+
+    /// Whether a session changes all of this by itself. A file is made shorter this way only to
+    /// nothing: what it has later gets new chunks, whose places are in the log before anything is
+    /// written to them (S6).
+    package func mayExecute(_ change: Change, by session: SessionID) -> Bool {
+        if case .truncate(let inode, let size) = change, size > 0 {
+            guard let slot = inodes.find(inode), size >= inodes[slot].size else { return false }
+        }
+        if case .releaseOrphans = change { return true }
+        return touched(by: change).allSatisfy { isHeld($0, by: session) }
+    }
+
+}

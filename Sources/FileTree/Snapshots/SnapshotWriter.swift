@@ -1,0 +1,96 @@
+// The item stream of a snapshot (M15, docs/FORMATS.md) and the digest of a state. The file tree
+// and the master state write their items to the same stream.
+
+package import Base
+
+/// What an item of a snapshot is; they come in this order. Names follow their directory,
+/// replies their session.
+package enum SnapshotItem: UInt8, Comparable {
+    case head = 1
+    case inode, directory, name, target, attributes, place, cuts, session, reply, holding
+    case server, disk, set, operations, loose, drop, load, loadedSet, lock, reservation, settings
+    case facts, event, key, guest, policy, expiredKey
+
+    package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
+}
+
+/// Writes the items of a snapshot, one per call, and tracks the position.
+package struct SnapshotWriter: Sendable {
+    /// The kind of item that is being written; nil after the last.
+    package private(set) var stage: SnapshotItem? = .head
+    private var cursor = TableCursor()
+    private var arrayIndex = 0
+    private var writer = ByteWriter()
+
+    package init() {}
+
+    /// The number of buffered bytes.
+    package var count: Int { writer.count }
+
+    /// Removes and returns the first `count` buffered bytes.
+    package mutating func takeBlock(_ count: Int) -> [UInt8] {
+        let bytes = writer.bytes
+        writer = ByteWriter(capacity: 4 << 10)
+        writer.append(bytes[count...])
+        return Array(bytes[..<count])
+    }
+
+    package mutating func write(_ item: SnapshotItem, _ encode: (inout ByteWriter) -> Void) {
+        writer.write(item.rawValue)
+        encode(&writer)
+    }
+
+    /// Moves on to the kind of item that follows `item`.
+    package mutating func leave(_ item: SnapshotItem) {
+        arrayIndex = 0
+        cursor = TableCursor()
+        stage = SnapshotItem(rawValue: item.rawValue + 1)
+    }
+
+    /// Writes the next element of a table, or moves on if there is none.
+    package mutating func walk<Element>(
+        _ table: OrderedTable<Element>, _ encode: (inout ByteWriter, Element) -> Void
+    ) {
+        guard let stage else { return }
+        guard let element = table.next(&cursor) else { return leave(stage) }
+        write(stage) { encode(&$0, element) }
+    }
+
+    /// Writes the next element of an array, or moves on if there is none.
+    package mutating func walk<Element>(
+        _ array: [Element], _ encode: (inout ByteWriter, Element) -> Void
+    ) {
+        guard let stage else { return }
+        guard arrayIndex < array.count else { return leave(stage) }
+        let element = array[arrayIndex]
+        write(stage) { encode(&$0, element) }
+        arrayIndex += 1
+    }
+
+    /// Writes the only item of its kind, if it exists, and moves on.
+    package mutating func writeOnce<Value>(
+        _ value: Value?, _ encode: (inout ByteWriter, Value) -> Void
+    ) {
+        guard let stage else { return }
+        if let value { write(stage) { encode(&$0, value) } }
+        leave(stage)
+    }
+}
+
+/// A chain of SHA-256 over pieces of 64 KiB, so that the state is never in memory twice.
+package struct DigestSum {
+    private var writer = ByteWriter(capacity: 80 << 10)
+
+    package init() {}
+
+    package mutating func add(_ write: (inout ByteWriter) -> Void) {
+        write(&writer)
+        if writer.count >= 64 << 10 { fold() }
+    }
+    private mutating func fold() {
+        let digest = Digest(sha256: writer.bytes)
+        writer = ByteWriter(capacity: 80 << 10)
+        writer.append(digest.bytes)
+    }
+    package func finish() -> Digest { Digest(sha256: writer.bytes) }
+}

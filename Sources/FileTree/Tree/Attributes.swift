@@ -1,0 +1,178 @@
+// Attributes and extended attributes.
+
+package import Base
+
+extension FileTree {
+    func attributes(_ slot: Int) -> Attributes {
+        let record = inodes[slot]
+        guard let kind = record.kind else { preconditionFailure("a free slot") }
+        let isDevice = kind == .characterDevice || kind == .blockDevice
+        return Attributes(
+            inode: inodes.id(slot), kind: kind, mode: record.mode, links: record.links,
+            user: record.user, group: record.group, device: isDevice ? record.auxiliary : 0,
+            size: record.size, accessed: record.accessed, modified: record.modified,
+            changed: record.changed, born: record.born, flags: record.flags)
+    }
+
+    mutating func setAttributes(
+        _ inode: InodeID, _ changes: AttributeChanges
+    ) throws(FileError) -> Outcome {
+        let slot = try slot(inode)
+        if changes.mode != nil, inodes[slot].kind == .symlink { throw .notSupported }
+        guard changes != AttributeChanges() else { return .entry(attributes(slot)) }
+        if changes.user != nil || changes.group != nil {
+            inodes[slot].user = changes.user ?? inodes[slot].user
+            inodes[slot].group = changes.group ?? inodes[slot].group
+            if inodes[slot].kind == .file { clearPrivileges(slot) }
+        }
+        if let mode = changes.mode { inodes[slot].mode = mode }
+        if changes.mode != nil, inodes[slot].flags.contains(.accessList) { followMode(slot) }
+        if let flags = changes.flags {
+            inodes[slot].flags = inodes[slot].flags.subtracting(.settable).union(flags)
+            if !flags.isEmpty { inodes.noteFlagged() }
+        }
+        if let accessed = changes.accessed { inodes[slot].accessed = resolve(accessed) }
+        if let modified = changes.modified { inodes[slot].modified = resolve(modified) }
+        noteChange(slot)
+        return .entry(attributes(slot))
+    }
+
+    /// A new owner must not inherit the old one's set-uid; set-gid without group execution is
+    /// no privilege (Linux keeps it).
+    private mutating func clearPrivileges(_ slot: Int) {
+        inodes[slot].mode &= ~0o4000
+        if inodes[slot].mode & 0o010 != 0 { inodes[slot].mode &= ~0o2000 }
+    }
+
+    private func resolve(_ change: AttributeChanges.Time) -> Timestamp {
+        switch change {
+        case .now: context.time
+        case .at(let time): time
+        }
+    }
+
+    /// Somebody read these. Not a change: ctime stays, and whoever has a right over them keeps it.
+    package mutating func note(_ accesses: [Access]) {
+        for access in accesses {
+            guard let slot = inodes.find(access.inode), access.time > inodes[slot].accessed,
+                access.counts(after: inodes[slot].changed)
+            else { continue }
+            inodes[slot].accessed = access.time
+        }
+    }
+
+    mutating func setExtendedAttribute(
+        _ inode: InodeID, _ name: [UInt8], _ value: [UInt8], _ flags: ExtendedFlags
+    ) throws(FileError) -> Outcome {
+        let slot = try slot(inode)
+        var kept: [UInt8]? = value
+        var mode = inodes[slot].mode
+        if isAccessList(name) { (kept, mode) = try accept(name, value, of: slot) }
+        var list = attributeLists[inode] ?? AttributeList(inode: inode, items: [])
+        let (index, isThere) = list.position(name)
+        if flags.contains(.create), isThere { throw .exists }
+        if flags.contains(.replace), !isThere { throw .noAttribute }
+        if isThere { list.items.remove(at: index) }
+        if let kept { list.items.insert(AttributeList.Item(name: name, value: kept), at: index) }
+        guard list.bytes <= Limits.attributesPerInode else { throw .noSpace }
+        inodes[slot].mode = mode
+        keep(list, of: slot)
+        return .done
+    }
+
+    mutating func removeExtendedAttribute(
+        _ inode: InodeID, _ name: [UInt8]
+    ) throws(FileError) -> Outcome {
+        let slot = try slot(inode)
+        var list = attributeLists[inode] ?? AttributeList(inode: inode, items: [])
+        let (index, isThere) = list.position(name)
+        guard isThere else {
+            // Linux takes away a list that is not there.
+            if isAccessList(name) { return .done }
+            throw .noAttribute
+        }
+        list.items.remove(at: index)
+        keep(list, of: slot)
+        return .done
+    }
+
+    func isAccessList(_ name: [UInt8]) -> Bool {
+        name == AccessList.access || name == AccessList.standard
+    }
+    private mutating func keep(_ list: AttributeList, of slot: Int) {
+        if list.items.isEmpty {
+            attributeLists.remove(list.inode)
+        } else {
+            attributeLists.insert(list)
+        }
+        let hasLists = list.items.contains { isAccessList($0.name) }
+        if hasLists {
+            inodes[slot].flags.insert(.accessList)
+        } else {
+            inodes[slot].flags.remove(.accessList)
+        }
+        noteChange(slot)
+    }
+}
+
+extension Access {
+    /// Whether it may have come after the last change of the inode, or so soon before that the
+    /// change told only of what was written earlier. Others may have set another time since.
+    package func counts(after changed: Timestamp) -> Bool {
+        changed - time < Limits.sessionRenewal * 2
+    }
+}
+
+// What chattr forbids, to everybody.
+extension FileTree {
+    /// Whether the flags of what a change touches are against it. What was written is not: clients
+    /// refuse that before.
+    func isForbidden(_ change: Change) -> Bool {
+        guard inodes.hasFlagged else { return false }
+        func has(_ flags: InodeFlags, _ inodes: InodeID...) -> Bool {
+            inodes.contains { inode in
+                self.inodes.find(inode).map { !self.inodes[$0].flags.isDisjoint(with: flags) }
+                    ?? false
+            }
+        }
+        let flagged = InodeFlags.settable
+        switch change {
+        case .create(let creation): return has(.immutable, creation.parent)
+        case .link(let inode, let parent, _): return has(flagged, inode) || has(.immutable, parent)
+        case .unlink(let parent, let name, _), .removeDirectory(let parent, let name):
+            return child(parent, name).map { has(flagged, parent, $0) } ?? false
+        case .rename(let parent, let name, let newParent, let newName, _, _, _):
+            guard let moved = child(parent, name) else { return false }
+            return has(flagged, parent, moved) || has(.immutable, newParent)
+                || child(newParent, newName).map { has(flagged, newParent, $0) } ?? false
+        case .setAttributes(let inode, let changes):
+            guard changes.flags == nil else { return false }
+            return has(changes.isTouch ? .immutable : flagged, inode)
+        case .truncate(_, Change.currentSize): return false
+        case .truncate(let inode, _), .setExtendedAttribute(let inode, _, _, _),
+            .removeExtendedAttribute(let inode, _):
+            return has(flagged, inode)
+        default: return false
+        }
+    }
+}
+
+/// The extended attributes of one inode; never empty.
+struct AttributeList: Keyed, Sendable {
+    typealias Item = ExtendedAttribute
+    var inode: InodeID
+    /// By name, bytewise.
+    var items: [Item]
+    var key: InodeID { inode }
+
+    /// Where the name is or would be.
+    func position(_ name: [UInt8]) -> (index: Int, isThere: Bool) {
+        for (index, item) in items.enumerated() {
+            if item.name == name { return (index, true) }
+            if name.lexicographicallyPrecedes(item.name) { return (index, false) }
+        }
+        return (items.count, false)
+    }
+    /// Bytes of all names and values.
+    var bytes: Int { items.reduce(0) { $0 + $1.name.count + $1.value.count } }
+}

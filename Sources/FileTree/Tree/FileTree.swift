@@ -1,0 +1,141 @@
+// The file tree: inodes, directory entries, attributes, chunk locations and locks.
+//
+// A master holds the complete tree. A mount holds a partial tree of the directories that are
+// delegated to it, and applies the same rules to it. The tree knows nothing of servers, session
+// lifetimes or the key table: the caller checks a change against those first. Other modules can
+// read the tables, but only the methods of `FileTree` change them.
+//
+// Invariants:
+//  1. A refused change leaves the tree unchanged.
+//  2. An inode exists while it has a link or a session holds it open (K13).
+
+package import Base
+
+/// The circumstances of one change.
+package struct ChangeContext: Sendable {
+    /// The timestamp for changed inodes: the log time, or the time of a journal entry.
+    package let time: Timestamp
+    /// The master replays the change from a journal. The client has already reported success to
+    /// the application, so the master cannot refuse it.
+    package let isReplay: Bool
+    /// The log format of the cell; 0 in a partial tree.
+    package let format: UInt16
+
+    package init(time: Timestamp, isReplay: Bool = false, format: UInt16 = 0) {
+        self.time = time
+        self.isReplay = isReplay
+        self.format = format
+    }
+}
+
+/// A value type: a copy shares its memory with the original until one of them changes.
+package struct FileTree: Sendable {
+    var inodes: InodeTable
+    var directories = DirectoryTable()
+    var targets = OrderedTable<SymlinkTarget>()
+    var attributeLists = OrderedTable<AttributeList>()
+    var homes = HomeTable()
+    package internal(set) var orphans = OrphanTable()
+    package internal(set) var chunks: ChunkMap
+    package internal(set) var locks = LockTable()
+    package internal(set) var delegations = Delegations()
+    /// The sum of all file sizes. It needs 128 bits because each size can reach 2^44.
+    var fileBytes: UInt128 = 0
+    /// The truncation number of a new file. Lower truncation numbers and chunk versions predate
+    /// the last metadata restore; 0 if there was none.
+    package internal(set) var firstTruncation: UInt32 = 0
+    /// The context of the change in progress.
+    var context = ChangeContext(time: .zero)
+
+    init(isPart: Bool, lastOrder: UInt64 = 0) {
+        inodes = InodeTable(isPart: isPart)
+        chunks = ChunkMap(isPart: isPart, lastOrder: lastOrder)
+    }
+
+    /// Creates a complete tree that contains only the root directory.
+    package init(rootMode: UInt16, rootUser: UInt32, rootGroup: UInt32) {
+        self.init(isPart: false)
+        var root = InodeRecord(generation: 0, kind: .directory)
+        root.mode = rootMode & 0o7777
+        root.links = 2
+        root.user = rootUser
+        root.group = rootGroup
+        root.place = InodeID.root.rawValue
+        root.auxiliary = directories.add()
+        let slot = inodes.add(root)
+        precondition(inodes.id(slot) == .root)
+    }
+
+    /// Throws if the change is malformed, or if an immutable or append-only flag forbids it.
+    package func validate(_ change: Change) throws(FileError) {
+        if let fault = change.fault { throw fault }
+        if isForbidden(change) { throw .notPermitted }
+    }
+
+    /// Applies a change that passed `validate`. The replica sets that it names must accept the
+    /// new chunks, and the holders that it names must be live sessions.
+    package mutating func perform(
+        _ change: Change, by session: SessionID, _ context: ChangeContext
+    ) throws(FileError) -> Outcome {
+        self.context = context
+        switch change {
+        case .create(let creation): return try create(creation, by: session)
+        case .link(let inode, let parent, let name):
+            return try link(inode, parent, name, by: session)
+        case .unlink(let parent, let name, let holders): return try unlink(parent, name, holders)
+        case .removeDirectory(let parent, let name): return try removeDirectory(parent, name)
+        case .rename(
+            let parent, let name, let newParent, let newName, let flags, let holders, let whiteout):
+            return try rename(
+                parent, name, newParent, newName, flags, holders, whiteout: whiteout, by: session)
+        case .setAttributes(let inode, let changes): return try setAttributes(inode, changes)
+        case .truncate(let inode, let size):
+            // The unsent writes of an appending client would land beyond a hole.
+            let append = FileLock(inode: inode, flavour: .append, owner: 0)
+            if locks.obstacle(to: append, of: session) != nil { return .retry }
+            return try truncate(inode, size)
+        case .extend(let files, _): return extend(files)
+        case .allocate(let inode, let first, let sets):
+            let missing = try missingChunks(of: inode, first: first, count: sets.count)
+            return try allocate(inode, first, sets, at: missing)
+        case .setExtendedAttribute(let inode, let name, let value, let flags):
+            return try setExtendedAttribute(inode, name, value, flags)
+        case .removeExtendedAttribute(let inode, let name):
+            return try removeExtendedAttribute(inode, name)
+        case .access(let accesses):
+            note(accesses)
+            return .done
+        case .releaseOrphans(let inodes):
+            for inode in inodes { release(inode, by: session) }
+            return .done
+        case .lock(let wish, _): return try lock(wish, by: session)
+        case .unlock(let ranges): return try unlock(ranges, by: session)
+        case .reserve(let count): return reserve(count, for: session)
+        case .openSession, .renewSession, .closeSession, .operate, .journal: throw .invalid
+        }
+    }
+
+    /// Releases the orphans, inode reservations and locks of a session that has ended. With
+    /// `retainsLocks`, its writes may still arrive, so its locks wait for `freeLocks` (K8).
+    package mutating func endSession(_ session: SessionID, retainsLocks: Bool) {
+        for inode in orphans.inodes(heldBy: session, limit: .max) { release(inode, by: session) }
+        for inode in delegations.reservations(of: session) {
+            delegations.removeReservation(inode, of: session)
+            inodes.giveBack(inode)
+        }
+        if retainsLocks {
+            locks.retain(forExpired: session)
+        } else {
+            for held in locks.all(of: session) { locks.remove(held) }
+        }
+    }
+
+    /// Sets the owner of the root directory, unless its ctime differs from `changed`.
+    package mutating func setRootOwner(_ user: UInt32, _ group: UInt32, changed: Timestamp) -> Bool
+    {
+        guard let root = inodes.find(.root), inodes[root].changed == changed else { return false }
+        inodes[root].user = user
+        inodes[root].group = group
+        return true
+    }
+}

@@ -1,0 +1,43 @@
+// The part of the tree that a client key gives access to (S12).
+
+package import Base
+
+extension FileTree {
+    /// Whether an inode is the key's directory, or below it by one of its names. What the session
+    /// has for itself, or open without a name, it reaches wherever that is by now: its client can't
+    /// know of a move further up.
+    package func reaches(_ inode: InodeID, with key: ClientKey, by session: SessionID) -> Bool {
+        guard !key.isToken, let slot = inodes.find(inode) else { return false }
+        if inode == key.root || isHeld(inode, by: session) { return true }
+        let record = inodes[slot]
+        if record.kind == .directory { return isOpen(InodeID(rawValue: record.place), to: key) }
+        if record.links == 0 { return orphans.isHeld(inode, by: session) }
+        if record.home != 0 { return isOpen(InodeID(rawValue: record.home), to: key) }
+        return homes.directories(of: inode).contains { isOpen($0.directory, to: key) }
+    }
+
+    /// Whether a path from the key's directory leads into this one: inode numbers can be guessed.
+    private func isOpen(_ directory: InodeID, to key: ClientKey) -> Bool {
+        var place = directory
+        while let slot = inodes.find(place), key.rights(on: attributes(slot)).contains(.search) {
+            if place == key.root { return true }
+            if place == .root { break }
+            place = InodeID(rawValue: inodes[slot].place)
+        }
+        return false
+    }
+
+    /// What a key allows to do with an inode; nil: that is not there, or not for it.
+    package func rights(on inode: InodeID, with key: ClientKey, by session: SessionID) -> Rights? {
+        guard reaches(inode, with: key, by: session) else { return nil }
+        return inodes.find(inode).map { key.rights(on: attributes($0)) }
+    }
+
+    /// Whether a session with this key can have a file of the directory open.
+    package func mayOpenFiles(in directory: InodeID, with key: ClientKey, by session: SessionID)
+        -> Bool
+    {
+        guard (try? directorySlot(directory)) != nil else { return false }
+        return isHeld(directory, by: session) || isOpen(directory, to: key)
+    }
+}

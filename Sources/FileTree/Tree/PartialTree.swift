@@ -1,0 +1,194 @@
+// The part of a cell's namespace that a client has for itself (K1): the same tables and the same
+// rules, with those directories, their files and nothing else.
+//
+// Invariant: what is in a part is as it will be in the cell when all that was done here was told,
+// but for subdirectories that the client does not have: of these the name alone is right.
+
+package import Base
+
+extension FileTree {
+    /// An empty partial tree.
+    package static var partial: FileTree { FileTree(isPart: true) }
+
+    /// Applies a change that the session journals. A refusal leaves the tree unchanged.
+    package mutating func execute(_ entry: JournalEntry, by session: SessionID) -> Outcome {
+        guard entry.change.isForJournals, mayExecute(entry.change, by: session) else {
+            return .failed(.notPermitted)
+        }
+        do throws(FileError) {
+            try validate(entry.change)
+            return try perform(entry.change, by: session, ChangeContext(time: entry.time))
+        } catch {
+            return .failed(error)
+        }
+    }
+
+    /// What the session may make by itself.
+    package mutating func take(_ reservation: Reservation, for session: SessionID) {
+        firstTruncation = reservation.truncation
+        delegations.reserve(reservation.inodes, for: session)
+    }
+
+    /// Inodes that are known.
+    package var inodeCount: Int { Int(inodes.count) }
+    /// Whether anything is known of an inode.
+    package func knows(_ inode: InodeID) -> Bool { inodes.find(inode) != nil }
+
+    /// The session has this directory, of which no name is known.
+    package mutating func take(
+        _ directory: Attributes, _ extended: [ExtendedAttribute] = [], for session: SessionID
+    ) {
+        guard !isHeld(directory.inode, by: session) else { return }
+        if inodes.find(directory.inode) == nil {
+            var record = InodeRecord(generation: 0, kind: .directory)
+            record.auxiliary = directories.add()
+            _ = inodes.add(record, as: directory.inode)
+        }
+        learn(directory)
+        set(extended, of: directory.inode)
+        locks.add(HeldLock(session: session, lock: .names(of: directory.inode)))
+    }
+
+    /// Names of a directory after a cookie, with all that a client has to know of them to have it
+    /// for itself.
+    package func content(
+        of directory: InodeID, after cookie: UInt64
+    ) throws(FileError) -> DirectoryContent {
+        let names = self.directory(try directorySlot(directory))
+        var page = DirectoryContent(
+            names: [], atEnd: true, nextCookie: names.nextCookie,
+            extended: attributeLists[directory]?.items ?? [])
+        var bytes = 0
+        for entry in names.entries.elements(from: min(cookie, .max - 1) + 1) {
+            let slot = known(entry)
+            let attributes = attributes(slot)
+            let name = KnownName(
+                entry: DirectoryEntry(
+                    cookie: entry.cookie, name: entry.name, inode: entry.inode,
+                    kind: attributes.kind, attributes: attributes),
+                layout: attributes.kind == .file ? layout(slot, first: 0, count: 1) : nil,
+                target: targets[entry.inode]?.target ?? [],
+                // Those of a directory come with its own right.
+                extended: attributes.kind == .directory
+                    ? [] : attributeLists[entry.inode]?.items ?? [])
+            bytes += name.weight
+            if !page.names.isEmpty, bytes > Limits.frameHead / 2 {
+                page.atEnd = false
+                break
+            }
+            page.names.append(name)
+            if page.names.count == Limits.directoryPage {
+                page.atEnd = entry.cookie + 1 == names.nextCookie
+                break
+            }
+        }
+        return page
+    }
+
+    /// The session has this directory, which had these names.
+    package mutating func take(
+        _ directory: Attributes, _ content: DirectoryContent, for session: SessionID
+    ) {
+        take(directory, content.extended, for: session)
+        guard let slot = inodes.find(directory.inode) else { return }
+        let place = inodes[slot].auxiliary
+        directories[place] = Directory(nextCookie: content.nextCookie)
+        for name in content.names {
+            guard let attributes = name.entry.attributes else { continue }
+            take(attributes, name, in: directory.inode)
+            let entry = Dentry(
+                cookie: name.entry.cookie, inode: attributes.inode, name: name.entry.name)
+            _ = directories[place].restore(entry)
+        }
+        inodes[slot].size = UInt64(directories[place].entries.count)
+    }
+    private mutating func take(
+        _ attributes: Attributes, _ name: KnownName, in directory: InodeID
+    ) {
+        let inode = attributes.inode
+        if inodes.find(inode) == nil {
+            var record = InodeRecord(generation: 0, kind: attributes.kind)
+            if attributes.kind == .directory {
+                record.auxiliary = directories.add()
+            } else {
+                record.auxiliary = attributes.device
+                record.size = attributes.kind == .file ? 0 : attributes.size
+            }
+            _ = inodes.add(record, as: inode)
+            if !name.target.isEmpty {
+                targets.insert(SymlinkTarget(inode: inode, target: name.target))
+            }
+        }
+        guard let slot = inodes.find(inode) else { return }
+        if attributes.kind == .directory {
+            inodes[slot].place = directory.rawValue
+        } else {
+            learn(attributes, name.layout)
+            set(name.extended, of: inode)
+            homes.restore(inode, &inodes[slot], in: directory)
+        }
+    }
+    private mutating func set(_ extended: [ExtendedAttribute], of inode: InodeID) {
+        attributeLists.remove(inode)
+        if !extended.isEmpty {
+            attributeLists.insert(AttributeList(inode: inode, items: extended))
+        }
+    }
+
+    /// The masters made this of an inode.
+    package mutating func learn(_ new: Attributes, _ layout: Layout? = nil) {
+        guard let slot = inodes.find(new.inode) else { return }
+        if new.kind == .file { setSize(slot, new.size) }
+        inodes[slot].mode = new.mode
+        inodes[slot].flags = new.flags
+        if !new.flags.isDisjoint(with: .settable) { inodes.noteFlagged() }
+        inodes[slot].born = new.born
+        inodes[slot].links = new.links
+        inodes[slot].user = new.user
+        inodes[slot].group = new.group
+        inodes[slot].accessed = new.accessed
+        inodes[slot].modified = new.modified
+        inodes[slot].changed = new.changed
+        if let layout { learn(layout) }
+    }
+    /// Where a file begins, as a layout of its first chunk says.
+    package mutating func learn(_ layout: Layout) {
+        guard let slot = inodes.find(layout.inode), inodes[slot].kind == .file else { return }
+        inodes[slot].truncation = layout.truncation
+        chunks.setCuts(layout.cuts, of: layout.inode)
+        let first = layout.chunks.first { $0.chunk.index == 0 }
+        inodes[slot].place = first?.set.rawValue ?? 0
+        inodes[slot].auxiliary = first?.chunk.version ?? 0
+    }
+
+    /// The session does not have the directory any more, and knows nothing of its files.
+    package mutating func forget(_ directory: InodeID, of session: SessionID) {
+        guard let slot = inodes.find(directory), inodes[slot].kind == .directory else { return }
+        let names = self.directory(slot).entries.map(\.inode)
+        for inode in names {
+            guard let child = inodes.find(inode) else { continue }
+            // The masters may have moved it to another directory that came here since.
+            if inodes[child].kind != .directory {
+                homes.forget(inode, in: directory)
+                let isElsewhere = ![0, directory.rawValue].contains(inodes[child].home)
+                if homes.directories(of: inode).isEmpty, !isElsewhere { removeInode(inode) }
+            } else if !isHeld(inode, by: session), inodes[child].place == directory.rawValue {
+                drop(inode)
+            }
+        }
+        directories[inodes[slot].auxiliary] = Directory()
+        _ = try? unlock([.names(of: directory)], by: session)
+        let parent = InodeID(rawValue: inodes[slot].place)
+        if !isHeld(parent, by: session) { drop(directory) }
+    }
+    /// A file without a name is to get one where the session has no right.
+    package mutating func forget(nameless file: InodeID, of session: SessionID) {
+        release(file, by: session)
+    }
+    private mutating func drop(_ directory: InodeID) {
+        guard let slot = inodes.find(directory) else { return }
+        inodes[slot].size = 0
+        removeInode(directory)
+    }
+
+}

@@ -1,0 +1,180 @@
+// Read-only queries. The leader answers them after a read index (M10).
+
+package import Base
+
+/// Chunks of one layout; the wire's bound.
+private let layoutBound: UInt32 = 4_096
+
+extension FileTree {
+    /// The inode of a name. Throws notFound, stale, notDirectory or what is wrong with the name.
+    package func lookup(_ parent: InodeID, _ name: [UInt8]) throws(FileError) -> Attributes {
+        // An NFS server that knows a directory by its number alone asks for the one above it.
+        if name == [0x2E, 0x2E] { return attributes(try slot(try self.parent(of: parent))) }
+        if let fault = nameFault(name) { throw fault }
+        guard let entry = find(name, in: try directorySlot(parent)) else {
+            throw .notFound
+        }
+        return attributes(known(entry))
+    }
+
+    /// Throws stale.
+    package func attributes(of inode: InodeID) throws(FileError) -> Attributes {
+        attributes(try slot(inode))
+    }
+
+    /// A directory's parent; the root's is the root. Throws stale or notDirectory.
+    package func parent(of inode: InodeID) throws(FileError) -> InodeID {
+        InodeID(rawValue: inodes[try directorySlot(inode)].place)
+    }
+
+    /// A symlink's target. Throws stale, or invalid for anything else.
+    package func readLink(_ inode: InodeID) throws(FileError) -> [UInt8] {
+        _ = try slot(inode)
+        guard let target = targets[inode] else { throw .invalid }
+        return target.target
+    }
+
+    /// Names after a cookie (0: from the start), at least one if there is any, at most `limit`
+    /// and `Limits.directoryPage`. Throws stale or notDirectory.
+    package func readDirectory(
+        _ inode: InodeID, after cookie: UInt64, limit: UInt32, withAttributes: Bool
+    ) throws(FileError) -> (entries: [DirectoryEntry], atEnd: Bool) {
+        let directory = directory(try directorySlot(inode))
+        guard cookie < .max else { return ([], true) }
+        let limit = max(1, min(Int(limit), Limits.directoryPage))
+        var entries: [DirectoryEntry] = []
+        for entry in directory.entries.elements(from: cookie + 1) {
+            if entries.count == limit { return (entries, false) }
+            let attributes = attributes(known(entry))
+            entries.append(
+                DirectoryEntry(
+                    cookie: entry.cookie, name: entry.name, inode: entry.inode,
+                    kind: attributes.kind, attributes: withAttributes ? attributes : nil))
+        }
+        return (entries, true)
+    }
+
+    /// What the names of a directory stand for, if there are not too many to look through.
+    package func inodes(in directory: InodeID) -> [InodeID] {
+        guard let slot = inodes.find(directory), inodes[slot].kind == .directory,
+            inodes[slot].size <= Limits.heldNames
+        else { return [] }
+        return self.directory(slot).entries.map(\.inode)
+    }
+
+    /// Throws stale or noAttribute.
+    package func extendedAttribute(
+        _ inode: InodeID, _ name: [UInt8]
+    ) throws(FileError) -> [UInt8] {
+        _ = try slot(inode)
+        guard let list = attributeLists[inode] else { throw .noAttribute }
+        let (index, isThere) = list.position(name)
+        guard isThere else { throw .noAttribute }
+        return list.items[index].value
+    }
+
+    /// The names, bytewise ascending. Throws stale.
+    package func extendedAttributes(_ inode: InodeID) throws(FileError) -> [[UInt8]] {
+        _ = try slot(inode)
+        return attributeLists[inode]?.items.map(\.name) ?? []
+    }
+
+    /// Where chunks `first ..< first + count` of a file are (count at most 4,096), without
+    /// `sets`: see `resolve`. Of anything but a file an empty layout. Throws stale.
+    package func layout(
+        _ inode: InodeID, first: UInt32, count: UInt32
+    ) throws(FileError) -> Layout {
+        layout(try slot(inode), first: first, count: min(count, layoutBound))
+    }
+
+    /// What a file is now that a client knows by a truncation number; size and layout are of one
+    /// moment.
+    package func look(_ file: FileEnd) -> FileEndOutcome {
+        do throws(FileError) {
+            let slot = try slot(file.inode)
+            let layout = layout(slot, first: 0, count: 0)
+            return layout.truncation == file.truncation
+                ? .done(attributes(slot)) : .outdated(attributes(slot), layout)
+        } catch {
+            return .failed(error)
+        }
+    }
+
+    /// What a name stands for; of a directory that leaves a part that may be known no more.
+    package func child(_ parent: InodeID, _ name: [UInt8]) -> InodeID? {
+        guard let slot = inodes.find(parent), inodes[slot].kind == .directory else { return nil }
+        return find(name, in: slot)?.inode
+    }
+
+    /// The inodes that a change moves, replaces or removes by their names.
+    func named(by change: Change) -> [InodeID] {
+        switch change {
+        case .unlink(let parent, let name, _), .removeDirectory(let parent, let name):
+            return [child(parent, name)].compactMap(\.self)
+        case .rename(let parent, let name, let newParent, let newName, _, _, _):
+            return [child(parent, name), child(newParent, newName)].compactMap(\.self)
+        default: return []
+        }
+    }
+
+    /// The inodes that a change reads or changes.
+    package func touched(by change: Change) -> [InodeID] {
+        switch change {
+        case .create(let creation): return [creation.parent]
+        case .link(let inode, let parent, _): return [inode, parent]
+        case .unlink(let parent, _, _), .removeDirectory(let parent, _):
+            return [parent] + named(by: change)
+        case .rename(let parent, _, let newParent, _, _, _, _):
+            return [parent, newParent] + named(by: change)
+        case .setAttributes(let inode, _), .truncate(let inode, _), .allocate(let inode, _, _),
+            .setExtendedAttribute(let inode, _, _, _), .removeExtendedAttribute(let inode, _):
+            return [inode]
+        case .extend(let files, _): return files.map(\.inode)
+        case .lock(let wish, _): return wish.flavour == .names ? [] : [wish.inode]
+        case .unlock(let ranges): return ranges.filter { $0.flavour != .names }.map(\.inode)
+        default: return []
+        }
+    }
+
+    /// One path for each inode, empty if it has none within `limit` bytes. Scans each directory
+    /// on these paths once.
+    package func paths(of wanted: [InodeID], limit: Int) -> [[UInt8]] {
+        var children: [InodeID: Set<InodeID>] = [:]
+        for var inode in wanted {
+            while let parent = directory(containing: inode),
+                children[parent, default: []].insert(inode).inserted
+            {
+                inode = parent
+            }
+        }
+        var names: [InodeID: [UInt8]] = [:]
+        for (parent, inside) in children {
+            guard let slot = inodes.find(parent) else { continue }
+            for entry in directory(slot).entries.entries(of: inside) {
+                names[entry.inode] = entry.name
+            }
+        }
+        return wanted.map { start in
+            var (inode, path) = (start, [UInt8]())
+            while path.count <= limit, let name = names[inode],
+                let parent = directory(containing: inode)
+            {
+                path = [UInt8(ascii: "/")] + name + path
+                inode = parent
+            }
+            return inode == .root && path.count <= limit ? path : []
+        }
+    }
+
+    private func directory(containing inode: InodeID) -> InodeID? {
+        guard inode != .root, let slot = inodes.find(inode) else { return nil }
+        if inodes[slot].kind == .directory { return InodeID(rawValue: inodes[slot].place) }
+        return home(of: inode) ?? homes.directories(of: inode).first?.directory
+    }
+
+    /// `files` counts all inodes but directories. `fileBytes` saturates at 2^64 - 1.
+    package var counts: (files: UInt64, directories: UInt64, fileBytes: UInt64) {
+        let directories = UInt64(directories.count)
+        return (inodes.count - directories, directories, UInt64(clamping: fileBytes))
+    }
+}

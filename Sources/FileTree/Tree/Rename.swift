@@ -1,0 +1,120 @@
+// Rename, as renameat2: the checks in Linux's order, then the change, which can't fail.
+
+package import Base
+
+extension FileTree {
+    mutating func rename(
+        _ parent: InodeID, _ name: [UInt8], _ newParent: InodeID, _ newName: [UInt8],
+        _ flags: RenameFlags, _ holders: [SessionID], whiteout: Whiteout?, by session: SessionID
+    ) throws(FileError) -> Outcome {
+        let source = try directorySlot(parent)
+        let target = try directorySlot(newParent)
+        guard let entry = find(name, in: source) else { throw .notFound }
+        let replaced = find(newName, in: target)
+        if flags.contains(.noReplace), replaced != nil { throw .exists }
+        if flags.contains(.exchange), replaced == nil { throw .notFound }
+        let isDirectory = inodes[known(entry)].kind == .directory
+        if isDirectory, contains(entry.inode, newParent) { throw .invalid }
+        if let replaced {
+            let replacesDirectory = inodes[known(replaced)].kind == .directory
+            if replacesDirectory, contains(replaced.inode, parent) {
+                throw flags.contains(.exchange) ? .invalid : .notEmpty
+            }
+            // Two names of one file: POSIX leaves both.
+            if replaced.inode == entry.inode { return .done }
+            if flags.contains(.exchange) {
+                exchange(source, entry, target, replaced)
+                return .done
+            }
+            if isDirectory, !replacesDirectory { throw .notDirectory }
+            if !isDirectory, replacesDirectory { throw .isDirectory }
+            if replacesDirectory, inodes[known(replaced)].size > 0 { throw .notEmpty }
+        }
+        if let inode = whiteout?.inode {
+            guard isReserved(inode, by: session) else { throw .invalid }
+        }
+        move(source, entry, target, newName, replaced, holders)
+        guard let whiteout else { return .done }
+        let device = Creation(
+            parent: parent, name: name, kind: .characterDevice, mode: 0, user: whiteout.user,
+            group: whiteout.group, inode: whiteout.inode)
+        _ = try create(device, by: session)
+        return .done
+    }
+
+    /// Whether `inode` is `ancestor` or below it.
+    private func contains(_ ancestor: InodeID, _ inode: InodeID) -> Bool {
+        var inode = inode
+        while inode != ancestor {
+            // Of a part of a namespace nobody knows what is above it.
+            guard inode != .root, let slot = inodes.find(inode) else { return false }
+            inode = InodeID(rawValue: inodes[slot].place)
+        }
+        return true
+    }
+
+    /// Whether a change may put a directory below itself as far as a part of a namespace can tell:
+    /// it moves one, and nothing that is known is above both places.
+    package func mayClose(_ change: Change, by session: SessionID) -> Bool {
+        guard case .rename(let parent, _, let newParent, _, _, _, _) = change, parent != newParent,
+            named(by: change).contains(where: { home(of: $0) == $0 })
+        else { return false }
+        /// Of a directory that somebody else may move it is not known where it is.
+        func trail(_ directory: InodeID) -> Set<InodeID> {
+            var trail: Set = [directory]
+            var last = directory
+            while isHeld(last, by: session), let slot = inodes.find(last), inodes[slot].place != 0 {
+                last = InodeID(rawValue: inodes[slot].place)
+                guard trail.insert(last).inserted else { break }
+            }
+            return trail
+        }
+        return trail(parent).isDisjoint(with: trail(newParent))
+    }
+
+    private mutating func move(
+        _ source: Int, _ entry: Dentry, _ target: Int, _ newName: [UInt8],
+        _ replaced: Dentry?, _ holders: [SessionID]
+    ) {
+        removeName(source, entry)
+        if let replaced {
+            directories[inodes[target].auxiliary].replace(
+                replaced.cookie, with: entry.inode)
+            touch(target)
+        } else {
+            insertName(target, newName, entry.inode)
+        }
+        setParent(entry.inode, from: source, to: target)
+        guard let replaced else { return }
+        if inodes[known(replaced)].kind == .directory {
+            inodes[target].links -= 1
+            removeInode(replaced.inode)
+        } else {
+            dropLink(replaced, from: inodes.id(target), holders)
+        }
+    }
+
+    private mutating func exchange(
+        _ source: Int, _ entry: Dentry, _ target: Int, _ other: Dentry
+    ) {
+        directories[inodes[source].auxiliary].replace(entry.cookie, with: other.inode)
+        directories[inodes[target].auxiliary].replace(other.cookie, with: entry.inode)
+        touch(source)
+        touch(target)
+        setParent(entry.inode, from: source, to: target)
+        setParent(other.inode, from: target, to: source)
+    }
+
+    /// The inode's name moved from one directory to another, or within one.
+    private mutating func setParent(_ inode: InodeID, from source: Int, to target: Int) {
+        guard let slot = inodes.find(inode) else { preconditionFailure("a name leads to an inode") }
+        noteChange(slot)
+        guard inodes[slot].kind == .directory else {
+            let (old, new) = (inodes.id(source), inodes.id(target))
+            return homes.move(inode, &inodes[slot], from: old, to: new)
+        }
+        inodes[slot].place = inodes.id(target).rawValue
+        inodes[source].links -= 1
+        inodes[target].links += 1
+    }
+}

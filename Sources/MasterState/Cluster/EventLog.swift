@@ -1,0 +1,68 @@
+// The recent events of the cell.
+//
+// Invariants:
+//  1. Events are derived from commands as they are applied, so every master has the same ones.
+//  2. The log holds no event that is newer than the log format: older masters must be able to
+//     read the state.
+
+package import Base
+
+/// Equal events merge if they are within `mergeInterval` and `mergeDistance` events of each other.
+private let mergeInterval = Interval.seconds(60)
+private let mergeDistance = 16
+
+package struct EventLog: Sendable {
+    /// In ascending order of their numbers.
+    package private(set) var all: [CellEvent] = []
+    /// The time and the log format of the command that is being applied.
+    private var time = Timestamp.zero
+    private var format: UInt16 = 0
+
+    mutating func advance(to time: Timestamp, format: UInt16) {
+        (self.time, self.format) = (time, format)
+    }
+
+    /// The events after one, the first of them.
+    package func page(after number: UInt64) -> [CellEvent] {
+        guard let first = all.first, let last = all.last, number < last.number else {
+            return []
+        }
+        let skipped = number < first.number ? 0 : Int(number - first.number) + 1
+        return Array(all[skipped...].prefix(CellEvent.page))
+    }
+
+    /// `merges`: a repetition within a minute only increments the count of the earlier event.
+    mutating func note(
+        _ kind: CellEvent.Kind, _ subject: UInt64, _ name: String = "", merges: Bool = true
+    ) {
+        guard format >= kind.format else { return }
+        let bytes = Array(name.utf8)
+        let isLong = bytes.count > CellEvent.nameLength
+        // A character that was cut takes up to three bytes more.
+        let name =
+            isLong
+            ? String(decoding: bytes.prefix(CellEvent.nameLength - 3), as: UTF8.self) : name
+        let known = all.indices.suffix(mergeDistance).last { index in
+            all[index].kind == kind && all[index].subject == subject
+                && all[index].name == name && time - all[index].time < mergeInterval
+        }
+        if merges, let known {
+            all[known].count = UInt32(clamping: UInt64(all[known].count) + 1)
+            return
+        }
+        all.append(
+            CellEvent(
+                number: (all.last?.number ?? 0) + 1, time: time, kind: kind, subject: subject,
+                name: name))
+        // Many at a time: the others move.
+        if all.count > CellEvent.kept { all.removeFirst(CellEvent.kept / 16) }
+    }
+
+    mutating func read(_ reader: inout ByteReader) throws(DecodeError) {
+        let event = try CellEvent(from: &reader)
+        guard all.last.map({ $0.number + 1 == event.number }) ?? true, event.number < .max / 2,
+            all.count <= CellEvent.kept
+        else { throw .invalid(field: "event", value: event.number) }
+        all.append(event)
+    }
+}

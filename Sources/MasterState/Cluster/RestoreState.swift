@@ -1,0 +1,158 @@
+// A state that was loaded from a dump (docs/decisions/0014): the cell may have gone on after it was
+// taken, so disks may know more than it says.
+//
+//   a set of it     event                             next
+//   held            `adoptSet`, by an order            adopted: far above every epoch that is known
+//   adopted         other changes of it                adopted
+//
+// Invariants:
+//  1. Ids go on far above all that the cell can have given since the dump (S8). A chunk's version
+//     does too, so that no new chunk is one that a disk has.
+//  2. Nothing is ordered of a held set, and no chunk of it is placed: S6, C10.
+
+package import Base
+import FileTree
+
+/// That a state was loaded from a dump.
+struct Load: Hashable, Sendable {
+    /// How often it, and those that it comes from, were.
+    var count: UInt32
+    /// 0: nobody ordered that sets are adopted; 1: they are to be; 2: what is missing is lost.
+    var order: UInt8 = 0
+
+    init(count: UInt32) { self.count = count }
+    func encode(into writer: inout ByteWriter) {
+        writer.write(count)
+        writer.write(order)
+    }
+    init(from reader: inout ByteReader) throws(DecodeError) {
+        count = try reader.read()
+        order = try reader.read()
+        guard (1...Limits.loads).contains(count), order <= 2 else {
+            throw .invalid(field: "load", value: UInt64(count))
+        }
+    }
+}
+
+/// A set that was in the dump.
+struct LoadedSet: Hashable, Keyed, Sendable {
+    var set: SetID
+    /// The highest epoch that any disk knew when it was adopted; none: it is held.
+    var base = Epoch.none
+    var key: SetID { self.set }
+
+    init(set: SetID) { self.set = set }
+    func encode(into writer: inout ByteWriter) {
+        writer.write(set)
+        writer.write(base)
+    }
+    init(from reader: inout ByteReader) throws(DecodeError) {
+        set = try reader.read()
+        base = try reader.read()
+    }
+}
+
+/// What may be done with the sets of a loaded state.
+package enum Adoption: UInt8, Sendable {
+    case notOrdered = 0
+    case ordered = 1
+    /// What has not reported is lost.
+    case withoutMissing = 2
+}
+
+package struct RestoreState: Sendable {
+    /// Nil unless the state descends from a dump.
+    private(set) var load: Load?
+    private(set) var loadedSets = OrderedTable<LoadedSet>()
+    /// The number of sets that have not been adopted yet.
+    package private(set) var heldCount = 0
+
+    init() {}
+
+    /// The state after the `count`th restore, in which all sets are held.
+    init(count: UInt32, sets: [SetID]) {
+        load = Load(count: count)
+        for set in sets { loadedSets.insert(LoadedSet(set: set)) }
+        heldCount = loadedSets.count
+    }
+
+    /// Whether nothing may be ordered of the set yet.
+    package func isHeld(_ set: SetID) -> Bool { loadedSets[set]?.base == Epoch.none }
+
+    /// What an operator ordered for them.
+    package var adoption: Adoption {
+        load.flatMap { Adoption(rawValue: $0.order) } ?? .notOrdered
+    }
+
+    /// Whether a copy may have what the masters never knew: its epoch is above all that were known
+    /// when the set was adopted. Such a copy is kept (S6).
+    package func isUnseen(_ epoch: Epoch, of set: SetID) -> Bool {
+        guard let loaded = loadedSets[set], loaded.base != .none else { return false }
+        return epoch > loaded.base
+            && epoch.rawValue - loaded.base.rawValue < Limits.loadedEpochs
+    }
+
+    mutating func orderAdoption(_ withoutMissing: Bool, _ events: inout EventLog) throws(Refusal) {
+        guard heldCount > 0 else { throw Refusal(.nothingToAdopt, 0) }
+        load?.order = (withoutMissing ? Adoption.withoutMissing : .ordered).rawValue
+        events.note(.adoption, 0)
+    }
+
+    mutating func noteAdopted(_ set: SetID, base: Epoch) {
+        loadedSets.update(set) { $0.base = base }
+        heldCount -= 1
+        if heldCount == 0 { load?.order = Adoption.notOrdered.rawValue }
+    }
+
+    mutating func readLoad(_ reader: inout ByteReader) throws(DecodeError) {
+        guard load == nil else { throw .invalid(field: "load", value: 0) }
+        load = try Load(from: &reader)
+    }
+    mutating func readSet(_ reader: inout ByteReader, of cluster: ClusterMap) throws(DecodeError) {
+        let loaded = try LoadedSet(from: &reader)
+        guard load != nil, cluster.setTable.contains(loaded.set), loadedSets.append(loaded) else {
+            throw .invalid(field: "loaded set", value: loaded.set.rawValue)
+        }
+        if loaded.base == .none { heldCount += 1 }
+    }
+}
+
+extension MasterState {
+    /// Turns the state of a dump into the first state of a new cell. Returns nil on success, or
+    /// the reason for the failure.
+    package mutating func startOver() -> String? {
+        let count = (restore.load?.count ?? 0) + 1
+        guard count <= Limits.loads else { return "it was loaded \(Limits.loads) times" }
+        let counters = [
+            sessions.fenceVersion, sessions.lastSession, cluster.lastSet, tree.chunks.lastOrder,
+            scrubs.lastRun,
+        ]
+        guard counters.allSatisfy({ $0 < 1 << 62 }) else { return "its ids are used up" }
+        let ended = sessions.records.map(\.id)
+        for id in ended { endSession(id, retainsLocks: true) }
+        // A token may have been used after the dump.
+        keys.removeTokens()
+        // Held sets accept no writes, and receive the fences before they resume.
+        for session in tree.locks.owing { tree.freeLocks(of: session, at: time) }
+        sessions.skipIdentifiers(fencing: ended)
+        cluster.skipIdentifiers()
+        scrubs.skipIdentifiers()
+        rebalancer.cancel()
+        guard tree.skipIdentifiers() else { return "a file was truncated too often" }
+        // The goal may have been raised after the dump.
+        settings.unconfirmGoal()
+        tree.setRestoreCount(count)
+        restore = RestoreState(count: count, sets: cluster.setTable.map(\.key))
+        return nil
+    }
+
+    mutating func adopt(
+        _ configuration: SetConfiguration, _ base: Epoch, _ incarnations: [Incarnation]
+    ) -> Outcome {
+        guard restore.isHeld(configuration.set), restore.adoption != .notOrdered,
+            cluster.adopt(configuration, base, incarnations, at: time)
+        else { return .conflict }
+        restore.noteAdopted(configuration.set, base: base)
+        return .set(configuration)
+    }
+}

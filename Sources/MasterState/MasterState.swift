@@ -1,0 +1,202 @@
+// The replicated state machine of the masters: the file tree, sessions, keys, the cluster map,
+// settings and events. Every master applies the same commands in the same order and reaches the
+// same `digest()`.
+//
+// Each part owns its data. `MasterState` routes commands to the parts, and coordinates the changes
+// that involve several of them. Other modules can read the parts but not change them.
+//
+// Invariants:
+//  1. A refused command changes nothing but the time and the reply cache.
+//  2. Time never goes back and comes only from commands (M14). It expires sessions and stamps
+//     files, and decides nothing else (S1).
+
+package import Base
+package import FileTree
+
+/// A value type: a copy is a consistent checkpoint that shares memory with the original.
+package struct MasterState: Sendable {
+    /// The log time: the highest time of any applied command (M14).
+    package private(set) var time = Timestamp.zero
+    /// The slot of the last applied command.
+    package private(set) var applied = Slot.none
+    /// The latest leader and the round of its ballot. The round is 0 before the first leader.
+    package private(set) var leader = (round: 0 as UInt64, master: MasterID(rawValue: 0))
+
+    package internal(set) var tree: FileTree
+    package internal(set) var sessions = SessionTable()
+    package internal(set) var keys = KeyTable()
+    package internal(set) var cluster = ClusterMap()
+    package internal(set) var rebalancer = Rebalancer()
+    package internal(set) var scrubs = ScrubSchedule()
+    package internal(set) var restore = RestoreState()
+    package internal(set) var settings = SettingsTable()
+    package internal(set) var events = EventLog()
+
+    /// Creates the state of a new cell. Every master of a cell must be given the same mode. The
+    /// owner applies until the log records the leader's.
+    package init(rootMode: UInt16 = 0o755, rootUser: UInt32 = 0, rootGroup: UInt32 = 0) {
+        tree = FileTree(rootMode: rootMode, rootUser: rootUser, rootGroup: rootGroup)
+    }
+
+    /// Creates the state that the items of a snapshot are added to.
+    init(_ head: SnapshotHead) {
+        self.init()
+        time = head.time
+        applied = head.applied
+        leader = (head.round, head.master)
+        sessions = SessionTable(lastSession: head.lastSession)
+        cluster = ClusterMap(lastSet: head.lastSet)
+        scrubs = ScrubSchedule(lastRun: head.lastScrub)
+    }
+
+    /// Applies a command. A slot may contain several, which are applied in order. The outcome
+    /// depends only on the state and the command.
+    package mutating func apply(_ command: Command, slot: Slot) -> Outcome {
+        precondition(slot >= applied, "slots are applied in order")
+        applied = slot
+        // Every command gets a distinct time, even if the leader's clock is behind the log. The
+        // cap at half the range keeps the addition of a session term from overflowing.
+        time = min(
+            max(time + Interval(nanoseconds: 1), command.time), Timestamp(nanoseconds: .max / 2))
+        events.advance(to: time, format: format)
+        switch command.action {
+        case .client(let session, let number, let firstIncomplete, let change):
+            if sessions.contains(session), keys.grant(of: session) != command.grant {
+                return .failed(.accessDenied)
+            }
+            return applyOnce(session, number, firstIncomplete, change)
+        case .openSession(let nonce, let label):
+            return openSession(nonce, label, with: command.grant)
+        case .tick: tick()
+        case .begin(let round, let master):
+            leader = (round, master)
+            sessions.renewAll(at: time)
+            events.note(.leader, UInt64(master.rawValue))
+        case .registerServer(let server, let disks): return cluster.register(server, disks, &events)
+        case .snapshot: break
+        case .operate(let operation): return operate(operation)
+        case .raise(let format): raise(format)
+        case .balance(let plan):
+            do throws(Refusal) { try balance(plan) } catch { return .refused(error) }
+        case .createSet(let members, let primary, let minMembers):
+            return cluster.createSet(members, primary, minMembers)
+        case .changeEpoch(let configuration, let incarnations):
+            return changeEpoch(configuration, incarnations)
+        case .adoptSet(let configuration, let base, let incarnations):
+            return adopt(configuration, base, incarnations)
+        case .setFull(let set): return cluster.markFull(set)
+        case .confirmDrops(let orders):
+            for order in orders {
+                guard let drop = tree.confirmDrop(order) else { continue }
+                cluster.removeChunks(drop.chunks.count, from: drop.set)
+            }
+        case .confirmCuts(let cuts): for cut in cuts { tree.confirmCut(cut) }
+        case .confirmFences(let version): confirmFences(through: version)
+        case .confirmEnds(let ends): for end in ends { tree.confirmEnd(end, at: time) }
+        case .skipMove(let plan, let set): rebalancer.skipMove(of: set, in: plan, &events)
+        case .seedPolicy(let policy):
+            return settings.seed(
+                policy, isNewCell: cluster.setTable.isEmpty && restore.load == nil, &events)
+        case .recordRootOwner(let user, let group, let changed):
+            return recordRootOwner(user, group, changed)
+        case .postponeDeadlines(let jump): postponeDeadlines(by: jump)
+        case .record(let kind, let subject, let name):
+            events.note(kind, subject, name, merges: kind == .copyAbandoned)
+        }
+        return .done
+    }
+
+    /// Ends everything whose deadline has passed, and seals the deletion orders.
+    private mutating func tick() {
+        for session in sessions.expired(at: time) { expire(session) }
+        tree.sealDrops()
+        for server in settings.endServerMaintenance(at: time) {
+            cluster.note(.restEnded, of: server, &events)
+        }
+        settings.endMutesAndMasterMaintenance(at: time, &events)
+        if format >= CellFacts.policyFormat { keys.retainExpired(at: time, &events) }
+        for key in keys.all where key.hasEnded(at: time) { revoke(key) }
+    }
+
+    private mutating func raise(_ new: UInt16) {
+        guard new > format else { return }
+        let isFirst = format == 0
+        settings.raise(format: new)
+        events.advance(to: time, format: new)
+        events.note(.format, UInt64(new))
+        // Format 0 has no events, so the start of the current leader was not recorded.
+        if isFirst, leader.round > 0 { events.note(.leader, UInt64(leader.master.rawValue)) }
+    }
+
+    /// Gives every master the leader's root owner, whatever its own `--owner` was. Fails if the
+    /// directory changed after the leader read it, so that it cannot undo a concurrent `chown`.
+    private mutating func recordRootOwner(_ user: UInt32, _ group: UInt32, _ changed: Timestamp)
+        -> Outcome
+    {
+        guard policy.isSeeded, !policy.hasRootOwner,
+            tree.setRootOwner(user, group, changed: changed)
+        else { return .conflict }
+        settings.noteRootOwner()
+        return .done
+    }
+
+    /// Compensates for a forward jump of the log time: every deadline keeps its distance.
+    private mutating func postponeDeadlines(by jump: Interval) {
+        guard jump > .zero else { return }
+        keys.postponeDeadlines(by: jump)
+        settings.postponeDeadlines(by: jump)
+        events.note(.clockJump, UInt64(jump.wholeSeconds), "master \(leader.master)")
+    }
+}
+
+/// The totals for `martlet status` and statfs.
+package struct MetadataCounts: Hashable, Sendable {
+    /// All inodes but directories.
+    package var files: UInt64
+    /// Includes the root.
+    package var directories: UInt64
+    package var sessions: UInt64
+    /// The sum of all file sizes, at most 2^64 - 1.
+    package var fileBytes: UInt64
+}
+
+// Queries that involve several parts.
+extension MasterState {
+    /// The newest format that the log may contain.
+    package var format: UInt16 { settings.facts.format }
+    package var policy: CellPolicy { settings.policy }
+    /// The settings, maintenance windows and mutes, with the log time.
+    package var cellFacts: CellFacts {
+        var facts = settings.facts
+        facts.time = time
+        return facts
+    }
+    /// The chunk servers that are in maintenance now.
+    package var resting: [Rest] { settings.facts.resting.filter { $0.until > time } }
+    /// Whether a deadline other than a session's is pending, so that ticks are needed.
+    package var awaitsEnds: Bool { settings.hasDeadlines || keys.hasDeadlines }
+    /// Whether the cell has never had a session or a replica set.
+    package var isUntouched: Bool { sessions.lastSession == 0 && cluster.lastSet == 0 }
+
+    package var counts: MetadataCounts {
+        let (files, directories, bytes) = tree.counts
+        return MetadataCounts(
+            files: files, directories: directories, sessions: UInt64(sessions.count),
+            fileBytes: bytes)
+    }
+
+    /// The command that records this state's root owner; nil once the log has one.
+    package var rootOwnerCommand: Command.Action? {
+        guard !policy.hasRootOwner, let root = try? tree.attributes(of: .root) else { return nil }
+        return .recordRootOwner(user: root.user, group: root.group, changed: root.changed)
+    }
+
+    /// At most `limit` unconfirmed deletions. `isWanted` is called once for each set that has any.
+    package func pendingDrops(limit: Int, where isWanted: (SetRecord) -> Bool) -> [DropOrder] {
+        tree.chunks.pendingDrops(limit: limit) { cluster.set($0).map(isWanted) ?? false }
+    }
+    /// The same for truncations.
+    package func pendingCuts(limit: Int, where isWanted: (SetRecord) -> Bool) -> [CutOrder] {
+        tree.chunks.pendingCuts(limit: limit) { cluster.set($0).map(isWanted) ?? false }
+    }
+}

@@ -1,0 +1,136 @@
+// Operator commands (C19), and the changes of the cluster that involve several parts of the state.
+//
+// Invariant: an operation is refused as a whole, before it changes anything.
+
+import Base
+import FileTree
+
+extension MasterState {
+    mutating func operate(_ operation: Operation) -> Outcome {
+        do throws(Refusal) {
+            switch operation {
+            case .drain(let server, let isDraining): try cluster.drain(server, isDraining, &events)
+            case .removeServer(let server):
+                try cluster.removeServer(server, &rebalancer, &events)
+                settings.setMaintenance(of: server, until: nil)
+                scrubs.remove(server)
+            case .startRebalance(let plan):
+                try rebalancer.start(plan, replacing: settings.ownPlan, in: cluster, &events)
+            case .setRebalance(let id, let state):
+                try rebalancer.set(id, state, &events)
+                if state == .cancelled, id == settings.ownPlan { settings.suspendBalancing() }
+            case .scrub(let server, let isPaused):
+                try scrubs.set(server, isPaused: isPaused, in: cluster)
+            case .adopt(let withoutMissing): try restore.orderAdoption(withoutMissing, &events)
+            case .removeDisk(let disk):
+                let server = cluster.disk(disk).flatMap { cluster.server($0.server) }
+                try cluster.remove([disk], &rebalancer, &events)
+                events.note(.diskForgotten, disk.rawValue, server?.name ?? "")
+            case .acceptLoss(let set, let epoch, let members, let primary):
+                return try acceptLoss(set, epoch, members, primary)
+            case .together(let operations, _): try operateTogether(operations)
+            case .emptyTrash: cluster.emptyTrash(&events)
+            case .useJournals(let isOn): tree.enableDelegations(isOn)
+            case .evict(let session):
+                guard sessions.contains(session) else {
+                    throw Refusal(.unknownClient, session.rawValue)
+                }
+                events.note(.clientEvicted, session.rawValue)
+                expire(session)
+            case .configure(let values): try configure(values)
+            case .rest(let server, let seconds): try setMaintenance(of: server, seconds)
+            case .mute(let code, let seconds): try settings.mute(code, seconds, at: time, &events)
+            case .allow(let key):
+                guard (try? tree.attributes(of: key.root))?.kind == .directory else {
+                    throw Refusal(.badSetting, 0)
+                }
+                try keys.allow(key, at: time, &events)
+            case .revoke(let name): try revokeKey(named: name)
+            case .setGoal(let goal): try settings.setGoal(goal, &events)
+            case .setTrashHours(let hours): try settings.setTrashHours(hours, &events)
+            case .maintainMaster(let master, let seconds):
+                try settings.setMaintenance(of: master, seconds, at: time, &events)
+            case .renewKey(let name, let seconds): try keys.renew(name, seconds, at: time, &events)
+            }
+            return .done
+        } catch {
+            return .refused(error)
+        }
+    }
+
+    /// All or nothing (invariant 1): the state before is kept until the last one is done.
+    private mutating func operateTogether(_ operations: [Operation]) throws(Refusal) {
+        let before = self
+        for operation in operations {
+            guard case .refused(let refusal) = operate(operation) else { continue }
+            self = before
+            throw refusal
+        }
+    }
+
+    private mutating func revokeKey(named name: String) throws(Refusal) {
+        if keys.forgetExpiredKey(name) { return events.note(.keyRevoked, 0, name, merges: false) }
+        guard let key = keys.key(named: name) else { throw Refusal(.unknownKey, 0) }
+        revoke(key)
+    }
+
+    private mutating func configure(_ values: CellSettings) throws(Refusal) {
+        guard values.isValid else { throw Refusal(.badSetting, 0) }
+        settings.setRepairDelay(values, &events)
+        if values.balance == 0 { cancelOwnPlan() }
+        settings.setBalance(values, &events)
+    }
+
+    private mutating func setMaintenance(of server: ServerID, _ seconds: UInt32) throws(Refusal) {
+        try cluster.require(server)
+        let wasResting = resting.contains { $0.server == server }
+        settings.setMaintenance(
+            of: server, until: seconds > 0 ? time + .seconds(Int64(seconds)) : nil)
+        if seconds > 0 || wasResting {
+            cluster.note(seconds > 0 ? .resting : .restEnded, of: server, &events)
+        }
+    }
+
+    // MARK: Replica sets
+
+    mutating func changeEpoch(_ configuration: SetConfiguration, _ incarnations: [Incarnation])
+        -> Outcome
+    {
+        cluster.changeEpoch(
+            configuration, incarnations, enforcedGoal: settings.enforcedGoal, at: time, &rebalancer,
+            &events)
+    }
+
+    private mutating func acceptLoss(
+        _ set: SetID, _ epoch: Epoch, _ members: [DiskID], _ primary: DiskID
+    ) throws(Refusal) -> Outcome {
+        guard let old = cluster.set(set)?.configuration else {
+            throw Refusal(.unknownSet, set.rawValue)
+        }
+        guard old.epoch == epoch,
+            members == [primary] || members.allSatisfy({ old.members.contains($0) })
+        else { throw Refusal(.changedSet, set.rawValue) }
+        var next = old
+        next.epoch = epoch.next
+        next.members = members
+        next.primary = primary
+        next.acceptsLoss = true
+        let outcome = changeEpoch(next, members.compactMap { cluster.disk($0)?.incarnation })
+        guard case .set = outcome else { throw Refusal(.changedSet, set.rawValue) }
+        events.note(.lossAccepted, set.rawValue)
+        return outcome
+    }
+
+    /// Starts an automatic plan if no plan is open. With nil, cancels the open automatic plan.
+    mutating func balance(_ plan: Rebalance?) throws(Refusal) {
+        guard let plan else { return cancelOwnPlan() }
+        try rebalancer.start(plan, replacing: nil, in: cluster, &events)
+        settings.noteOwnPlan(plan.id)
+    }
+
+    private mutating func cancelOwnPlan() {
+        guard rebalancer.openPlan == settings.ownPlan else { return }
+        rebalancer.cancel()
+        events.note(.planCancelled, settings.ownPlan)
+    }
+}

@@ -1,0 +1,198 @@
+// The path of a client's change through the master state: reply cache, key check, delegation
+// check, replica set accounting, file tree. Also the start and the end of a session.
+
+package import Base
+import FileTree
+
+/// The most orphans that one renewal lists. The rest follow once these are released.
+private let orphansPerReply = 65_536
+
+extension MasterState {
+    /// Executes a numbered change once, and caches its outcome until the client has it (M12).
+    mutating func applyOnce(
+        _ id: SessionID, _ number: RequestNumber, _ firstIncomplete: RequestNumber,
+        _ change: Change
+    ) -> Outcome {
+        if let known = sessions.admit(id, number, firstIncomplete) { return known }
+        let outcome: Outcome
+        do throws(FileError) {
+            let change = try permitted(change, by: id)
+            // The leader recalls the conflicting delegation (K1).
+            if tree.obstacle(to: change, of: id) != nil { return .retry }
+            if format >= 3, tree.usesForeignOrphan(change, by: id) { throw FileError.stale }
+            outcome = try perform(change, by: id, ChangeContext(time: time, format: format))
+        } catch {
+            outcome = .failed(error)
+        }
+        // A renewal is idempotent, and its list of orphans is too long to cache.
+        guard outcome != .retry, change != .renewSession else { return outcome }
+        sessions.remember(outcome, of: id, number)
+        return outcome
+    }
+
+    private func permitted(_ change: Change, by session: SessionID) throws(FileError) -> Change {
+        guard let key = keys.key(of: session) else { return change }
+        return try tree.permitted(change, with: key, by: session)
+    }
+
+    /// Executes a change that is new and permitted. Throws before it changes anything.
+    private mutating func perform(
+        _ change: Change, by session: SessionID, _ context: ChangeContext
+    ) throws(FileError) -> Outcome {
+        try tree.validate(change)
+        var change = change
+        switch change {
+        case .renewSession:
+            sessions.renew(session, at: time)
+            return .orphans(orphans(of: session), time: time)
+        case .closeSession:
+            endSession(session, retainsLocks: false)
+            return .done
+        case .operate(let operation): return operate(operation)
+        case .journal(let entries): return replay(entries, by: session)
+        case .create(var creation) where creation.kind == .file:
+            guard let set = creation.set else { break }
+            if !cluster.accepts(1, in: set, isReplay: context.isReplay) { creation.set = nil }
+            let outcome = try tree.perform(.create(creation), by: session, context)
+            if creation.set != nil { cluster.addChunk(to: set) }
+            return outcome
+        case .allocate(let inode, let first, let sets):
+            let missing = try tree.missingChunks(of: inode, first: first, count: sets.count)
+            let accepted = missing.filter {
+                cluster.accepts(missing.count, in: sets[$0], isReplay: context.isReplay)
+            }
+            guard accepted.count == missing.count || context.isReplay else { return .retry }
+            for offset in accepted { cluster.addChunk(to: sets[offset]) }
+            return try tree.allocate(inode, first, sets, at: accepted)
+        case .extend(_, let numbers): for number in numbers { cluster.note(number) }
+        case .unlink(let parent, let name, let holders) where !holders.isEmpty:
+            change = .unlink(parent: parent, name: name, holders: eligible(holders, in: parent))
+        case .rename(
+            let parent, let name, let target, let newName, let flags, let holders, let left)
+        where !holders.isEmpty:
+            change = .rename(
+                parent: parent, name: name, newParent: target, newName: newName, flags: flags,
+                holders: eligible(holders, in: target), whiteout: left)
+        default: break
+        }
+        return try tree.perform(change, by: session, context)
+    }
+
+    /// The sessions that are live and whose keys let them have a file of the directory open.
+    private func eligible(_ holders: [SessionID], in directory: InodeID) -> [SessionID] {
+        holders.filter { session in
+            guard let key = keys.key(of: session) else { return sessions.contains(session) }
+            return tree.mayOpenFiles(in: directory, with: key, by: session)
+        }
+    }
+
+    // MARK: Journals
+
+    /// Replays a journal. A refused entry ends the session and the rest of the journal (K16).
+    private mutating func replay(_ entries: [JournalEntry], by session: SessionID) -> Outcome {
+        for entry in entries where !replay(entry, by: session).isSuccess {
+            expire(session)
+            return .sessionDead
+        }
+        return .done
+    }
+
+    private mutating func replay(_ entry: JournalEntry, by session: SessionID) -> Outcome {
+        guard entry.change.isForJournals, tree.mayExecute(entry.change, by: session) else {
+            return .failed(.notPermitted)
+        }
+        let context = ChangeContext(
+            time: min(entry.time, time + Limits.journalDrift), isReplay: true, format: format)
+        do throws(FileError) {
+            return try perform(permitted(entry.change, by: session), by: session, context)
+        } catch {
+            return .failed(error)
+        }
+    }
+
+    // MARK: Start and end
+
+    mutating func openSession(_ nonce: UInt64, _ label: String, with grant: UInt64) -> Outcome {
+        let known = sessions.session(withNonce: nonce)
+        if let known, keys.grant(of: known) != grant { return .failed(.accessDenied) }
+        guard grant != 0 else { return sessions.open(nonce, label, at: time) }
+        guard let key = keys.key(grant), !key.hasEnded(at: time),
+            key.user == SessionID.none || key.user == known
+        else { return .failed(.accessDenied) }
+        guard known != nil || sessions.count < Limits.sessions - Limits.keptSessions else {
+            return .failed(.busy)
+        }
+        let outcome = sessions.open(nonce, label, at: time)
+        if case .session(let session, _) = outcome, known == nil {
+            keys.bind(session, to: key, &events)
+        }
+        return outcome
+    }
+
+    /// Ends a session whose client may still be writing, and so must be fenced (C16).
+    mutating func expire(_ id: SessionID) {
+        events.note(.clientLost, id.rawValue, sessions.records[id]?.label ?? "")
+        endSession(id, retainsLocks: true)
+        sessions.fence(id)
+    }
+
+    mutating func endSession(_ id: SessionID, retainsLocks: Bool) {
+        sessions.remove(id)
+        keys.unbind(id)
+        tree.endSession(id, retainsLocks: retainsLocks)
+    }
+
+    /// Removes a key and expires its sessions.
+    mutating func revoke(_ key: ClientKey) {
+        for session in keys.sessions(of: key) { expire(session) }
+        keys.remove(key, &events)
+    }
+
+    /// Frees the locks of the sessions that every set now fences, up to a version of the list.
+    mutating func confirmFences(through version: UInt64) {
+        for session in tree.locks.owing where sessions.fenceVersion(of: session) <= version {
+            tree.freeLocks(of: session, at: time)
+        }
+    }
+
+    // MARK: Queries
+
+    /// The lowest version of the fence list that a lock waits for.
+    package var owedFence: UInt64? {
+        tree.locks.owing.filter { tree.hasLocksToFree(of: $0) }.map {
+            sessions.fenceVersion(of: $0)
+        }.min()
+    }
+
+    /// The recorded ends of at most `limit` files that expired sessions may have extended. Covers
+    /// the sessions up to a version of the fence list, and the sets for which `isWanted` holds.
+    package func owedEnds(
+        through version: UInt64, limit: Int, where isWanted: (SetRecord) -> Bool
+    ) -> [CutOrder] {
+        var found: [CutOrder] = []
+        for session in tree.locks.owing where sessions.fenceVersion(of: session) <= version {
+            let ends = tree.unconfirmedEnds(of: session, limit: limit - found.count) {
+                cluster.set($0).map(isWanted) ?? false
+            }
+            found += ends
+        }
+        return found
+    }
+
+    /// The first 65,536 orphans that a session holds, in ascending order.
+    package func orphans(of id: SessionID) -> [InodeID] {
+        tree.orphans.inodes(heldBy: id, limit: orphansPerReply)
+    }
+
+    /// One page of the sessions after `last`, in ascending order.
+    package func clients(after last: SessionID) -> [ClientView] {
+        let first = SessionID(rawValue: min(last.rawValue, .max - 1) + 1)
+        return sessions.records.elements(from: first).prefix(Limits.clientPage).map { session in
+            let held = tree.locks.counts(of: session.id)
+            return ClientView(
+                session: session.id, label: session.label,
+                silence: (time + Limits.sessionTerm - session.deadline).wholeSeconds,
+                locks: UInt32(held.locks), directories: UInt32(held.directories))
+        }
+    }
+}

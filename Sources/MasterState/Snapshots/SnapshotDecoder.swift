@@ -1,0 +1,117 @@
+// The blocks of a snapshot as a state again. It takes no block on trust: whatever the bytes are, it
+// throws or gives a state to which commands can be applied.
+//
+// Invariants:
+//  1. What is derived (name hashes, nonces, orphans, drops by set, cuts in the queue, bytes of all
+//     files) is made anew and never read.
+//  2. Keys ascend strictly, so equal states are equal bytes in both directions.
+
+package import Base
+import FileTree
+
+/// Builds a state from blocks, in their order.
+package struct SnapshotDecoder: Sendable {
+    /// Both are nil until the head is read. `finish` moves the tree into the state.
+    private var state: MasterState?
+    private var tree: TreeDecoder?
+    private var stage = SnapshotItem.head
+    /// The session that the following replies belong to.
+    private var session = SessionID.none
+
+    package init() {}
+
+    /// Reads the next block. After an error, the decoder yields no state.
+    package mutating func add(_ block: ArraySlice<UInt8>) throws(DecodeError) {
+        var reader = ByteReader(block)
+        // Moved out and back, so that the tables have one owner while they change.
+        var (state, tree) = (self.state, self.tree)
+        (self.state, self.tree) = (nil, nil)
+        while reader.remaining > 0 {
+            let tag = try reader.read(UInt8.self)
+            guard let item = SnapshotItem(rawValue: tag), follows(item, state != nil) else {
+                throw .invalid(field: "snapshot item", value: UInt64(tag))
+            }
+            stage = item
+            if item == .head {
+                (state, tree) = try readHead(&reader)
+            } else {
+                try read(item, &reader, &state!, &tree!)
+            }
+        }
+        (self.state, self.tree) = (state, tree)
+    }
+
+    /// Whether the item may come now.
+    private func follows(_ item: SnapshotItem, _ hasHead: Bool) -> Bool {
+        switch item {
+        case .head: !hasHead
+        case .directory: hasHead && stage <= .name
+        case .session: hasHead && stage <= .reply
+        case .name: stage == .name || stage == .directory
+        case .reply: stage == .reply || stage == .session
+        case .operations: hasHead && stage < .operations
+        default: hasHead && stage <= item
+        }
+    }
+
+    private func readHead(_ reader: inout ByteReader) throws(DecodeError) -> (
+        MasterState, TreeDecoder
+    ) {
+        let head = SnapshotHead(
+            time: try reader.readTimestamp(), applied: try reader.read(),
+            round: try reader.read(), master: try reader.read(),
+            lastSession: try reader.read(), lastSet: try reader.read(),
+            lastOrder: try reader.read(), lastScrub: try reader.read())
+        let tree = try TreeDecoder(
+            from: &reader, lastSession: head.lastSession, lastOrder: head.lastOrder)
+        guard head.time <= Timestamp(nanoseconds: .max / 2) else {
+            throw .invalid(field: "time", value: 0)
+        }
+        return (MasterState(head), tree)
+    }
+
+    private mutating func read(
+        _ item: SnapshotItem, _ reader: inout ByteReader, _ state: inout MasterState,
+        _ tree: inout TreeDecoder
+    ) throws(DecodeError) {
+        switch item {
+        case .head: break
+        case .inode, .directory, .name, .target, .attributes, .place, .cuts, .holding, .loose,
+            .drop, .lock, .reservation, .settings:
+            try tree.read(item, &reader)
+        case .session:
+            session = try state.sessions.readSession(&reader)
+            tree.add(session)
+        case .reply: try state.sessions.readReply(&reader, of: session)
+        case .server: try state.cluster.readServer(&reader)
+        case .disk: try state.cluster.readDisk(&reader)
+        case .set: try state.cluster.readSet(&reader)
+        case .operations:
+            try state.cluster.readServerLists(&reader)
+            try state.rebalancer.read(&reader)
+            try state.scrubs.read(&reader)
+            try state.sessions.readFences(&reader)
+        case .load: try state.restore.readLoad(&reader)
+        case .loadedSet: try state.restore.readSet(&reader, of: state.cluster)
+        case .facts: try state.settings.readFacts(&reader)
+        case .event: try state.events.read(&reader)
+        case .key: try state.keys.readKey(&reader)
+        case .guest: try state.keys.readGuest(&reader, state.sessions)
+        case .policy: try state.settings.readPolicy(&reader)
+        case .expiredKey: try state.keys.readExpiredKey(&reader)
+        }
+    }
+
+    /// Returns the state, if it is complete and consistent.
+    package consuming func finish() throws(DecodeError) -> MasterState {
+        guard var state, var tree else { throw .truncated }
+        state.tree = try tree.finish()
+        if let load = state.restore.load { state.tree.setRestoreCount(load.count) }
+        for (set, count) in tree.chunks.sorted(by: { $0.key < $1.key }) {
+            guard let record = state.cluster.set(set), record.chunks >= count else {
+                throw .invalid(field: "chunks of a set", value: set.rawValue)
+            }
+        }
+        return state
+    }
+}

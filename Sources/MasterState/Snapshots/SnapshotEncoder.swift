@@ -1,0 +1,124 @@
+// The state as the blocks of a snapshot (M15, docs/FORMATS.md): everything that is not derived, in
+// one order, so that equal states give equal bytes. It is made from a value copy, a few items at a
+// time: the copy shares its memory with the living state until that changes.
+//
+// Invariants:
+//  1. An item lies within one block; a block ends before the item that does not fit.
+//  2. Where blocks end depends on the items only, not on how many were asked for at a time.
+
+import Base
+import FileTree
+
+/// What a snapshot says first.
+struct SnapshotHead: Hashable, Sendable {
+    var time: Timestamp
+    var applied: Slot
+    var round: UInt64
+    var master: MasterID
+    var lastSession: UInt64
+    var lastSet: UInt64
+    var lastOrder: UInt64
+    var lastScrub: UInt64
+}
+
+/// Encodes a state as blocks.
+package struct SnapshotEncoder: Sendable {
+    /// What a call gave.
+    package enum Output: Sendable {
+        /// Nothing yet.
+        case more
+        /// The next block.
+        case block([UInt8])
+        /// There are no more.
+        case end
+    }
+
+    private let state: MasterState
+    private var tree: TreeEncoder
+    private var writer = SnapshotWriter()
+    /// The position in the session table, and the unwritten replies of the current session.
+    private var cursor = TableCursor.start
+    private var replies: ArraySlice<Session.Reply> = []
+
+    package init(_ state: MasterState) {
+        self.state = state
+        tree = TreeEncoder(state.tree)
+    }
+
+    /// Encodes at most so many items, and at most to the end of a block.
+    package mutating func advance(items: Int) -> Output {
+        for _ in 0..<items {
+            guard writer.stage != nil else {
+                guard writer.count > 0 else { return .end }
+                return .block(writer.takeBlock(writer.count))
+            }
+            let start = writer.count
+            encodeNext()
+            if writer.count > Limits.snapshotBlock {
+                precondition(start > 0, "an item is longer than a block")
+                return .block(writer.takeBlock(start))
+            }
+        }
+        return .more
+    }
+
+    /// Writes one item, or moves on to the next kind.
+    private mutating func encodeNext() {
+        guard let stage = writer.stage else { return }
+        switch stage {
+        case .head:
+            writer.writeOnce(state) { [tree] in
+                $1.encodePosition(into: &$0)
+                $0.write($1.scrubs.lastRun)
+                tree.encodeHead(into: &$0)
+            }
+        case .inode, .directory, .name, .target, .attributes, .place, .cuts, .holding, .loose,
+            .drop, .lock, .reservation, .settings:
+            tree.encodeNext(into: &writer)
+        case .session, .reply: encodeSession()
+        case .server: writer.walk(state.cluster.servers) { $1.encode(into: &$0) }
+        case .disk: writer.walk(state.cluster.disks) { $1.encode(into: &$0) }
+        case .set: writer.walk(state.cluster.setTable) { $1.encode(into: &$0) }
+        case .operations:
+            writer.writeOnce(state) {
+                $1.cluster.encodeServerLists(into: &$0)
+                $1.rebalancer.encode(into: &$0)
+                $1.scrubs.encode(into: &$0)
+                $1.sessions.encodeFences(into: &$0)
+            }
+        case .load: writer.writeOnce(state.restore.load) { $1.encode(into: &$0) }
+        case .loadedSet: writer.walk(state.restore.loadedSets) { $1.encode(into: &$0) }
+        case .facts:
+            let facts = state.settings.facts
+            writer.writeOnce(facts == CellFacts() ? nil : facts) { $1.encode(into: &$0) }
+        case .event: writer.walk(state.events.all) { $1.encode(into: &$0) }
+        case .key: writer.walk(state.keys.keys) { $1.encode(into: &$0) }
+        case .guest: writer.walk(state.keys.guests) { $1.encode(into: &$0) }
+        case .policy:
+            writer.writeOnce(state.policy.isSeeded ? state.policy : nil) { $1.encode(into: &$0) }
+        case .expiredKey: writer.walk(state.keys.expiredKeys) { $1.encode(into: &$0) }
+        }
+    }
+
+    private mutating func encodeSession() {
+        if let reply = replies.popFirst() { return writer.write(.reply, reply.encode) }
+        guard let session = state.sessions.records.next(&cursor) else {
+            return writer.leave(.reply)
+        }
+        writer.write(.session, session.encode)
+        replies = session.replies[...]
+    }
+}
+
+extension MasterState {
+    /// Writes the fields with which both a snapshot and the digest begin.
+    func encodePosition(into writer: inout ByteWriter) {
+        writer.write(time)
+        writer.write(applied)
+        writer.write(leader.round)
+        writer.write(leader.master)
+        writer.write(sessions.lastSession)
+        writer.write(cluster.lastSet)
+        writer.write(tree.chunks.lastOrder)
+    }
+}

@@ -1,0 +1,42 @@
+// The digest of the whole state, which is equal on all masters that applied the same log (M15).
+// It covers the tables in key order. It omits derived data such as name hashes.
+
+package import Base
+import FileTree
+
+extension MasterState {
+    /// Reads the whole state. The order and the boundaries of the pieces are part of the format.
+    package func digest() -> Digest {
+        var sum = DigestSum()
+        sum.add {
+            encodePosition(into: &$0)
+            $0.write(tree.firstFreeSlot)
+        }
+        tree.addFiles(to: &sum)
+        for session in sessions.records {
+            sum.add(session.encode)
+            for reply in session.replies { sum.add(reply.encode) }
+        }
+        tree.addLocks(to: &sum)
+        if settings.facts != CellFacts() { sum.add(settings.facts.encode) }
+        for event in events.all { sum.add(event.encode) }
+        for key in keys.keys { sum.add(key.encode) }
+        for guest in keys.guests { sum.add(guest.encode) }
+        if policy.isSeeded { sum.add(policy.encode) }
+        for key in keys.expiredKeys { sum.add(key.encode) }
+        for server in cluster.servers { sum.add(server.encode) }
+        for disk in cluster.disks { sum.add(disk.encode) }
+        for set in cluster.setTable { sum.add(set.encode) }
+        sum.add {
+            cluster.encodeServerLists(into: &$0)
+            rebalancer.encode(into: &$0)
+            scrubs.encode(into: &$0)
+            $0.write(scrubs.lastRun)
+            sessions.encodeFences(into: &$0)
+        }
+        tree.addPendingOrders(to: &sum)
+        if let load = restore.load { sum.add(load.encode) }
+        for set in restore.loadedSets { sum.add(set.encode) }
+        return sum.finish()
+    }
+}

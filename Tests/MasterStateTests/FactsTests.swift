@@ -1,0 +1,151 @@
+// Settings, maintenance, muted codes and events: what the log knows of the cell beside its files.
+
+import Base
+import MasterState
+import Testing
+
+private func server(_ value: UInt64) -> ServerID { ServerID(rawValue: value) }
+
+extension Cell {
+    fileprivate mutating func operate(_ operation: Operation) -> Outcome {
+        change(.operate(operation))
+    }
+    fileprivate mutating func pass(seconds: Int64) {
+        now = now + .seconds(seconds)
+        expect(.done, .tick)
+    }
+    fileprivate func kinds(after number: UInt64 = 0) -> [CellEvent.Kind] {
+        namespace.events.page(after: number).map(\.kind)
+    }
+    /// In the newest format.
+    fileprivate static func new() -> Cell {
+        var cell = Cell()
+        cell.expect(.done, .raise(format: CellFacts.newestFormat))
+        return cell
+    }
+}
+
+@Suite struct FactsTests {
+    @Test("A log of the older format has nothing of it, and its snapshots are those of before")
+    func olderFormat() throws {
+        var cell = Cell()
+        #expect(cell.operate(.drain(server(1), isDraining: false)) == .done)
+        #expect(cell.kinds().isEmpty && cell.namespace.cellFacts.format == 0)
+        cell.expect(.done, .raise(format: 1))
+        #expect(cell.kinds() == [.format])
+        // It never goes back.
+        cell.expect(.done, .raise(format: 0))
+        #expect(cell.namespace.format == 1)
+        cell.expectEqualTwins()
+    }
+
+    @Test("Recording the root's owner does not undo a concurrent chown")
+    func rootOwnerRace() throws {
+        var cell = Cell.new()
+        cell.expect(.done, .seedPolicy(CellPolicy(goal: 3)))
+        let outdated = try #require(cell.namespace.rootOwnerCommand)
+        var changes = AttributeChanges()
+        changes.user = 77
+        cell.succeeds(.setAttributes(.root, changes))
+        cell.expect(.conflict, outdated)
+        let current = try #require(cell.namespace.rootOwnerCommand)
+        cell.expect(.done, current)
+        #expect(cell.attributes(.root)?.user == 77 && cell.namespace.rootOwnerCommand == nil)
+    }
+
+    @Test("A seed raises an inferred goal, and never changes a goal that an operator set")
+    func seeds() {
+        var cell = Cell.new()
+        cell.expect(.done, .seedPolicy(CellPolicy(goal: 2, trashTime: .seconds(1))))
+        cell.expect(.conflict, .seedPolicy(CellPolicy(goal: 1)))
+        cell.expect(.done, .seedPolicy(CellPolicy(goal: 3)))
+        #expect(cell.namespace.policy == CellPolicy(goal: 3, trashTime: .seconds(1)))
+        #expect(cell.operate(.setGoal(2)) == .done)
+        cell.expect(.conflict, .seedPolicy(CellPolicy(goal: 3)))
+        #expect(cell.operate(.maintainMaster(MasterID(rawValue: 1), seconds: 5)) == .done)
+        #expect(cell.namespace.awaitsEnds)
+        cell.pass(seconds: 6)
+        #expect(cell.namespace.policy.maintenance.isEmpty)
+        cell.expectEqualTwins()
+    }
+
+    @Test("Maintenance and muted codes end by themselves, or when it is said")
+    func rests() throws {
+        var cell = Cell.new()
+        #expect(cell.operate(.rest(server(2), seconds: 60)) == .done)
+        #expect(cell.operate(.rest(server(1), seconds: 10)) == .done)
+        #expect(cell.operate(.mute("MASTER_DOWN", seconds: 10)) == .done)
+        #expect(cell.namespace.resting.map(\.server) == [server(1), server(2)])
+        #expect(
+            cell.operate(.rest(server(9), seconds: 1))
+                == .refused(Refusal(.unknownServer, 9)))
+        cell.pass(seconds: 11)
+        #expect(cell.namespace.resting.map(\.server) == [server(2)])
+        #expect(cell.namespace.cellFacts.muted.isEmpty)
+        #expect(cell.operate(.rest(server(2), seconds: 0)) == .done)
+        #expect(cell.namespace.resting.isEmpty && !cell.namespace.awaitsEnds)
+        #expect(
+            cell.kinds() == [.format, .resting, .resting, .muted, .restEnded, .restEnded])
+        #expect(
+            cell.operate(.configure(CellSettings(balance: 101)))
+                == .refused(Refusal(.badSetting, 0)))
+        #expect(cell.operate(.configure(CellSettings(repairDelay: 5))) == .done)
+        #expect(cell.operate(.configure(CellSettings(balance: 20))) == .done)
+        #expect(cell.namespace.settings.values == CellSettings(repairDelay: 5, balance: 20))
+        cell.expectEqualTwins()
+    }
+
+    @Test("Events of one kind within a minute are one; the last ones are kept")
+    func events() throws {
+        var cell = Cell.new()
+        for _ in 0..<3 { cell.expect(.done, .begin(round: 1, leader: MasterID(rawValue: 2))) }
+        let first = try #require(cell.namespace.events.page(after: 1).first)
+        #expect(first.kind == .leader && first.subject == 2 && first.count == 3)
+        cell.now = cell.now + .seconds(61)
+        cell.expect(.done, .begin(round: 1, leader: MasterID(rawValue: 2)))
+        #expect(cell.kinds(after: first.number) == [.leader])
+        for index in 0..<5_000 {
+            #expect(cell.operate(.mute("CODE\(index)", seconds: 0)) == .done)
+            #expect(cell.operate(.mute("CODE\(index)", seconds: 1)) == .done)
+            if index % 1_000 == 0 { cell.pass(seconds: 2) }
+        }
+        var all: [CellEvent] = []
+        while true {
+            let page = cell.namespace.events.page(after: all.last?.number ?? 0)
+            if page.isEmpty { break }
+            all += page
+        }
+        #expect(all.count <= CellEvent.kept && all.count > CellEvent.kept / 2)
+        #expect(zip(all, all.dropFirst()).allSatisfy { $0.number + 1 == $1.number })
+        #expect(cell.namespace.events.page(after: .max).isEmpty)
+        let copy = try decode(encode(cell.namespace))
+        #expect(copy.digest() == cell.namespace.digest())
+        #expect(
+            copy.events.page(after: all[0].number)
+                == cell.namespace.events.page(after: all[0].number))
+        cell.expectEqualTwins()
+    }
+
+    @Test("An operator's plan takes the place of the cell's own, not of another operator's")
+    func plans() throws {
+        var cell = Cell.new()
+        cell.expect(.done, cell.registration(4, incarnation: 1))
+        func plan(_ id: UInt64, _ set: Int) -> Rebalance {
+            let epoch = cell.namespace.cluster.set(cell.sets[set])?.configuration.epoch ?? .none
+            return Rebalance(
+                id: id, bytesPerSecond: 0,
+                moves: [
+                    ReplicaMove(
+                        set: cell.sets[set], epoch: epoch, from: DiskID(rawValue: 1),
+                        to: DiskID(rawValue: 4), bytes: 1)
+                ])
+        }
+        cell.expect(.done, .balance(plan(7, 0)))
+        #expect(cell.namespace.settings.ownPlan == 7 && cell.namespace.rebalancer.plan?.id == 7)
+        cell.expect(.refused(Refusal(.openPlan, 7)), .balance(plan(8, 0)))
+        #expect(cell.operate(.startRebalance(plan(9, 1))) == .done)
+        #expect(cell.namespace.rebalancer.plan?.id == 9)
+        #expect(cell.operate(.startRebalance(plan(10, 1))) == .refused(Refusal(.openPlan, 9)))
+        cell.expectEqualTwins()
+    }
+}
