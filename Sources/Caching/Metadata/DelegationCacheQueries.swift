@@ -53,7 +53,7 @@ extension KnownNames {
     }
 }
 
-extension ClientCore: KnownNames {
+extension DelegationCache: KnownNames {
     mutating func use(_ inode: InodeID, _ now: Instant) -> Bool {
         guard serves(inode) else { return false }
         let home = right(over: inode)

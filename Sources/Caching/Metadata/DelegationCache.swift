@@ -31,7 +31,7 @@ package enum Local<Value: Sendable>: Sendable {
 }
 
 /// The state of one session; nothing is held before `begin`.
-package struct ClientCore: Sendable {
+package struct DelegationCache: Sendable {
     /// So many files in a row begin in one set: they travel together.
     private static let filesPerSet: UInt64 = 16
     /// More inodes are reserved when fewer are left.
@@ -73,7 +73,7 @@ package struct ClientCore: Sendable {
         /// When a copy was asked for, and how many names it would have had.
         var copied: Instant?
         var names: UInt64 = 0
-        var isWorthNames: Bool { UInt64(uses * ClientCore.namesPerQuestion) >= names }
+        var isWorthNames: Bool { UInt64(uses * DelegationCache.namesPerQuestion) >= names }
     }
     private var interests: [InodeID: Interest] = [:]
     private static let worth = 4
@@ -117,7 +117,7 @@ package struct ClientCore: Sendable {
     /// Goes on in a session that has nothing yet; what was not told is lost with the one before.
     package mutating func begin(_ session: SessionID) {
         let numbers = made
-        self = ClientCore()
+        self = DelegationCache()
         self.session = session
         part = FileTree.partial
         (made, told) = (numbers, numbers)
