@@ -7,7 +7,7 @@ package import Base
 private let version: UInt8 = 1
 
 /// What stands before the tag of a command that a client with a key of its own sent.
-private let guestTag: UInt8 = 18
+private let restrictedTag: UInt8 = 18
 
 /// Bounds of the format; the rules' own bounds are in `Change.fault` and apply.
 private enum Bound {
@@ -22,7 +22,7 @@ extension Command {
         writer.write(version)
         writer.write(time)
         if grant != 0 {
-            writer.write(guestTag)
+            writer.write(restrictedTag)
             writer.write(grant)
         }
         switch action {
@@ -134,7 +134,7 @@ extension Command {
         time = try reader.readTimestamp()
         var tag = try reader.read(UInt8.self)
         grant = 0
-        if tag == guestTag {
+        if tag == restrictedTag {
             grant = try reader.read()
             tag = try reader.read()
             guard grant != 0, tag == 1 || tag == 2 else {

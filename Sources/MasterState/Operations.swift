@@ -58,7 +58,7 @@ extension MasterState {
         }
     }
 
-    /// All or nothing (invariant 1): the state before is kept until the last one is done.
+    /// Applies all of the operations or none: a refusal restores the previous state.
     private mutating func operateTogether(_ operations: [Operation]) throws(Refusal) {
         let before = self
         for operation in operations {

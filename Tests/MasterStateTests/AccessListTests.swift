@@ -43,13 +43,13 @@ func listAndMode() throws {
     #expect(cell.attributes(file)?.flags == .accessList)
     cell.succeeds(chmod(file, 0o740))
     #expect(
-        try cell.namespace.tree.extendedAttribute(file, access)
+        try cell.metadata.tree.extendedAttribute(file, access)
             == list((1, 7), (2, 7), (4, 5), (16, 4), (32, 0)))
     // One that says no more than the mode becomes the mode.
     cell.succeeds(set(file, access, list((1, 7), (4, 0), (32, 5))))
     #expect(cell.attributes(file)?.mode == 0o705)
     #expect(cell.attributes(file)?.flags == [])
-    #expect(try cell.namespace.tree.extendedAttributes(file).isEmpty)
+    #expect(try cell.metadata.tree.extendedAttributes(file).isEmpty)
     cell.succeeds(.removeExtendedAttribute(file, name: access))
 }
 
@@ -70,13 +70,13 @@ func inheritedLists() throws {
     let file = try #require(make("f", .file, 0o666))
     #expect(file.mode == 0o664)
     #expect(
-        try cell.namespace.tree.extendedAttribute(file.inode, access)
+        try cell.metadata.tree.extendedAttribute(file.inode, access)
             == list((1, 6), (2, 6), (4, 5), (16, 6), (32, 4)))
     let below = try #require(make("e", .directory, 0o750))
     #expect(below.mode == 0o750)
-    #expect(try cell.namespace.tree.extendedAttribute(below.inode, standard) == wanted)
+    #expect(try cell.metadata.tree.extendedAttribute(below.inode, standard) == wanted)
     // Its session was not told of the lists, so it gets no right.
-    #expect(!cell.namespace.tree.isHeld(below.inode, by: cell.session))
+    #expect(!cell.metadata.tree.isHeld(below.inode, by: cell.session))
     #expect(make("l", .symlink, 0o777)?.flags == [])
     cell.expectEqualTwins()
 }
@@ -138,11 +138,11 @@ func nameless() throws {
         return made.inode
     }
     let (kept, left) = (try #require(make()), try #require(make()))
-    #expect(cell.namespace.orphans(of: cell.session) == [kept, left])
+    #expect(cell.metadata.orphans(of: cell.session) == [kept, left])
     #expect(cell.names().isEmpty)
     cell.succeeds(.link(kept, parent: .root, name: [UInt8](name: "f")))
     #expect(cell.attributes(kept)?.links == 1)
-    #expect(cell.namespace.orphans(of: cell.session) == [left])
+    #expect(cell.metadata.orphans(of: cell.session) == [left])
     let own = cell.session
     cell.session = cell.open(nonce: 2)
     cell.fails(.notFound, .link(left, parent: .root, name: [UInt8](name: "g")))

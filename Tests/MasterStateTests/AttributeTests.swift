@@ -65,9 +65,9 @@ func extendedAttributes() throws {
     cell.fails(.exists, set(name, [2], .create))
     cell.succeeds(set(name, [2], .replace))
     cell.succeeds(set([UInt8](name: "user.a"), []))
-    #expect(try cell.namespace.tree.extendedAttribute(file, name) == [2])
+    #expect(try cell.metadata.tree.extendedAttribute(file, name) == [2])
     #expect(
-        try cell.namespace.tree.extendedAttributes(file).map { String(decoding: $0, as: UTF8.self) }
+        try cell.metadata.tree.extendedAttributes(file).map { String(decoding: $0, as: UTF8.self) }
             == ["user.a", "user.b"])
     cell.fails(.range, set([], [1]))
     cell.fails(.range, set(Array(repeating: 1, count: 256), [1]))
@@ -78,18 +78,18 @@ func extendedAttributes() throws {
     for other in others { cell.succeeds(set(other, Array(repeating: 1, count: 64 << 10))) }
     cell.fails(.noSpace, set([UInt8](name: "user.f"), Array(repeating: 1, count: 64 << 10)))
     for other in others { cell.succeeds(.removeExtendedAttribute(file, name: other)) }
-    #expect(try cell.namespace.tree.extendedAttributes(file).count == 2)
+    #expect(try cell.metadata.tree.extendedAttributes(file).count == 2)
     cell.succeeds(.removeExtendedAttribute(file, name: name))
     cell.fails(.noAttribute, .removeExtendedAttribute(file, name: name))
     #expect(throws: FileError.noAttribute) {
-        try cell.namespace.tree.extendedAttribute(file, name)
+        try cell.metadata.tree.extendedAttribute(file, name)
     }
     // They go with the inode and do not come back with its slot.
     #expect(cell.unlink("file") == .done)
     let next = cell.create("next")
     #expect(next.slot == file.slot)
-    #expect(try cell.namespace.tree.extendedAttributes(next).isEmpty)
-    #expect(throws: FileError.stale) { try cell.namespace.tree.extendedAttributes(file) }
+    #expect(try cell.metadata.tree.extendedAttributes(next).isEmpty)
+    #expect(throws: FileError.stale) { try cell.metadata.tree.extendedAttributes(file) }
     cell.expectEqualTwins()
 }
 

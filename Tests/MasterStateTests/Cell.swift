@@ -11,13 +11,13 @@ extension [UInt8] {
 }
 
 extension MasterState: CustomTestStringConvertible {
-    package var testDescription: String { "namespace at \(applied): \(counts)" }
+    package var testDescription: String { "metadata at \(applied): \(counts)" }
 }
 
 struct Cell: CustomTestStringConvertible {
-    var testDescription: String { namespace.testDescription }
+    var testDescription: String { metadata.testDescription }
 
-    private(set) var namespace = MasterState()
+    private(set) var metadata = MasterState()
     private var twin = MasterState()
     private(set) var slot = Slot.none
     var now = Timestamp(nanoseconds: 1_000)
@@ -64,7 +64,7 @@ struct Cell: CustomTestStringConvertible {
             Issue.record("does not survive its coding: \(command)")
             return .retry
         }
-        let outcome = namespace.apply(command, slot: slot)
+        let outcome = metadata.apply(command, slot: slot)
         #expect(twin.apply(decoded, slot: slot) == outcome)
         return outcome
     }
@@ -95,10 +95,10 @@ struct Cell: CustomTestStringConvertible {
     mutating func fails(
         _ error: FileError, _ change: Change, location: SourceLocation = #_sourceLocation
     ) {
-        let before = namespace.counts
+        let before = metadata.counts
         let found = self.change(change)
         #expect(found == .failed(error), sourceLocation: location)
-        #expect(namespace.counts == before, sourceLocation: location)
+        #expect(metadata.counts == before, sourceLocation: location)
     }
     mutating func succeeds(_ change: Change, location: SourceLocation = #_sourceLocation) {
         let found = self.change(change)
@@ -154,20 +154,20 @@ struct Cell: CustomTestStringConvertible {
         return layout
     }
 
-    func attributes(_ inode: InodeID) -> Attributes? { try? namespace.tree.attributes(of: inode) }
+    func attributes(_ inode: InodeID) -> Attributes? { try? metadata.tree.attributes(of: inode) }
     func find(_ name: String, in parent: InodeID = .root) -> InodeID? {
-        try? namespace.tree.lookup(parent, [UInt8](name: name)).inode
+        try? metadata.tree.lookup(parent, [UInt8](name: name)).inode
     }
     func names(_ inode: InodeID = .root) -> [String] {
-        let page = try? namespace.tree.readDirectory(
+        let page = try? metadata.tree.readDirectory(
             inode, after: 0, limit: 1_024, withAttributes: false)
         return (page?.entries ?? []).map { String(decoding: $0.name, as: UTF8.self) }
     }
 
     /// Goes on with this state; the twin keeps its own.
-    mutating func replace(with state: MasterState) { namespace = state }
+    mutating func replace(with state: MasterState) { metadata = state }
 
     func expectEqualTwins(location: SourceLocation = #_sourceLocation) {
-        #expect(namespace.digest() == twin.digest(), sourceLocation: location)
+        #expect(metadata.digest() == twin.digest(), sourceLocation: location)
     }
 }

@@ -125,8 +125,8 @@ func oversizeFields() throws {
 @Test("Damaged bytes are refused or give a command with a coding of its own; applying never traps")
 func fuzz() {
     var random = SeededRandom(seed: 42)
-    var namespace = MasterState()
-    _ = namespace.apply(
+    var metadata = MasterState()
+    _ = metadata.apply(
         Command(time: .zero, action: .openSession(nonce: 1, label: "")), slot: .none)
     var accepted = 0
     for _ in 0..<40_000 {
@@ -150,8 +150,8 @@ func fuzz() {
                 SessionID(rawValue: 1), number: RequestNumber(rawValue: UInt64(accepted)),
                 firstIncomplete: RequestNumber(rawValue: UInt64(accepted)), change)
         }
-        _ = namespace.apply(request, slot: Slot(rawValue: UInt64(accepted)))
-        _ = namespace.apply(
+        _ = metadata.apply(request, slot: Slot(rawValue: UInt64(accepted)))
+        _ = metadata.apply(
             Command(time: .zero, action: .openSession(nonce: 1, label: "")),
             slot: Slot(rawValue: UInt64(accepted)))
     }

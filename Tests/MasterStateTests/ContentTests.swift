@@ -11,16 +11,16 @@ private let chunk = UInt64(Limits.chunk)
 func firstChunk() throws {
     var cell = Cell()
     let file = cell.create("file", set: cell.sets[1])
-    let layout = try cell.namespace.tree.layout(file, first: 0, count: 16)
+    let layout = try cell.metadata.tree.layout(file, first: 0, count: 16)
     let first = ChunkID(inode: file, index: 0, version: 0)
     #expect(layout.chunks == [LayoutChunk(chunk: first, set: cell.sets[1])])
-    #expect(cell.namespace.cluster.set(cell.sets[1])?.chunks == 1)
-    let resolved = cell.namespace.cluster.resolve(layout) { $0.id == DiskID(rawValue: 2) }
+    #expect(cell.metadata.cluster.set(cell.sets[1])?.chunks == 1)
+    let resolved = cell.metadata.cluster.resolve(layout) { $0.id == DiskID(rawValue: 2) }
     #expect(resolved.sets.map(\.configuration.set) == [cell.sets[1]])
     #expect(resolved.sets[0].locations.map(\.isUp) == [false, true, false])
     let other = cell.create("other", set: SetID(rawValue: 99))
-    #expect(try cell.namespace.tree.layout(other, first: 0, count: 16).chunks.isEmpty)
-    #expect(try cell.namespace.tree.layout(.root, first: 0, count: 16).chunks.isEmpty)
+    #expect(try cell.metadata.tree.layout(other, first: 0, count: 16).chunks.isEmpty)
+    #expect(try cell.metadata.tree.layout(.root, first: 0, count: 16).chunks.isEmpty)
 }
 
 @Test("Allocation gives places once, within bounds, and only in sets that are there")
@@ -31,13 +31,13 @@ func allocation() throws {
     #expect(layout?.chunks.map(\.set) == [cell.sets[0], cell.sets[2]])
     #expect(cell.allocate(file, 1, [cell.sets[0], cell.sets[0]])?.chunks.count == 2)
     #expect(
-        try cell.namespace.tree.layout(file, first: 1, count: 1).chunks.map(\.set) == [cell.sets[2]]
+        try cell.metadata.tree.layout(file, first: 1, count: 1).chunks.map(\.set) == [cell.sets[2]]
     )
-    let before = cell.namespace.digest()
+    let before = cell.metadata.digest()
     #expect(
         cell.change(.allocate(file, first: 3, sets: [cell.sets[0], SetID(rawValue: 9)])) == .retry)
-    #expect(cell.namespace.digest() != before, "time went on")
-    #expect(try cell.namespace.tree.layout(file, first: 3, count: 9).chunks.isEmpty)
+    #expect(cell.metadata.digest() != before, "time went on")
+    #expect(try cell.metadata.tree.layout(file, first: 3, count: 9).chunks.isEmpty)
     cell.fails(.invalid, .allocate(file, first: 0, sets: []))
     cell.fails(.invalid, .allocate(file, first: 0, sets: Array(repeating: cell.sets[0], count: 17)))
     cell.fails(.tooLarge, .allocate(file, first: 262_143, sets: [cell.sets[0], cell.sets[0]]))
@@ -67,7 +67,7 @@ func extend() throws {
     #expect(cell.attributes(file)?.changed == cell.now)
     cell.succeeds(.truncate(file, size: 200))
     let attributes = try #require(cell.attributes(file))
-    let layout = try cell.namespace.tree.layout(file, first: 0, count: 0)
+    let layout = try cell.metadata.tree.layout(file, first: 0, count: 0)
     #expect(layout.truncation == 1 && layout.cuts.count == 1)
     #expect(cell.change(extend(900, 0, 5)) == .extended([.outdated(attributes, layout)]))
     #expect(cell.attributes(file)?.size == 200)
@@ -79,7 +79,7 @@ func extend() throws {
     cell.succeeds(.setAttributes(file, changes))
     cell.succeeds(extend(1, 1, 7))
     #expect(cell.attributes(file)?.modified == Timestamp(nanoseconds: 7))
-    #expect(cell.namespace.counts.fileBytes == 900)
+    #expect(cell.metadata.counts.fileBytes == 900)
 }
 
 @Test("One extend tells of many files, in order, and each has an answer of its own")
@@ -96,7 +96,7 @@ func extendMany() throws {
             inode: inode, end: end, truncation: 0, modified: Timestamp(nanoseconds: modified))
     }
     let attributes = try #require(cell.attributes(old))
-    let layout = try cell.namespace.tree.layout(old, first: 0, count: 0)
+    let layout = try cell.metadata.tree.layout(old, first: 0, count: 0)
     let set = SetNumber(set: cell.sets[2], number: RecordNumber(rawValue: 4))
     let change = Change.extend(
         [end(gone, 5), end(good, 50), end(old, 700), end(.root, 1), end(good, 40, .max)],
@@ -117,7 +117,7 @@ func extendMany() throws {
     #expect(grown.size == 50 && grown.modified == cell.now)
     #expect(outcomes[4] == .done(grown))
     #expect(outcomes[1] != outcomes[4])
-    #expect(cell.namespace.cluster.setView(cell.sets[2]) { _ in true }?.number == set.number)
+    #expect(cell.metadata.cluster.setView(cell.sets[2]) { _ in true }?.number == set.number)
     // Repeated, it has the same answers, whatever happened since, and changes nothing (M12).
     #expect(cell.unlink("old") == .done)
     cell.succeeds(.truncate(good, size: 20))
@@ -138,32 +138,32 @@ func truncateDown() throws {
     cell.extend(file, to: 4 * chunk)
     let outcome = cell.change(.truncate(file, size: chunk + 10))
     let cut = Cut(truncation: 1, size: chunk + 10)
-    let layout = try cell.namespace.tree.layout(file, first: 0, count: 16)
+    let layout = try cell.metadata.tree.layout(file, first: 0, count: 16)
     #expect(outcome == .opened(try #require(cell.attributes(file)), layout))
     #expect(layout.cuts == [cut])
     #expect(layout.chunks.map(\.chunk.index) == [0, 1])
     let order = CutOrder(
         set: cell.sets[1], chunk: ChunkID(inode: file, index: 1, version: 0), truncation: 1,
         from: 10)
-    #expect(cell.namespace.pendingCuts(limit: 10) { _ in true } == [order])
-    #expect(cell.namespace.pendingCuts(limit: 10) { _ in false }.isEmpty)
+    #expect(cell.metadata.pendingCuts(limit: 10) { _ in true } == [order])
+    #expect(cell.metadata.pendingCuts(limit: 10) { _ in false }.isEmpty)
     // Dropped chunks become orders with the next tick, and come back under a new version.
-    #expect(cell.namespace.pendingDrops(limit: 10) { _ in true }.isEmpty)
+    #expect(cell.metadata.pendingDrops(limit: 10) { _ in true }.isEmpty)
     _ = cell.run(.tick)
-    let drops = cell.namespace.pendingDrops(limit: 10) { _ in true }
+    let drops = cell.metadata.pendingDrops(limit: 10) { _ in true }
     #expect(drops.map(\.chunks) == [[2, 3].map { ChunkID(inode: file, index: $0, version: 0) }])
     let again = cell.allocate(file, 1, [cell.sets[2], cell.sets[2]])
     #expect(again?.chunks.map(\.chunk.version) == [0, 1])
     // To 0 everything goes, the cut too.
     cell.succeeds(.truncate(file, size: 0))
-    #expect(try cell.namespace.tree.layout(file, first: 0, count: 16).cuts.isEmpty)
-    #expect(try cell.namespace.tree.layout(file, first: 0, count: 16).chunks.isEmpty)
-    #expect(cell.namespace.tree.chunks.pendingCounts == (5, 0))
+    #expect(try cell.metadata.tree.layout(file, first: 0, count: 16).cuts.isEmpty)
+    #expect(try cell.metadata.tree.layout(file, first: 0, count: 16).chunks.isEmpty)
+    #expect(cell.metadata.tree.chunks.pendingCounts == (5, 0))
     cell.expect(.done, .confirmCuts([order]))
     // Growing is no truncation, and neither is the present size.
     cell.succeeds(.truncate(file, size: 5 * chunk))
     cell.succeeds(.truncate(file, size: 5 * chunk))
-    #expect(try cell.namespace.tree.layout(file, first: 0, count: 1).truncation == 2)
+    #expect(try cell.metadata.tree.layout(file, first: 0, count: 1).truncation == 2)
     #expect(cell.attributes(file)?.size == 5 * chunk)
     cell.fails(.tooLarge, .truncate(file, size: Limits.fileSize + 1))
     cell.fails(.isDirectory, .truncate(.root, size: 0))
@@ -175,7 +175,7 @@ func truncateDown() throws {
 func manyCuts() throws {
     var cell = Cell()
     let file = cell.create("file", set: cell.sets[0])
-    var cuts: [CutOrder] { cell.namespace.pendingCuts(limit: 100) { _ in true } }
+    var cuts: [CutOrder] { cell.metadata.pendingCuts(limit: 100) { _ in true } }
     for round in 1...4 as ClosedRange<UInt32> {
         cell.extend(file, to: 1_000, truncation: round - 1)
         cell.succeeds(.truncate(file, size: UInt64(round) * 100))
@@ -193,7 +193,7 @@ func manyCuts() throws {
     cell.succeeds(.truncate(file, size: 250))
     #expect(cuts.map(\.from) == [100, 250])
     #expect(
-        try cell.namespace.tree.layout(file, first: 0, count: 1).cuts.map(\.truncation) == [1, 6])
+        try cell.metadata.tree.layout(file, first: 0, count: 1).cuts.map(\.truncation) == [1, 6])
     #expect(cell.unlink("file") == .done)
     #expect(cuts.isEmpty)
     cell.expectEqualTwins()
@@ -205,8 +205,8 @@ func cutThroughHole() throws {
     let file = cell.create("file")
     cell.extend(file, to: 900)
     cell.succeeds(.truncate(file, size: 100))
-    #expect(try cell.namespace.tree.layout(file, first: 0, count: 1).truncation == 1)
-    #expect(cell.namespace.tree.chunks.pendingCounts == (0, 0))
+    #expect(try cell.metadata.tree.layout(file, first: 0, count: 1).truncation == 1)
+    #expect(cell.metadata.tree.chunks.pendingCounts == (0, 0))
 }
 
 @Test("Drops are batched by set, numbered, and stay until they are confirmed (S6)")
@@ -217,21 +217,21 @@ func drops() {
     }
     for index in 0..<300 { #expect(cell.unlink("f\(index)") == .done) }
     _ = cell.run(.tick)
-    var drops = cell.namespace.pendingDrops(limit: 100) { _ in true }
+    var drops = cell.metadata.pendingDrops(limit: 100) { _ in true }
     #expect(drops.map(\.chunks.count) == [128, 22, 128, 22])
     #expect(drops.map(\.set.rawValue) == [1, 1, 2, 2])
     #expect(drops.map(\.order) == [1, 2, 3, 4])
-    let second = cell.namespace.pendingDrops(limit: 100) { $0.configuration.set == cell.sets[1] }
+    let second = cell.metadata.pendingDrops(limit: 100) { $0.configuration.set == cell.sets[1] }
     #expect(second.map(\.order) == [3, 4])
-    #expect(cell.namespace.pendingDrops(limit: 3) { _ in true }.count == 3)
-    #expect(cell.namespace.cluster.set(cell.sets[0])?.chunks == 150)
+    #expect(cell.metadata.pendingDrops(limit: 3) { _ in true }.count == 3)
+    #expect(cell.metadata.cluster.set(cell.sets[0])?.chunks == 150)
     cell.expect(.done, .confirmDrops([1, 3, 3, 77]))
-    #expect(cell.namespace.cluster.set(cell.sets[0])?.chunks == 22)
-    drops = cell.namespace.pendingDrops(limit: 100) { _ in true }
+    #expect(cell.metadata.cluster.set(cell.sets[0])?.chunks == 22)
+    drops = cell.metadata.pendingDrops(limit: 100) { _ in true }
     #expect(drops.map(\.order) == [2, 4])
     cell.expect(.done, .confirmDrops([2, 4]))
-    #expect(cell.namespace.cluster.setRecords.map(\.chunks) == [0, 0, 0])
-    #expect(cell.namespace.tree.chunks.pendingCounts == (0, 0))
+    #expect(cell.metadata.cluster.setRecords.map(\.chunks) == [0, 0, 0])
+    #expect(cell.metadata.tree.chunks.pendingCounts == (0, 0))
     cell.expectEqualTwins()
 }
 
@@ -242,7 +242,7 @@ func hugeSum() {
         let file = cell.create("f\(index)")
         cell.succeeds(.truncate(file, size: Limits.fileSize))
     }
-    #expect(cell.namespace.counts.fileBytes == 5 * Limits.fileSize)
+    #expect(cell.metadata.counts.fileBytes == 5 * Limits.fileSize)
     for index in 0..<5 { _ = cell.unlink("f\(index)") }
-    #expect(cell.namespace.counts.fileBytes == 0)
+    #expect(cell.metadata.counts.fileBytes == 0)
 }

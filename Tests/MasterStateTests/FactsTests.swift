@@ -15,7 +15,7 @@ extension Cell {
         expect(.done, .tick)
     }
     fileprivate func kinds(after number: UInt64 = 0) -> [CellEvent.Kind] {
-        namespace.events.page(after: number).map(\.kind)
+        metadata.events.page(after: number).map(\.kind)
     }
     /// In the newest format.
     fileprivate static func new() -> Cell {
@@ -30,12 +30,12 @@ extension Cell {
     func olderFormat() throws {
         var cell = Cell()
         #expect(cell.operate(.drain(server(1), isDraining: false)) == .done)
-        #expect(cell.kinds().isEmpty && cell.namespace.cellFacts.format == 0)
+        #expect(cell.kinds().isEmpty && cell.metadata.cellFacts.format == 0)
         cell.expect(.done, .raise(format: 1))
         #expect(cell.kinds() == [.format])
         // It never goes back.
         cell.expect(.done, .raise(format: 0))
-        #expect(cell.namespace.format == 1)
+        #expect(cell.metadata.format == 1)
         cell.expectEqualTwins()
     }
 
@@ -43,14 +43,14 @@ extension Cell {
     func rootOwnerRace() throws {
         var cell = Cell.new()
         cell.expect(.done, .seedPolicy(CellPolicy(goal: 3)))
-        let outdated = try #require(cell.namespace.rootOwnerCommand)
+        let outdated = try #require(cell.metadata.rootOwnerCommand)
         var changes = AttributeChanges()
         changes.user = 77
         cell.succeeds(.setAttributes(.root, changes))
         cell.expect(.conflict, outdated)
-        let current = try #require(cell.namespace.rootOwnerCommand)
+        let current = try #require(cell.metadata.rootOwnerCommand)
         cell.expect(.done, current)
-        #expect(cell.attributes(.root)?.user == 77 && cell.namespace.rootOwnerCommand == nil)
+        #expect(cell.attributes(.root)?.user == 77 && cell.metadata.rootOwnerCommand == nil)
     }
 
     @Test("A seed raises an inferred goal, and never changes a goal that an operator set")
@@ -59,13 +59,13 @@ extension Cell {
         cell.expect(.done, .seedPolicy(CellPolicy(goal: 2, trashTime: .seconds(1))))
         cell.expect(.conflict, .seedPolicy(CellPolicy(goal: 1)))
         cell.expect(.done, .seedPolicy(CellPolicy(goal: 3)))
-        #expect(cell.namespace.policy == CellPolicy(goal: 3, trashTime: .seconds(1)))
+        #expect(cell.metadata.policy == CellPolicy(goal: 3, trashTime: .seconds(1)))
         #expect(cell.operate(.setGoal(2)) == .done)
         cell.expect(.conflict, .seedPolicy(CellPolicy(goal: 3)))
         #expect(cell.operate(.maintainMaster(MasterID(rawValue: 1), seconds: 5)) == .done)
-        #expect(cell.namespace.awaitsEnds)
+        #expect(cell.metadata.awaitsEnds)
         cell.pass(seconds: 6)
-        #expect(cell.namespace.policy.maintenance.isEmpty)
+        #expect(cell.metadata.policy.maintenance.isEmpty)
         cell.expectEqualTwins()
     }
 
@@ -75,15 +75,15 @@ extension Cell {
         #expect(cell.operate(.rest(server(2), seconds: 60)) == .done)
         #expect(cell.operate(.rest(server(1), seconds: 10)) == .done)
         #expect(cell.operate(.mute("MASTER_DOWN", seconds: 10)) == .done)
-        #expect(cell.namespace.resting.map(\.server) == [server(1), server(2)])
+        #expect(cell.metadata.resting.map(\.server) == [server(1), server(2)])
         #expect(
             cell.operate(.rest(server(9), seconds: 1))
                 == .refused(Refusal(.unknownServer, 9)))
         cell.pass(seconds: 11)
-        #expect(cell.namespace.resting.map(\.server) == [server(2)])
-        #expect(cell.namespace.cellFacts.muted.isEmpty)
+        #expect(cell.metadata.resting.map(\.server) == [server(2)])
+        #expect(cell.metadata.cellFacts.muted.isEmpty)
         #expect(cell.operate(.rest(server(2), seconds: 0)) == .done)
-        #expect(cell.namespace.resting.isEmpty && !cell.namespace.awaitsEnds)
+        #expect(cell.metadata.resting.isEmpty && !cell.metadata.awaitsEnds)
         #expect(
             cell.kinds() == [.format, .resting, .resting, .muted, .restEnded, .restEnded])
         #expect(
@@ -91,7 +91,7 @@ extension Cell {
                 == .refused(Refusal(.badSetting, 0)))
         #expect(cell.operate(.configure(CellSettings(repairDelay: 5))) == .done)
         #expect(cell.operate(.configure(CellSettings(balance: 20))) == .done)
-        #expect(cell.namespace.settings.values == CellSettings(repairDelay: 5, balance: 20))
+        #expect(cell.metadata.settings.values == CellSettings(repairDelay: 5, balance: 20))
         cell.expectEqualTwins()
     }
 
@@ -99,7 +99,7 @@ extension Cell {
     func events() throws {
         var cell = Cell.new()
         for _ in 0..<3 { cell.expect(.done, .begin(round: 1, leader: MasterID(rawValue: 2))) }
-        let first = try #require(cell.namespace.events.page(after: 1).first)
+        let first = try #require(cell.metadata.events.page(after: 1).first)
         #expect(first.kind == .leader && first.subject == 2 && first.count == 3)
         cell.now = cell.now + .seconds(61)
         cell.expect(.done, .begin(round: 1, leader: MasterID(rawValue: 2)))
@@ -111,18 +111,18 @@ extension Cell {
         }
         var all: [CellEvent] = []
         while true {
-            let page = cell.namespace.events.page(after: all.last?.number ?? 0)
+            let page = cell.metadata.events.page(after: all.last?.number ?? 0)
             if page.isEmpty { break }
             all += page
         }
         #expect(all.count <= CellEvent.kept && all.count > CellEvent.kept / 2)
         #expect(zip(all, all.dropFirst()).allSatisfy { $0.number + 1 == $1.number })
-        #expect(cell.namespace.events.page(after: .max).isEmpty)
-        let copy = try decode(encode(cell.namespace))
-        #expect(copy.digest() == cell.namespace.digest())
+        #expect(cell.metadata.events.page(after: .max).isEmpty)
+        let copy = try decode(encode(cell.metadata))
+        #expect(copy.digest() == cell.metadata.digest())
         #expect(
             copy.events.page(after: all[0].number)
-                == cell.namespace.events.page(after: all[0].number))
+                == cell.metadata.events.page(after: all[0].number))
         cell.expectEqualTwins()
     }
 
@@ -131,7 +131,7 @@ extension Cell {
         var cell = Cell.new()
         cell.expect(.done, cell.registration(4, incarnation: 1))
         func plan(_ id: UInt64, _ set: Int) -> Rebalance {
-            let epoch = cell.namespace.cluster.set(cell.sets[set])?.configuration.epoch ?? .none
+            let epoch = cell.metadata.cluster.set(cell.sets[set])?.configuration.epoch ?? .none
             return Rebalance(
                 id: id, bytesPerSecond: 0,
                 moves: [
@@ -141,10 +141,10 @@ extension Cell {
                 ])
         }
         cell.expect(.done, .balance(plan(7, 0)))
-        #expect(cell.namespace.settings.ownPlan == 7 && cell.namespace.rebalancer.plan?.id == 7)
+        #expect(cell.metadata.settings.ownPlan == 7 && cell.metadata.rebalancer.plan?.id == 7)
         cell.expect(.refused(Refusal(.openPlan, 7)), .balance(plan(8, 0)))
         #expect(cell.operate(.startRebalance(plan(9, 1))) == .done)
-        #expect(cell.namespace.rebalancer.plan?.id == 9)
+        #expect(cell.metadata.rebalancer.plan?.id == 9)
         #expect(cell.operate(.startRebalance(plan(10, 1))) == .refused(Refusal(.openPlan, 9)))
         cell.expectEqualTwins()
     }

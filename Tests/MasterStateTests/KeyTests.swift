@@ -124,10 +124,10 @@ extension Cell {
         cell.enter(key)
         cell.expect(
             .refused(Refusal(.usedName, 0)), .operate(.allow(ClientKey(id: 6, name: "guest"))))
-        cell.replace(with: try decode(encode(cell.namespace)))
+        cell.replace(with: try decode(encode(cell.metadata)))
         if !isRevoked { cell.now = key.until }
         cell.expect(.done, isRevoked ? .operate(.revoke("guest")) : .tick)
-        #expect(cell.namespace.sessions.fences == [cell.session])
+        #expect(cell.metadata.sessions.fences == [cell.session])
         #expect(cell.change(.renewSession) == .sessionDead)
         cell.expect(.failed(.accessDenied), .openSession(nonce: 9, label: "again"))
         cell.expectEqualTwins()
@@ -141,10 +141,10 @@ extension Cell {
         cell.expect(.failed(.accessDenied), .openSession(nonce: 9, label: "second"))
         cell.fails(.readOnly, making(in: .root))
         cell.succeeds(.closeSession)
-        #expect(cell.namespace.keys.all.isEmpty)
+        #expect(cell.metadata.keys.all.isEmpty)
         cell.expect(.done, .operate(.allow(ClientKey(id: 6, name: "unused", sealed: [1]))))
         cell.expect(.done, .operate(.allow(ClientKey(id: 7, name: "guest"))))
-        var loaded = cell.namespace
+        var loaded = cell.metadata
         #expect(loaded.startOver() == nil)
         #expect(loaded.keys.all.map(\.name) == ["guest"])
     }

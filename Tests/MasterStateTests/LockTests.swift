@@ -122,7 +122,7 @@ private struct LockWorkload {
 
     private mutating func lock(_ wish: FileLock, _ session: SessionID) {
         let isFree = !model.isBlocked(wish, session)
-        #expect((cell.namespace.tree.obstacle(to: wish, of: session) == nil) == isFree)
+        #expect((cell.metadata.tree.obstacle(to: wish, of: session) == nil) == isFree)
         let outcome = change(session, .lock(wish))
         switch (outcome, model.lock(wish, session)) {
         case (.opened(let attributes, _), true):
@@ -142,10 +142,10 @@ private struct LockWorkload {
         cell.now = cell.now + Interval(nanoseconds: Limits.sessionTerm.nanoseconds / 2)
         cell.expect(.done, .tick)
         #expect(
-            !cell.namespace.sessions.contains(session)
-                && cell.namespace.sessions.contains(cell.session))
+            !cell.metadata.sessions.contains(session)
+                && cell.metadata.sessions.contains(cell.session))
         expired.append((session, false))
-        #expect(cell.namespace.sessions.fenceVersion == UInt64(expired.count))
+        #expect(cell.metadata.sessions.fenceVersion == UInt64(expired.count))
     }
 
     private mutating func fence() {
@@ -160,7 +160,7 @@ private struct LockWorkload {
         let owing = expired.indices.first { index in
             model.held.contains { $0.key.session == expired[index].session }
         }
-        #expect(cell.namespace.owedFence == owing.map { UInt64($0 + 1) })
+        #expect(cell.metadata.owedFence == owing.map { UInt64($0 + 1) })
     }
 
     /// What a stranger finds in its way at every byte is one whole range of its owner.
@@ -171,7 +171,7 @@ private struct LockWorkload {
                     let probe = FileLock(
                         inode: inode, flavour: flavour, owner: 9, first: UInt64(byte),
                         last: UInt64(byte))
-                    let found = cell.namespace.tree.obstacle(to: probe, of: cell.session)
+                    let found = cell.metadata.tree.obstacle(to: probe, of: cell.session)
                     #expect((found != nil) == model.isBlocked(probe, cell.session))
                     guard let found else { continue }
                     let owner = LockModel.Owner(found.lock, found.session)
@@ -199,9 +199,9 @@ private struct LockWorkload {
             workload.step()
             if round % 150 == 0 { workload.compare() }
             guard round % 300 == 0 else { continue }
-            let blocks = encode(workload.cell.namespace)
+            let blocks = encode(workload.cell.metadata)
             let copy = try decode(blocks)
-            #expect(copy.digest() == workload.cell.namespace.digest() && encode(copy) == blocks)
+            #expect(copy.digest() == workload.cell.metadata.digest() && encode(copy) == blocks)
             workload.cell.replace(with: copy)
         }
         workload.cell.expectEqualTwins()
@@ -218,7 +218,7 @@ private struct LockWorkload {
         }
         for owner in 1...3 as ClosedRange<UInt64> { cell.succeeds(.lock(byte(owner, of: owner))) }
         func closes(_ wish: FileLock, _ waits: FileLock...) -> Bool {
-            cell.namespace.tree.locks.closesCycle(
+            cell.metadata.tree.locks.closesCycle(
                 wish, of: cell.session, waiting: waits.map { (cell.session, $0) })
         }
         #expect(closes(byte(1, of: 3), byte(2, of: 1), byte(3, of: 2)))
@@ -262,7 +262,7 @@ private struct LockWorkload {
         cell.fails(.invalid, .lock(FileLock(inode: file, flavour: .flock, owner: 1, first: 2)))
         cell.fails(.invalid, .lock(FileLock(inode: file, flavour: .posix, owner: 1, last: .max)))
         // On a state of its own: there are many.
-        var state = cell.namespace
+        var state = cell.metadata
         var number = cell.number
         func apply(_ change: Change) -> Outcome {
             number = number.next

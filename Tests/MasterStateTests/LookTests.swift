@@ -14,13 +14,13 @@ func look() throws {
         FileEnd(inode: file, end: 0, truncation: truncation, modified: .zero)
     }
     let before = try #require(cell.attributes(file))
-    #expect(cell.namespace.tree.look(mark(0)) == .done(before))
+    #expect(cell.metadata.tree.look(mark(0)) == .done(before))
     cell.succeeds(.truncate(file, size: 20))
     let after = try #require(cell.attributes(file))
-    let layout = try cell.namespace.tree.layout(file, first: 0, count: 0)
+    let layout = try cell.metadata.tree.layout(file, first: 0, count: 0)
     #expect(after.size == 20 && layout.cuts.count == 1)
-    #expect(cell.namespace.tree.look(mark(0)) == .outdated(after, layout))
-    #expect(cell.namespace.tree.look(mark(1)) == .done(after))
+    #expect(cell.metadata.tree.look(mark(0)) == .outdated(after, layout))
+    #expect(cell.metadata.tree.look(mark(1)) == .done(after))
     #expect(cell.unlink("file") == .done)
-    #expect(cell.namespace.tree.look(mark(1)) == .failed(.stale))
+    #expect(cell.metadata.tree.look(mark(1)) == .failed(.stale))
 }

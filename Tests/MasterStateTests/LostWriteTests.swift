@@ -18,7 +18,7 @@ import Testing
         let before = cell.attributes(file)
         cell.succeeds(trim)
         #expect(cell.attributes(file) == before)
-        let layout = try cell.namespace.tree.layout(file, first: 0, count: 3)
+        let layout = try cell.metadata.tree.layout(file, first: 0, count: 3)
         #expect(layout.chunks.count == 1 && layout.cuts == [Cut(truncation: 1, size: 100)])
     }
 

@@ -93,11 +93,11 @@ private struct Workload {
         let change = change()
         // The model has no bound on cuts: confirm them all before each truncation.
         if case .truncate = change {
-            let cuts = cell.namespace.pendingCuts(limit: .max) { _ in true }
+            let cuts = cell.metadata.pendingCuts(limit: .max) { _ in true }
             _ = cell.run(.confirmCuts(cuts))
         }
         let outcome = cell.change(change)
-        model.now = cell.namespace.time
+        model.now = cell.metadata.time
         var created: InodeID?
         if case .created(let attributes, _) = outcome {
             created = attributes.inode
@@ -125,15 +125,15 @@ private struct Workload {
             #expect(cell.attributes(inode) == model.attributes(inode))
             guard let node = model.nodes[inode] else { continue }
             if node.kind == .directory {
-                let page = try? cell.namespace.tree.readDirectory(
+                let page = try? cell.metadata.tree.readDirectory(
                     inode, after: 0, limit: 1_000, withAttributes: false)
                 let found = page?.entries.map { ($0.name, $0.inode) } ?? []
                 #expect(Dictionary(found) { first, _ in first } == node.children)
                 #expect(found.count == node.children.count)
                 for (name, child) in node.children {
-                    #expect((try? cell.namespace.tree.lookup(inode, name))?.inode == child)
+                    #expect((try? cell.metadata.tree.lookup(inode, name))?.inode == child)
                     if model.nodes[child]?.kind == .directory {
-                        #expect((try? cell.namespace.tree.parent(of: child)) == inode)
+                        #expect((try? cell.metadata.tree.parent(of: child)) == inode)
                     }
                 }
             }
@@ -142,12 +142,12 @@ private struct Workload {
     }
 
     private mutating func compareContent(_ inode: InodeID, _ node: TreeModel.Node) {
-        let names = (try? cell.namespace.tree.extendedAttributes(inode)) ?? []
+        let names = (try? cell.metadata.tree.extendedAttributes(inode)) ?? []
         #expect(names == node.extended.keys.sorted { $0.lexicographicallyPrecedes($1) })
         for (name, value) in node.extended {
-            #expect((try? cell.namespace.tree.extendedAttribute(inode, name)) == value)
+            #expect((try? cell.metadata.tree.extendedAttribute(inode, name)) == value)
         }
-        let layout = try? cell.namespace.tree.layout(inode, first: 0, count: 100)
+        let layout = try? cell.metadata.tree.layout(inode, first: 0, count: 100)
         #expect(layout?.truncation == node.truncation)
         let expected = node.chunks.sorted { $0.key < $1.key }.map { index, place in
             LayoutChunk(
@@ -169,17 +169,17 @@ func randomChanges(seed: UInt64) throws {
 
     // At the end every chunk that ever left its file is in exactly one order, and goes.
     _ = workload.cell.run(.tick)
-    let namespace = workload.cell.namespace
-    let drops = namespace.pendingDrops(limit: .max) { _ in true }
+    let metadata = workload.cell.metadata
+    let drops = metadata.pendingDrops(limit: .max) { _ in true }
     #expect(drops.allSatisfy { $0.chunks.count <= Record.chunksPerDrop })
     #expect(drops.flatMap(\.chunks).sorted() == workload.model.dropped.sorted())
     #expect(Set(workload.model.dropped).count == workload.model.dropped.count)
     #expect(!workload.model.dropped.isEmpty)
     _ = workload.cell.run(.confirmDrops(drops.map(\.order)))
     let kept = workload.model.nodes.values.reduce(0) { $0 + $1.chunks.count }
-    #expect(workload.cell.namespace.cluster.setRecords.reduce(0) { $0 + Int($1.chunks) } == kept)
+    #expect(workload.cell.metadata.cluster.setRecords.reduce(0) { $0 + Int($1.chunks) } == kept)
     #expect(
-        workload.cell.namespace.counts.files + workload.cell.namespace.counts.directories
+        workload.cell.metadata.counts.files + workload.cell.metadata.counts.directories
             == UInt64(workload.model.nodes.count))
 }
 
@@ -187,11 +187,11 @@ func randomChanges(seed: UInt64) throws {
 func snapshots() {
     var workload = Workload(random: SeededRandom(seed: 99))
     for _ in 0..<500 { workload.step() }
-    let copy = workload.cell.namespace
+    let copy = workload.cell.metadata
     let digest = copy.digest()
     for _ in 0..<500 { workload.step() }
     #expect(copy.digest() == digest)
-    #expect(workload.cell.namespace.digest() != digest)
+    #expect(workload.cell.metadata.digest() != digest)
 }
 
 // MARK: Snapshots
@@ -220,13 +220,13 @@ func snapshotRoundTrip(seed: UInt64) throws {
     var workload = Workload(random: SeededRandom(seed: seed))
     for _ in 1...6 {
         for _ in 0..<150 { workload.step() }
-        let blocks = encode(workload.cell.namespace)
+        let blocks = encode(workload.cell.metadata)
         #expect(blocks.allSatisfy { (1...Limits.snapshotBlock).contains($0.count) })
         // Where blocks end does not depend on the pace.
-        #expect(encode(workload.cell.namespace, items: 1) == blocks)
+        #expect(encode(workload.cell.metadata, items: 1) == blocks)
         let copy = try decode(blocks)
-        #expect(copy.digest() == workload.cell.namespace.digest())
-        #expect(copy.counts == workload.cell.namespace.counts)
+        #expect(copy.digest() == workload.cell.metadata.digest())
+        #expect(copy.counts == workload.cell.metadata.counts)
         #expect(encode(copy) == blocks)
         workload.cell.replace(with: copy)
     }
@@ -244,7 +244,7 @@ func snapshotReplies() throws {
         Issue.record("not created: \(outcome)")
         return
     }
-    cell.replace(with: try decode(encode(cell.namespace)))
+    cell.replace(with: try decode(encode(cell.metadata)))
     let again = Command.Action.client(
         cell.session, number: cell.number, firstIncomplete: cell.number, .create(creation))
     #expect(cell.run(again) == outcome)
@@ -257,9 +257,9 @@ func snapshotBlocks() throws {
     for index in 0..<12_000 {
         cell.create("a name that is somewhat longer than most of them are \(index)", in: parent)
     }
-    let blocks = encode(cell.namespace)
+    let blocks = encode(cell.metadata)
     #expect(blocks.count > 1)
-    #expect(try decode(blocks).digest() == cell.namespace.digest())
+    #expect(try decode(blocks).digest() == cell.metadata.digest())
     #expect(throws: DecodeError.self) { try decode(Array(blocks.dropLast())) }
     #expect(throws: DecodeError.self) { try decode(Array(blocks.dropFirst())) }
     #expect(throws: DecodeError.self) { try decode(blocks + [blocks[1]]) }
@@ -270,7 +270,7 @@ func millionNames() throws {
     let count = 1_000_000
     var cell = Cell()
     let directory = cell.create("many", .directory)
-    var state = cell.namespace
+    var state = cell.metadata
     var number = cell.number
     var slot = cell.slot
     func name(_ index: Int) -> [UInt8] { Array("name-\(index)".utf8) }
@@ -321,7 +321,7 @@ private struct Unexpected: Error { var outcome: Outcome }
 func snapshotFuzz() throws {
     var workload = Workload(random: SeededRandom(seed: 7))
     for _ in 0..<400 { workload.step() }
-    let block = encode(workload.cell.namespace)[0]
+    let block = encode(workload.cell.metadata)[0]
     var random = SeededRandom(seed: 8)
     var refused = 0
     for _ in 0..<4_000 {

@@ -30,7 +30,7 @@ func malformedNames() {
                     holders: []))
         }
         if bad != name("..") {
-            #expect(throws: error) { try cell.namespace.tree.lookup(.root, bad) }
+            #expect(throws: error) { try cell.metadata.tree.lookup(.root, bad) }
         }
     }
     let longest = String(repeating: "n", count: 255)
@@ -56,10 +56,10 @@ func createKinds() throws {
         #expect(cell.attributes(.root)?.changed == cell.now)
     }
     #expect(cell.attributes(.root)?.links == 3)
-    #expect(try cell.namespace.tree.readLink(try #require(cell.find("n2"))) == name("target"))
-    #expect(throws: FileError.invalid) { try cell.namespace.tree.readLink(.root) }
-    #expect(cell.namespace.counts.files == 6)
-    #expect(cell.namespace.counts.directories == 2)
+    #expect(try cell.metadata.tree.readLink(try #require(cell.find("n2"))) == name("target"))
+    #expect(throws: FileError.invalid) { try cell.metadata.tree.readLink(.root) }
+    #expect(cell.metadata.counts.files == 6)
+    #expect(cell.metadata.counts.directories == 2)
     cell.expectEqualTwins()
 }
 
@@ -153,8 +153,8 @@ func removals() {
     #expect(cell.attributes(.root)?.links == 2)
     #expect(cell.unlink("file") == .done)
     #expect(cell.names().isEmpty)
-    #expect(cell.namespace.counts.files == 0)
-    #expect(cell.namespace.counts.directories == 1)
+    #expect(cell.metadata.counts.files == 0)
+    #expect(cell.metadata.counts.directories == 1)
 }
 
 @Test("The name .. leads from a directory to the one above it; from the root to itself")
@@ -163,10 +163,10 @@ func parents() throws {
     let upper = cell.create("upper", .directory)
     let lower = cell.create("lower", in: upper, .directory)
     for (directory, parent) in [(lower, upper), (upper, .root), (.root, .root)] {
-        #expect(try cell.namespace.tree.lookup(directory, name("..")).inode == parent)
+        #expect(try cell.metadata.tree.lookup(directory, name("..")).inode == parent)
     }
     let file = cell.create("file")
-    #expect(throws: FileError.notDirectory) { try cell.namespace.tree.lookup(file, name("..")) }
+    #expect(throws: FileError.notDirectory) { try cell.metadata.tree.lookup(file, name("..")) }
 }
 
 @Test("An inode id is never given out twice, although its slot is")
@@ -213,7 +213,7 @@ func readDirectory() throws {
     var last: UInt64 = 2
     var added = 0
     while true {
-        let page = try cell.namespace.tree.readDirectory(
+        let page = try cell.metadata.tree.readDirectory(
             directory, after: cookie, limit: 50, withAttributes: true)
         for entry in page.entries {
             #expect(entry.cookie > last)
@@ -234,8 +234,8 @@ func readDirectory() throws {
     #expect(Set(seen).count == seen.count)
     let stays = (0..<1_500).filter { $0 % 3 == 2 }.map { "old\($0)" }
     #expect(Set(stays).isSubset(of: Set(seen)))
-    #expect(cell.attributes(directory)?.size == UInt64(cell.namespace.counts.files))
-    let (entries, atEnd) = try cell.namespace.tree.readDirectory(
+    #expect(cell.attributes(directory)?.size == UInt64(cell.metadata.counts.files))
+    let (entries, atEnd) = try cell.metadata.tree.readDirectory(
         directory, after: .max, limit: 10, withAttributes: false)
     #expect(entries.isEmpty && atEnd)
     cell.expectEqualTwins()

@@ -15,10 +15,10 @@ extension Cell {
         _ cause: Refusal.Cause, _ subject: UInt64, _ operation: Operation,
         location: SourceLocation = #_sourceLocation
     ) {
-        let state = namespace.rebalancer.plan
+        let state = metadata.rebalancer.plan
         let found = operate(operation)
         #expect(found == .refused(Refusal(cause, subject)), sourceLocation: location)
-        #expect(namespace.rebalancer.plan == state, sourceLocation: location)
+        #expect(metadata.rebalancer.plan == state, sourceLocation: location)
     }
 
     /// A fourth server and disk.
@@ -26,7 +26,7 @@ extension Cell {
 
     /// The set's members are these now, by as many epochs as that takes.
     fileprivate mutating func give(_ set: SetID, _ members: [UInt64]) {
-        guard var next = namespace.cluster.set(set)?.configuration else { return }
+        guard var next = metadata.cluster.set(set)?.configuration else { return }
         next.epoch = next.epoch.next
         next.members = members.map(disk)
         if !next.members.contains(next.primary) { next.primary = next.members[0] }
@@ -36,11 +36,11 @@ extension Cell {
 
     fileprivate func move(_ set: Int, _ from: UInt64, _ to: UInt64) -> ReplicaMove {
         ReplicaMove(
-            set: sets[set], epoch: namespace.cluster.set(sets[set])?.configuration.epoch ?? .none,
+            set: sets[set], epoch: metadata.cluster.set(sets[set])?.configuration.epoch ?? .none,
             from: disk(from), to: disk(to), bytes: 7)
     }
     fileprivate var moveStates: [ReplicaMove.State] {
-        namespace.rebalancer.plan?.moves.map(\.state) ?? []
+        metadata.rebalancer.plan?.moves.map(\.state) ?? []
     }
 }
 
@@ -49,7 +49,7 @@ extension Cell {
     func acceptLoss() throws {
         var cell = Cell()
         let set = cell.sets[0]
-        let old = try #require(cell.namespace.cluster.set(set)).configuration
+        let old = try #require(cell.metadata.cluster.set(set)).configuration
         func accept(_ epoch: Epoch, _ members: [UInt64], _ primary: UInt64) -> Operation {
             .acceptLoss(set, epoch, members: members.map(disk), primary: disk(primary))
         }
@@ -60,14 +60,14 @@ extension Cell {
         cell.refuses(.changedSet, set.rawValue, accept(old.epoch, [4], 4))
         cell.refuses(.changedSet, set.rawValue, accept(old.epoch, [1, 2], 3))
         cell.refuses(.changedSet, set.rawValue, accept(old.epoch, [], 1))
-        #expect(cell.namespace.cluster.set(set)?.configuration == old)
+        #expect(cell.metadata.cluster.set(set)?.configuration == old)
         var next = old
         next.epoch = old.epoch.next
         next.members = [disk(2)]
         next.primary = disk(2)
         next.acceptsLoss = true
         #expect(cell.operate(accept(old.epoch, [2], 2)) == .set(next))
-        #expect(cell.namespace.cluster.set(set)?.configuration == next)
+        #expect(cell.metadata.cluster.set(set)?.configuration == next)
         cell.refuses(.changedSet, set.rawValue, accept(old.epoch, [2], 2))
         // A former member, where the last one is gone; not beside others.
         cell.refuses(.changedSet, set.rawValue, accept(next.epoch, [1, 2], 1))
@@ -95,14 +95,14 @@ extension Cell {
         cell.grow()
         #expect(cell.operate(.drain(server(1), isDraining: true)) == .done)
         #expect(
-            cell.namespace.cluster.isDraining(disk(1))
-                && !cell.namespace.cluster.isDraining(disk(2)))
+            cell.metadata.cluster.isDraining(disk(1))
+                && !cell.metadata.cluster.isDraining(disk(2)))
         cell.refuses(.tooFewDisks, 3, .drain(server(2), isDraining: true))
         // Once more changes nothing, and it can be taken back.
         #expect(cell.operate(.drain(server(1), isDraining: true)) == .done)
-        #expect(cell.namespace.cluster.draining == [server(1)])
+        #expect(cell.metadata.cluster.draining == [server(1)])
         #expect(cell.operate(.drain(server(1), isDraining: false)) == .done)
-        #expect(cell.namespace.cluster.draining.isEmpty)
+        #expect(cell.metadata.cluster.draining.isEmpty)
         #expect(cell.operate(.drain(server(2), isDraining: true)) == .done)
         cell.expectEqualTwins()
     }
@@ -114,14 +114,14 @@ extension Cell {
         cell.refuses(.holdsCopy, cell.sets[0].rawValue, .removeDisk(disk(2)))
         for set in cell.sets { cell.give(set, [1, 3, 4]) }
         #expect(
-            cell.namespace.cluster.holdsCopy(disk(1)) && !cell.namespace.cluster.holdsCopy(disk(2)))
+            cell.metadata.cluster.holdsCopy(disk(1)) && !cell.metadata.cluster.holdsCopy(disk(2)))
         cell.expect(.done, .operate(.removeDisk(disk(2))))
         #expect(
-            cell.namespace.cluster.disk(disk(2)) == nil
-                && cell.namespace.cluster.server(server(2)) != nil)
+            cell.metadata.cluster.disk(disk(2)) == nil
+                && cell.metadata.cluster.server(server(2)) != nil)
         cell.expect(.done, .operate(.removeDisk(disk(2))))
         cell.expect(.done, cell.registration(2, incarnation: 1))
-        #expect(cell.namespace.cluster.disk(disk(2)) != nil)
+        #expect(cell.metadata.cluster.disk(disk(2)) != nil)
         cell.expectEqualTwins()
     }
 
@@ -135,11 +135,11 @@ extension Cell {
         for set in cell.sets { cell.give(set, [1, 3, 4]) }
         #expect(cell.operate(.removeServer(server(2))) == .done)
         #expect(
-            cell.namespace.cluster.server(server(2)) == nil
-                && cell.namespace.cluster.disk(disk(2)) == nil)
-        #expect(cell.namespace.cluster.draining.isEmpty)
+            cell.metadata.cluster.server(server(2)) == nil
+                && cell.metadata.cluster.disk(disk(2)) == nil)
+        #expect(cell.metadata.cluster.draining.isEmpty)
         cell.expect(.conflict, cell.registration(2, incarnation: 2))
-        #expect(cell.namespace.cluster.server(server(2)) == nil)
+        #expect(cell.metadata.cluster.server(server(2)) == nil)
         cell.expectEqualTwins()
     }
 
@@ -160,7 +160,7 @@ extension Cell {
         var stale = good
         stale.epoch = stale.epoch.next
         cell.refuses(.stale, cell.sets[0].rawValue, plan(5, [cell.move(1, 1, 4), stale]))
-        #expect(cell.namespace.rebalancer.plan == nil)
+        #expect(cell.metadata.rebalancer.plan == nil)
         cell.refuses(.unknownPlan, 5, .setRebalance(id: 5, .paused))
         #expect(cell.operate(plan(5, [good])) == .done)
         cell.refuses(.openPlan, 5, plan(6, [cell.move(1, 1, 4)]))
@@ -169,7 +169,7 @@ extension Cell {
         cell.refuses(.unknownPlan, 5, .setRebalance(id: 5, .finished))
         for state in [.paused, .running, .cancelled] as [RebalanceState] {
             #expect(cell.operate(.setRebalance(id: 5, state)) == .done)
-            #expect(cell.namespace.rebalancer.plan?.state == state)
+            #expect(cell.metadata.rebalancer.plan?.state == state)
         }
         cell.refuses(.unknownPlan, 5, .setRebalance(id: 5, .running))
         #expect(cell.operate(plan(6, [cell.move(1, 1, 4)])) == .done)
@@ -193,7 +193,7 @@ extension Cell {
         #expect(cell.moveStates[2] == .waiting)
         cell.give(cell.sets[2], [1, 2, 4])
         #expect(cell.moveStates == [.done, .skipped, .skipped])
-        #expect(cell.namespace.rebalancer.plan?.state == .finished)
+        #expect(cell.metadata.rebalancer.plan?.state == .finished)
         cell.expectEqualTwins()
     }
 
@@ -205,7 +205,7 @@ extension Cell {
         #expect(cell.operate(.startRebalance(plan)) == .done)
         #expect(cell.operate(.removeServer(server(4))) == .done)
         #expect(cell.moveStates == [.skipped])
-        #expect(cell.namespace.rebalancer.plan?.state == .finished)
+        #expect(cell.metadata.rebalancer.plan?.state == .finished)
         cell.expectEqualTwins()
     }
 }

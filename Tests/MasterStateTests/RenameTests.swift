@@ -80,7 +80,7 @@ func renameDirectory() throws {
     let b = try #require(cell.find("b", in: a))
     let e = try #require(cell.find("e"))
     #expect(cell.rename("b", "c", from: a, to: e) == .done)
-    #expect(try cell.namespace.tree.parent(of: b) == e)
+    #expect(try cell.metadata.tree.parent(of: b) == e)
     #expect(cell.attributes(a)?.links == 2 && cell.attributes(e)?.links == 3)
     for inode in [a, b, e] { #expect(cell.attributes(inode)?.changed == cell.now) }
     #expect(cell.attributes(a)?.modified == cell.now)
@@ -91,8 +91,8 @@ func renameDirectory() throws {
     #expect(cell.find("e") == b)
     #expect(cell.attributes(e) == nil)
     #expect(cell.attributes(.root)?.links == 4)
-    #expect(try cell.namespace.tree.parent(of: b) == .root)
-    #expect(try cell.namespace.tree.parent(of: .root) == .root)
+    #expect(try cell.metadata.tree.parent(of: b) == .root)
+    #expect(try cell.metadata.tree.parent(of: .root) == .root)
     // Now b is at /e: a may go below it, and then not the other way round.
     #expect(cell.rename("a", "a", from: .root, to: b) == .done)
     #expect(cell.rename("e", "e", from: .root, to: a) == .failed(.invalid))
@@ -109,7 +109,7 @@ func renameExchange() throws {
     #expect(cell.find("b", in: a) == x && cell.find("x") == b)
     #expect(cell.attributes(a)?.links == 2)
     #expect(cell.attributes(.root)?.links == 5)
-    #expect(try cell.namespace.tree.parent(of: b) == .root)
+    #expect(try cell.metadata.tree.parent(of: b) == .root)
     #expect(cell.attributes(a)?.size == 2)
     for inode in [a, b, x, .root] { #expect(cell.attributes(inode)?.changed == cell.now) }
     cell.expectEqualTwins()
@@ -125,7 +125,7 @@ func renameReplaces() throws {
     #expect(cell.attributes(y)?.changed == cell.now)
     #expect(cell.rename("y", "z", holders: [cell.session]) == .done)
     #expect(cell.attributes(y)?.links == 0)
-    #expect(cell.namespace.orphans(of: cell.session) == [y])
+    #expect(cell.metadata.orphans(of: cell.session) == [y])
     #expect(cell.find("z") == x)
     cell.create("w")
     #expect(cell.rename("w", "z") == .done)

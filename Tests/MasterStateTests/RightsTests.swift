@@ -74,8 +74,8 @@ extension Cell {
                 newName: [UInt8](name: "mine"), flags: []),
         ]
         for change in changes { #expect(cell.change(change) == .retry, "\(change)") }
-        #expect(cell.namespace.tree.foreignRight(over: [file], of: other)?.session == holder)
-        #expect(cell.namespace.tree.foreignRight(over: [file], of: holder) == nil)
+        #expect(cell.metadata.tree.foreignDelegation(over: [file], of: other)?.session == holder)
+        #expect(cell.metadata.tree.foreignDelegation(over: [file], of: holder) == nil)
         cell.session = holder
         #expect(cell.change(.unlock([.names(of: own.inode)])) == .done)
         cell.session = other
@@ -88,11 +88,11 @@ extension Cell {
         var cell = Cell.withJournals()
         _ = try cell.held("own")
         let evicted = cell.session
-        #expect(cell.namespace.clients(after: .none).map(\.directories) == [1])
+        #expect(cell.metadata.clients(after: .none).map(\.directories) == [1])
         cell.session = cell.open(nonce: 2)
         cell.expect(.done, .operate(.evict(evicted)))
-        #expect(cell.namespace.sessions.fences.contains(evicted))
-        #expect(cell.namespace.clients(after: .none).map(\.session) == [cell.session])
+        #expect(cell.metadata.sessions.fences.contains(evicted))
+        #expect(cell.metadata.clients(after: .none).map(\.session) == [cell.session])
         cell.expect(
             .refused(Refusal(.unknownClient, evicted.rawValue)), .operate(.evict(evicted)))
     }
@@ -108,11 +108,11 @@ extension Cell {
         cell.now = cell.now + Limits.sessionTerm * 2
         _ = cell.change(.renewSession)
         cell.expect(.done, .tick)
-        #expect(!cell.namespace.sessions.contains(dead))
+        #expect(!cell.metadata.sessions.contains(dead))
         let creation = Creation(
             parent: own.inode, name: [UInt8](name: "new"), kind: .file, mode: 0o644)
         #expect(cell.change(.create(creation)) == .retry)
-        cell.expect(.done, .confirmFences(cell.namespace.sessions.fenceVersion))
+        cell.expect(.done, .confirmFences(cell.metadata.sessions.fenceVersion))
         guard case .created(let attributes, _) = cell.change(.create(creation)) else {
             Issue.record("not made")
             return
@@ -144,18 +144,18 @@ extension Cell {
         let dead = cell.session
         cell.session = cell.open(nonce: 2)
         cell.expect(.done, .operate(.evict(dead)))
-        let version = cell.namespace.sessions.fenceVersion
+        let version = cell.metadata.sessions.fenceVersion
         func owed() -> [CutOrder] {
-            cell.namespace.owedEnds(through: version, limit: 10) { _ in true }
+            cell.metadata.owedEnds(through: version, limit: 10) { _ in true }
         }
-        #expect(cell.namespace.owedEnds(through: version - 1, limit: 10) { _ in true } == [])
+        #expect(cell.metadata.owedEnds(through: version - 1, limit: 10) { _ in true } == [])
         let known = try #require(owed().first)
         #expect(owed().count == 1 && known.from == 100 && known.set == cell.sets[1])
         let before = try #require(cell.attributes(told))
         cell.expect(.done, .confirmFences(version))
         let after = try #require(cell.attributes(told))
         #expect(after.size == 5 && after.modified > before.modified)
-        #expect(cell.namespace.owedFence == nil)
+        #expect(cell.metadata.owedFence == nil)
         cell.succeeds(.setAttributes(other.inode, AttributeChanges()))
         #expect(cell.change(.truncate(file, size: 0)) == .retry)
         cell.expectEqualTwins()
@@ -168,7 +168,7 @@ extension Cell {
         found.truncation = 0
         cell.expect(.done, .confirmEnds([found, found]))
         #expect(owed() == [] && cell.attributes(file)?.size == 900)
-        #expect(cell.namespace.owedFence == version)
+        #expect(cell.metadata.owedFence == version)
         cell.expect(.done, .confirmFences(version))
         cell.succeeds(.truncate(file, size: 0))
         cell.expectEqualTwins()
@@ -185,15 +185,15 @@ extension Cell {
         }
         #expect(cell.change(.journal(entries)) == .done)
         // What was asked for last is less.
-        #expect(cell.namespace.tree.isEndOpen(files[0], by: cell.session, isLonger: true))
+        #expect(cell.metadata.tree.isEndOpen(files[0], by: cell.session, isLonger: true))
         let end = FileEnd(inode: files[0], end: 7, truncation: 0, modified: .zero)
         #expect(cell.change(.journal([cell.entry(.extend([end]))])) == .done)
-        #expect(!cell.namespace.tree.isEndOpen(files[0], by: cell.session))
-        #expect(cell.namespace.tree.isEndOpen(files[1], by: cell.session))
+        #expect(!cell.metadata.tree.isEndOpen(files[0], by: cell.session))
+        #expect(cell.metadata.tree.isEndOpen(files[1], by: cell.session))
         // Users did not ask for it.
-        #expect(cell.namespace.clients(after: .none).map(\.locks) == [0])
+        #expect(cell.metadata.clients(after: .none).map(\.locks) == [0])
         cell.succeeds(.unlock([.names(of: own.inode)]))
-        #expect(!cell.namespace.tree.isEndOpen(files[1], by: cell.session))
+        #expect(!cell.metadata.tree.isEndOpen(files[1], by: cell.session))
         cell.expectEqualTwins()
     }
 
@@ -210,7 +210,7 @@ extension Cell {
             cell.entry(make("c", in: own.inode)),
         ]
         #expect(cell.change(.journal(entries)) == .sessionDead)
-        #expect(!cell.namespace.sessions.contains(cell.session))
+        #expect(!cell.metadata.sessions.contains(cell.session))
         #expect(cell.names(own.inode) == ["a"])
         #expect(cell.names(other) == [])
         cell.expectEqualTwins()
@@ -234,14 +234,14 @@ extension Cell {
                 Creation(
                     parent: directory, name: [UInt8](name: "link"), kind: .symlink, mode: 0o777,
                     target: target)))
-        let content = try cell.namespace.tree.content(of: directory, after: 0)
+        let content = try cell.metadata.tree.content(of: directory, after: 0)
         #expect(content.atEnd && content.names.count == 2)
 
         var part = FileTree.partial
-        part.take(try cell.namespace.tree.attributes(of: directory), content, for: cell.session)
+        part.take(try cell.metadata.tree.attributes(of: directory), content, for: cell.session)
         for inode in [directory, file] {
             #expect(try part.extendedAttribute(inode, [UInt8](name: "user.a")) == value)
-            #expect(try part.attributes(of: inode) == cell.namespace.tree.attributes(of: inode))
+            #expect(try part.attributes(of: inode) == cell.metadata.tree.attributes(of: inode))
             #expect(part.isHeld(inode, by: cell.session))
         }
         let link = try part.lookup(directory, [UInt8](name: "link")).inode
@@ -257,7 +257,7 @@ extension Cell {
         cell.expect(.done, .operate(.useJournals(false)))
         #expect(cell.reserve(5).inodes.isEmpty)
         #expect(cell.change(.lock(.names(of: own.inode))) == .failed(.notPermitted))
-        #expect(cell.namespace.tree.isHeld(own.inode, by: cell.session))
+        #expect(cell.metadata.tree.isHeld(own.inode, by: cell.session))
     }
 
     @Test("The home of a file is where all its names are, also after a snapshot")
@@ -269,8 +269,8 @@ extension Cell {
             .link(file, parent: parent, name: [UInt8](name: name))
         }
         func expectHome(_ home: InodeID?, location: SourceLocation = #_sourceLocation) throws {
-            #expect(cell.namespace.tree.home(of: file) == home, sourceLocation: location)
-            let copy = try decode(encode(cell.namespace))
+            #expect(cell.metadata.tree.home(of: file) == home, sourceLocation: location)
+            let copy = try decode(encode(cell.metadata))
             #expect(copy.tree.home(of: file) == home, sourceLocation: location)
         }
         try expectHome(one)
@@ -383,15 +383,15 @@ private struct Journey {
             #expect((try? part.attributes(of: inode)) == theirs)
             guard let theirs else { continue }
             #expect(
-                try part.extendedAttributes(inode) == cell.namespace.tree.extendedAttributes(inode))
-            #expect((try? part.readLink(inode)) == (try? cell.namespace.tree.readLink(inode)))
+                try part.extendedAttributes(inode) == cell.metadata.tree.extendedAttributes(inode))
+            #expect((try? part.readLink(inode)) == (try? cell.metadata.tree.readLink(inode)))
             #expect(
                 try part.layout(inode, first: 0, count: 1)
-                    == cell.namespace.tree.layout(inode, first: 0, count: 1))
+                    == cell.metadata.tree.layout(inode, first: 0, count: 1))
             guard theirs.kind == .directory else { continue }
             let mine = try part.readDirectory(
                 inode, after: 0, limit: 1_000, withAttributes: true)
-            let known = try cell.namespace.tree.readDirectory(
+            let known = try cell.metadata.tree.readDirectory(
                 inode, after: 0, limit: 1_000, withAttributes: true)
             #expect(mine.entries == known.entries)
         }
@@ -410,6 +410,6 @@ func journeys(seed: UInt64) throws {
     }
     #expect(journey.files.count > 20)
     journey.cell.expectEqualTwins()
-    let copy = try decode(encode(journey.cell.namespace))
-    #expect(copy.digest() == journey.cell.namespace.digest())
+    let copy = try decode(encode(journey.cell.metadata))
+    #expect(copy.digest() == journey.cell.metadata.digest())
 }

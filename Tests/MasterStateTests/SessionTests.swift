@@ -102,7 +102,7 @@ func identity() {
         .client(second, number: number(1), firstIncomplete: number(1), .closeSession))
     #expect(cell.names().isEmpty)
     #expect(cell.open(nonce: 2) > second, "a session id is not reissued")
-    #expect(cell.namespace.sessions.views.count == 2)
+    #expect(cell.metadata.sessions.views.count == 2)
 }
 
 @Test("Sessions expire in ticks only, a renewal or a new leader gives them a full term (S3, M14)")
@@ -111,25 +111,25 @@ func terms() {
     let term = Limits.sessionTerm
     let second = cell.open(nonce: 2)
     let start = cell.now
-    func isAlive(_ session: SessionID) -> Bool { cell.namespace.sessions.contains(session) }
+    func isAlive(_ session: SessionID) -> Bool { cell.metadata.sessions.contains(session) }
     _ = cell.run(.tick, at: start + term + Interval(nanoseconds: -1))
     #expect(!isAlive(cell.session), "opened one command before")
     #expect(isAlive(second))
     let renewal = cell.run(
         .client(second, number: number(1), firstIncomplete: number(1), .renewSession))
-    #expect(renewal == .orphans([], time: cell.namespace.time))
+    #expect(renewal == .orphans([], time: cell.metadata.time))
     let late = start + term * 2
     cell.expect(
         .sessionDead,
         .client(cell.session, number: number(50), firstIncomplete: number(50), create("a")))
     _ = cell.run(.begin(round: 3, leader: MasterID(rawValue: 2)), at: late)
     #expect(isAlive(second), "nobody is expired for having had no leader")
-    #expect(cell.namespace.leader.round == 3)
+    #expect(cell.metadata.leader.round == 3)
     _ = cell.run(.tick, at: late + term + Interval(nanoseconds: -1))
     #expect(isAlive(second))
     _ = cell.run(.tick, at: late + term)
     #expect(!isAlive(second))
-    #expect(cell.namespace.counts.sessions == 0)
+    #expect(cell.metadata.counts.sessions == 0)
     cell.expectEqualTwins()
 }
 
@@ -151,8 +151,8 @@ func orphans(way: String) {
     let file = cell.create("file", set: cell.sets[0])
     #expect(cell.unlink("file", holders: [second, unknown, cell.session, second]) == .done)
     #expect(cell.attributes(file)?.links == 0)
-    #expect(cell.namespace.orphans(of: second) == [file])
-    #expect(cell.namespace.counts.files == 1)
+    #expect(cell.metadata.orphans(of: second) == [file])
+    #expect(cell.metadata.counts.files == 1)
     cell.extend(file, to: 10)
     // Someone who does not hold it releases nothing; a second release of one does not count.
     let third = cell.open(nonce: 3)
@@ -164,16 +164,16 @@ func orphans(way: String) {
     }
     #expect(cell.attributes(file) != nil)
     let renewal = cell.change(.renewSession)
-    #expect(renewal == .orphans([file], time: cell.namespace.time))
+    #expect(renewal == .orphans([file], time: cell.metadata.time))
     switch way {
     case "release": #expect(cell.change(.releaseOrphans([file])) == .done)
     case "close": #expect(cell.change(.closeSession) == .done)
     default: _ = cell.run(.tick, at: cell.now + Limits.sessionTerm)
     }
     #expect(cell.attributes(file) == nil)
-    #expect(cell.namespace.counts.files == 0 && cell.namespace.counts.fileBytes == 0)
+    #expect(cell.metadata.counts.files == 0 && cell.metadata.counts.fileBytes == 0)
     _ = cell.run(.tick)
-    #expect(cell.namespace.pendingDrops(limit: 9) { _ in true }.count == 1)
+    #expect(cell.metadata.pendingDrops(limit: 9) { _ in true }.count == 1)
     cell.expectEqualTwins()
 }
 

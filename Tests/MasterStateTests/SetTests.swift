@@ -13,7 +13,7 @@ private func incarnations(_ values: UInt64...) -> [Incarnation] {
 func epochs() throws {
     var cell = Cell()
     let set = cell.sets[0]
-    let first = try #require(cell.namespace.cluster.set(set)).configuration
+    let first = try #require(cell.metadata.cluster.set(set)).configuration
     #expect(first.epoch == Epoch(rawValue: 1) && first.members == [disk(1), disk(2), disk(3)])
     var next = first
     next.epoch = first.epoch.next
@@ -24,8 +24,8 @@ func epochs() throws {
     cell.expect(.done, cell.registration(1, incarnation: 2))
     cell.expect(.set(next), change)
     cell.expect(.conflict, change)
-    #expect(cell.namespace.cluster.set(set)?.configuration == next)
-    #expect(cell.namespace.cluster.set(set)?.incarnations == incarnations(2, 1, 1))
+    #expect(cell.metadata.cluster.set(set)?.configuration == next)
+    #expect(cell.metadata.cluster.set(set)?.incarnations == incarnations(2, 1, 1))
     var bad = next
     bad.epoch = next.epoch.next
     cell.expect(.conflict, .changeEpoch(bad, incarnations: incarnations(1, 1, 1)))
@@ -40,7 +40,7 @@ func epochs() throws {
     bad.set = SetID(rawValue: 50)
     bad.epoch = Epoch(rawValue: 1)
     cell.expect(.conflict, .changeEpoch(bad, incarnations: incarnations(2, 1, 1)))
-    #expect(cell.namespace.cluster.set(set)?.configuration == next)
+    #expect(cell.metadata.cluster.set(set)?.configuration == next)
     cell.expectEqualTwins()
 }
 
@@ -95,7 +95,7 @@ func announcedNumbers() {
                     SetNumber(set: set, number: number(value)),
                     SetNumber(set: SetID(rawValue: 99), number: number(1)),
                 ]))
-        let view = cell.namespace.cluster.setView(set) { _ in true }
+        let view = cell.metadata.cluster.setView(set) { _ in true }
         #expect(view?.number == number(expected))
     }
     cell.expectEqualTwins()
@@ -115,9 +115,9 @@ func createSets() {
     cell.expect(.set(expected), .createSet(members: [disk(1), disk(3)], primary: disk(3)))
     cell.expect(.done, .setFull(SetID(rawValue: 4)))
     cell.expect(.conflict, .setFull(SetID(rawValue: 5)))
-    #expect(cell.namespace.cluster.openSets.map(\.configuration.set) == cell.sets)
-    #expect(cell.namespace.cluster.sets(on: disk(3)).count == 4)
-    #expect(cell.namespace.cluster.sets(on: disk(2)).count == 3)
+    #expect(cell.metadata.cluster.openSets.map(\.configuration.set) == cell.sets)
+    #expect(cell.metadata.cluster.sets(on: disk(3)).count == 4)
+    #expect(cell.metadata.cluster.sets(on: disk(2)).count == 3)
 }
 
 @Test("A disk never goes back to an older incarnation and is never on two servers (S8)")
@@ -126,7 +126,7 @@ func registration() {
     cell.expect(.done, cell.registration(1, incarnation: 5))
     cell.expect(.done, cell.registration(1, incarnation: 5))
     cell.expect(.conflict, cell.registration(1, incarnation: 4))
-    #expect(cell.namespace.cluster.disk(disk(1))?.incarnation == Incarnation(rawValue: 5))
+    #expect(cell.metadata.cluster.disk(disk(1))?.incarnation == Incarnation(rawValue: 5))
     // An image of the disk that was started as often, or less often, is no later run of it.
     let start: UInt64 = 1 << 16
     for (value, outcome) in [
@@ -141,8 +141,8 @@ func registration() {
     disks[0].incarnation = Incarnation(rawValue: 6)
     cell.expect(.conflict, .registerServer(server, disks: disks + disks))
     cell.expect(.done, .registerServer(server, disks: disks))
-    #expect(cell.namespace.cluster.disk(disk(1))?.server == ServerID(rawValue: 2))
-    #expect(cell.namespace.cluster.serverRecords.map(\.id.rawValue) == [1, 2, 3])
-    #expect(cell.namespace.cluster.diskRecords.map(\.id.rawValue) == [1, 2, 3])
+    #expect(cell.metadata.cluster.disk(disk(1))?.server == ServerID(rawValue: 2))
+    #expect(cell.metadata.cluster.serverRecords.map(\.id.rawValue) == [1, 2, 3])
+    #expect(cell.metadata.cluster.diskRecords.map(\.id.rawValue) == [1, 2, 3])
     cell.expectEqualTwins()
 }

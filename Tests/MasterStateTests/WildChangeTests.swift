@@ -114,7 +114,7 @@ func wildChanges() throws {
     }
     #expect(successes > 600)
     cell.expectEqualTwins()
-    #expect(try decode(encode(cell.namespace)).digest() == cell.namespace.digest())
+    #expect(try decode(encode(cell.metadata)).digest() == cell.metadata.digest())
 }
 
 @Test(
@@ -156,5 +156,5 @@ func wildGuest(isReadOnly: Bool) throws {
     #expect(look() == before)
     #expect(isReadOnly ? made.isEmpty : made.count > 5)
     #expect(made.allSatisfy { cell.attributes($0)?.user != 0 })
-    #expect(try decode(encode(cell.namespace)).digest() == cell.namespace.digest())
+    #expect(try decode(encode(cell.metadata)).digest() == cell.metadata.digest())
 }

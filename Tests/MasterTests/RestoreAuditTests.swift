@@ -9,7 +9,7 @@ import Testing
 import Wire
 
 private final class RestoredCell {
-    private(set) var namespace = MasterState()
+    private(set) var metadata = MasterState()
     private(set) var audit = RestoreAudit()
     private let (server, disk) = (ServerID(rawValue: 1), DiskID(rawValue: 1))
     private let (set, incarnation) = (SetID(rawValue: 1), Incarnation(rawValue: 1))
@@ -32,10 +32,10 @@ private final class RestoredCell {
     }
 
     @discardableResult private func apply(_ action: Command.Action) -> Outcome {
-        namespace.apply(Command(time: .zero, action: action), slot: namespace.applied.next)
+        metadata.apply(Command(time: .zero, action: action), slot: metadata.applied.next)
     }
     @discardableResult func change(_ change: Change) -> Outcome {
-        if !namespace.sessions.contains(session),
+        if !metadata.sessions.contains(session),
             case .session(let id, _) = apply(.openSession(nonce: number.rawValue + 1, label: ""))
         {
             (session, number) = (id, RequestNumber(rawValue: 0))
@@ -53,11 +53,11 @@ private final class RestoredCell {
                 Creation(
                     parent: .root, name: Array(name.utf8), kind: .file, mode: 0o644, user: 0,
                     group: 0, device: 0, target: [], set: set)))
-        let inode = try namespace.tree.lookup(.root, Array(name.utf8)).inode
+        let inode = try metadata.tree.lookup(.root, Array(name.utf8)).inode
         change(.allocate(inode, first: 0, sets: Array(repeating: set, count: chunks)))
         let end = FileEnd(
             inode: inode, end: UInt64(chunks * Limits.chunk),
-            truncation: namespace.tree.firstTruncation,
+            truncation: metadata.tree.firstTruncation,
             modified: .zero, isSparse: isSparse)
         change(.extend([end]))
         presence[inode] = found
@@ -65,9 +65,9 @@ private final class RestoredCell {
     }
 
     func restore() throws {
-        #expect(namespace.startOver() == nil)
+        #expect(metadata.startOver() == nil)
         apply(.operate(.adopt(withoutMissing: false)))
-        var next = try #require(namespace.cluster.set(set)).configuration
+        var next = try #require(metadata.cluster.set(set)).configuration
         let base = next.epoch
         next.epoch = Epoch(rawValue: base.rawValue + Limits.loadedEpochs)
         #expect(apply(.adoptSet(next, base: base, incarnations: [incarnation])) == .set(next))
@@ -77,8 +77,7 @@ private final class RestoredCell {
     func run() throws -> RestoreLosses {
         for _ in 0..<100 {
             now = now + .milliseconds(100)
-            for (_, frame) in audit.step(namespace, versions: [.server(server): version], now: now)
-            {
+            for (_, frame) in audit.step(metadata, versions: [.server(server): version], now: now) {
                 let asked = try AuditRequest(frame).probes
                 probes += asked.count
                 let reply = AuditReply(
@@ -86,9 +85,9 @@ private final class RestoredCell {
                 if !isSilent { audit.receive(try AuditReply(reply.frame())) }
             }
         }
-        var all = audit.losses(after: 0, in: namespace)
+        var all = audit.losses(after: 0, in: metadata)
         while let next = all.next {
-            let page = audit.losses(after: next, in: namespace)
+            let page = audit.losses(after: next, in: metadata)
             #expect(page.files.count <= RestoreLosses.page)
             all.files += page.files
             all.next = page.next
@@ -135,7 +134,7 @@ struct RestoreAuditTests {
         let result = try cell.run()
         #expect(result.names == ["/patched"] && result.lost == 1)
         let failing = try files[1...].map {
-            cell.audit.hasLostData(try cell.namespace.tree.attributes(of: $0))
+            cell.audit.hasLostData(try cell.metadata.tree.attributes(of: $0))
         }
         #expect(failing == [false, false, true])
     }

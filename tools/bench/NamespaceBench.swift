@@ -7,7 +7,7 @@ import Glibc
 import MasterState
 
 struct NamespaceBench {
-    private var namespace = MasterState()
+    private var metadata = MasterState()
     private var slot = Slot.none
     private var time = Timestamp(nanoseconds: 1_000)
     private var session = SessionID.none
@@ -27,7 +27,7 @@ struct NamespaceBench {
         let changing = bench.measure { $0.change(times: lookups, files: files) }
         var blocks: [[UInt8]] = []
         let encoding = bench.measure { blocks = $0.encode() }
-        bench.namespace = MasterState()
+        bench.metadata = MasterState()
         let loading = bench.measure { $0.load(blocks) }
         func nanoseconds(_ time: Double, _ count: Int) -> String {
             "\(Int(time / Double(count) * 1e9)) ns"
@@ -84,7 +84,7 @@ struct NamespaceBench {
     @discardableResult private mutating func apply(_ action: Command.Action) -> Outcome {
         time = time + Interval(nanoseconds: 1)
         slot = slot.next
-        return namespace.apply(Command(time: time, action: action), slot: slot)
+        return metadata.apply(Command(time: time, action: action), slot: slot)
     }
 
     private mutating func client(_ change: Change) -> Outcome {
@@ -160,7 +160,7 @@ struct NamespaceBench {
 
     private func look(_ names: [(InodeID, [UInt8])]) {
         for (directory, name) in names {
-            guard (try? namespace.tree.lookup(directory, name)) != nil else {
+            guard (try? metadata.tree.lookup(directory, name)) != nil else {
                 fatalError("\(name) is not there")
             }
         }
@@ -181,7 +181,7 @@ struct NamespaceBench {
     }
 
     private mutating func encode() -> [[UInt8]] {
-        var encoder = SnapshotEncoder(namespace)
+        var encoder = SnapshotEncoder(metadata)
         var blocks: [[UInt8]] = []
         while true {
             switch encoder.advance(items: 1_024) {
@@ -196,7 +196,7 @@ struct NamespaceBench {
         do {
             var decoder = SnapshotDecoder()
             for block in blocks { try decoder.add(block[...]) }
-            namespace = try decoder.finish()
+            metadata = try decoder.finish()
         } catch { fatalError("the snapshot is not read: \(error)") }
     }
 }

@@ -1,188 +1,187 @@
-// What a client answers and changes by itself (K1): the directories that it has, with their files,
-// and the journal of what it did there.
+// The directories that are delegated to a client (K1), with their files. The client answers queries
+// about them and applies changes to them locally, and journals the changes for the masters.
 //
-//   a directory   event                                             next
-//   (none)        made here, or at the masters with its right       held: served from here
-//   held          others want it, a change goes beyond it, or it    leaving: the masters are asked
-//                 is not used any more
-//   leaving       all of it was told, its files' content is safe,   (none)
-//                 and it was given back
-//   any           the session is over                               (none): what was not told
-//                                                                   is lost
+//   a directory   event                                            next
+//   (none)        created locally, or delegated by the masters     held: served locally
+//   held          recalled, idle, or a change reaches beyond it    returning: the masters serve it
+//   returning     its journal entries and file data are durable,   (none)
+//                 and the delegation is returned
+//   any           the session ends                                 (none): unsent changes are lost
 //
 // Invariants:
-//  1. The journal is told in its order, one batch at a time, so what remains of a client that died
-//     is a prefix of what it did.
-//  2. What is in the part of the namespace was decided by the masters' rules, and they decide the
-//     same.
-//  3. Who waits for a directory that leaves waits for the masters alone: no call does while it
-//     holds the directory (`enter`).
+//  1. The journal is sent in order, one batch at a time, so the masters have a prefix of the
+//     changes of a client that died.
+//  2. The partial tree applies the masters' rules, so the masters reach the same results.
+//  3. A call that waits for a returning directory waits only for the masters: no call waits while
+//     it pins the directory (`enter`).
 
 package import Base
 import FileTree
 
-/// What became of a call here.
+/// The result of an attempt to handle a call locally.
 package enum Local<Value: Sendable>: Sendable {
     case done(Value)
-    /// It is the masters' to say, after everything was told that came before.
+    /// The masters must handle the call, after all earlier journal entries.
     case masters
-    /// Soon: the journal is full, or somebody asks the masters about it.
+    /// Retry soon: the journal is full, or another call is at the masters for this directory.
     case later
 }
 
-/// The state of one session; nothing is held before `begin`.
+/// The delegations of one session. The cache is empty until `begin`.
 package struct DelegationCache: Sendable {
-    /// So many files in a row begin in one set: they travel together.
+    /// The number of consecutive new files that begin in one set, so that their writes batch.
     private static let filesPerSet: UInt64 = 16
-    /// More inodes are reserved when fewer are left.
+    /// More inodes are reserved when fewer than this are left.
     private static let fewInodes = Limits.reservedInodes / 2
 
-    /// So long the kernel may believe what it was told of a directory that is here: its names, and
-    /// attributes. Others wait for that when they want it: then it is no more than `ls -l` or the
-    /// walk of a path needs, for a minute after the last time.
-    private static let belief = Interval.seconds(1)
-    private static let briefBelief = Interval.milliseconds(30)
-    private static let caution = Interval.seconds(60)
-    /// The kernel counts in ticks, of 10 ms at most, and rounds up.
+    /// The kernel cache TTL for the names and attributes of a delegated directory. A recall waits
+    /// for the TTL, so for `recallMemory` after a recall the TTL is just enough for `ls -l` or a
+    /// path walk.
+    private static let ttl = Interval.seconds(1)
+    private static let briefTTL = Interval.milliseconds(30)
+    private static let recallMemory = Interval.seconds(60)
+    /// The kernel rounds a TTL up to its ticks, which last at most 10 ms.
     private static let tick = Interval.milliseconds(10)
 
-    struct Right {
+    struct Delegation {
         var used: Instant
-        /// Calls that rely on it.
+        /// The number of calls that pin the directory.
         var users = 0
-        /// Until then the kernel may believe what such calls told it.
-        var believed = Instant.zero
+        /// The time at which the kernel's cache of the replies to those calls expires.
+        var cachedUntil = Instant.zero
     }
     package private(set) var session = SessionID.none
-    var part = FileTree.partial
-    var rights: [InodeID: Right] = [:]
-    private var going: Set<InodeID> = []
-    /// When others wanted something last.
+    var tree = FileTree.partial
+    var delegations: [InodeID: Delegation] = [:]
+    private var returning: Set<InodeID> = []
+    /// The time of the last recall.
     private var recalledAt: Instant?
     var opens: [InodeID: Int] = [:]
-    /// Directories, and files without a name, that somebody asks the masters about.
+    /// Directories and unlinked files for which a call is at the masters.
     var closed: Set<InodeID> = []
-    /// Files whose names or homes are about to change: the ends of these stay closed.
+    /// Files whose names or homes are about to change. Their ends must not be opened.
     var moving: [InodeID: Int] = [:]
-    /// Files that came with a directory: others may have changed them before.
-    private var older: Set<InodeID> = []
-    /// What was asked of the masters about a directory since a time, which may be still to come.
+    /// Files that existed before their delegation, which other clients may have changed.
+    private var preexisting: Set<InodeID> = []
+    /// The requests to the masters about a directory since a time. A future time is a back-off.
     private struct Interest {
         var uses = 0
         var since: Instant
-        /// When a copy was asked for, and how many names it would have had.
+        /// When the client last asked to cache the directory, and its number of entries.
         var copied: Instant?
         var names: UInt64 = 0
-        var isWorthNames: Bool { UInt64(uses * DelegationCache.namesPerQuestion) >= names }
+        var isWorthNames: Bool { UInt64(uses * DelegationCache.entriesPerQuery) >= names }
     }
     private var interests: [InodeID: Interest] = [:]
     private static let worth = 4
-    /// To copy so many names costs the masters as much as a question.
-    fileprivate static let namesPerQuestion = 64
+    /// Sending this many entries costs the masters as much as one query.
+    fileprivate static let entriesPerQuery = 64
     private static let memory = Interval.seconds(5)
-    private static let patience = Interval.seconds(30)
+    private static let backoff = Interval.seconds(30)
     private static let idle = Interval.seconds(1)
-    /// The same around a directory that others want: they mostly go on to what is in it or beside.
+    /// The idle time for neighbours of a recalled directory, which the other client will likely
+    /// need next.
     private static let idleAround = Interval.milliseconds(100)
     private static let mostInterests = 16_384
     private var sets: [SetID] = []
     private var isPlacedByGrants = false
-    /// The cell wants every change on disk before it is answered.
+    /// The cell requires every change to be durable before the reply.
     package private(set) var isOff = false
     private var isReserving = false
-    /// The masters' disks were full when they were last told.
+    /// The masters refused the last batch because their disks were full.
     package private(set) var isRefused = false
 
     private var journal: [JournalEntry] = []
-    /// The last change of an inode that was not told, and what each entry of the journal changed.
+    /// The number of each inode's last unconfirmed change, and the inodes of each entry.
     var changes: [InodeID: UInt64] = [:]
     private var subjects: [[InodeID]] = []
     /// For each entry, the inode whose owner would notice if the entry were lost.
     private var affected: [InodeID?] = []
-    /// Files that were made, or got their first chunk, and not told.
+    /// The number of the unconfirmed change that created each file or allocated its first chunk.
     private var births: [InodeID: UInt64] = [:]
-    /// Of the journal's first entries, those that are being told.
-    private var flying = 0
-    /// Changes that were ever made here, and those that the masters have.
+    /// The number of entries at the head of the journal that are in flight.
+    private var inFlight = 0
+    /// The number of changes ever journalled, and of those that the masters have confirmed.
     package private(set) var made: UInt64 = 0
     package private(set) var told: UInt64 = 0
-    /// Changes up to here are waited for.
-    private var wanted: UInt64 = 0
-    /// No change here is older than what it changes.
+    /// A caller waits for the changes up to this number.
+    private var awaited: UInt64 = 0
+    /// The time of the last change. No change is older than the inodes that it changes.
     private(set) var lastTime = Timestamp.zero
 
-    /// Without a session.
+    /// Creates a cache without a session.
     package init() {}
 
-    /// Goes on in a session that has nothing yet; what was not told is lost with the one before.
+    /// Starts a new session. Unconfirmed changes of the previous session are lost.
     package mutating func begin(_ session: SessionID) {
         let numbers = made
         self = DelegationCache()
         self.session = session
-        part = FileTree.partial
+        tree = FileTree.partial
         (made, told) = (numbers, numbers)
     }
 
-    // MARK: Rights
+    // MARK: Delegations
 
-    /// Whether an inode is served from here.
+    /// Whether the cache serves an inode.
     package func serves(_ inode: InodeID) -> Bool {
-        guard session != .none, part.isHeld(inode, by: session) else { return false }
-        guard let home = part.home(of: inode) else { return true }
-        return !going.contains(home)
+        guard session != .none, tree.isHeld(inode, by: session) else { return false }
+        guard let home = tree.home(of: inode) else { return true }
+        return !returning.contains(home)
     }
-    /// The masters know all that was done to an inode when they were told of so many changes.
+    /// The number of the inode's last unconfirmed change, or 0.
     package func lastChange(of inode: InodeID) -> UInt64 { changes[inode] ?? 0 }
-    /// The masters know of a file when they were told of so many changes.
+    /// The number of the unconfirmed change that makes a file known to the masters, or 0.
     package func birth(of inode: InodeID) -> UInt64 { births[inode] ?? 0 }
-    package func knows(_ inode: InodeID) -> Bool { part.knows(inode) }
-    /// Whether a file may be newer than the masters are told, or longer too.
+    package func knows(_ inode: InodeID) -> Bool { tree.knows(inode) }
+    /// Whether a file may be newer than the masters know; with `isLonger`, also longer.
     package func isEndOpen(of inode: InodeID, isLonger: Bool) -> Bool {
-        moving[inode] == nil && part.isEndOpen(inode, by: session, isLonger: isLonger)
+        moving[inode] == nil && tree.isEndOpen(inode, by: session, isLonger: isLonger)
     }
-    /// The masters gave a file a place.
-    package mutating func learn(_ layout: Layout) { part.learn(layout) }
-    /// The directory that a file is served with.
-    package func home(of inode: InodeID) -> InodeID? { part.home(of: inode) }
-    /// Directories that it has, and of these those that leave.
-    package var counts: (held: Int, leaving: Int) { (rights.count, going.count) }
+    /// Records a layout that the masters allocated.
+    package mutating func learn(_ layout: Layout) { tree.learn(layout) }
+    /// The directory whose delegation covers an inode.
+    package func home(of inode: InodeID) -> InodeID? { tree.home(of: inode) }
+    /// The number of delegations, and of those that are being returned.
+    package var counts: (held: Int, leaving: Int) { (delegations.count, returning.count) }
 
-    /// The masters made a directory with its right, unless it got lists from the one above.
+    /// Adds a directory that the masters created with a delegation. They grant none if the
+    /// directory inherited ACLs.
     package mutating func granted(_ directory: Attributes, now: Instant) {
         guard !directory.flags.contains(.accessList) else { return }
-        part.take(directory, for: session)
-        rights[directory.inode] = Right(used: now)
+        tree.take(directory, for: session)
+        delegations[directory.inode] = Delegation(used: now)
     }
-    /// The masters gave it one that was there already: the content is as of the grant.
+    /// Adds an existing directory, with its content at the time of the delegation.
     package mutating func granted(
         _ directory: Attributes, _ content: DirectoryContent, now: Instant
     ) {
-        part.take(directory, content, for: session)
+        tree.take(directory, content, for: session)
         let times = content.names.compactMap(\.entry.attributes?.changed)
         lastTime = times.reduce(max(lastTime, directory.changed), max)
-        rights[directory.inode] = Right(used: now)
-        older.formUnion(content.names.lazy.map(\.entry.inode))
+        delegations[directory.inode] = Delegation(used: now)
+        preexisting.formUnion(content.names.lazy.map(\.entry.inode))
     }
-    /// Whether nobody else can have changed a file since it was made.
-    package func isAlone(_ inode: InodeID) -> Bool { serves(inode) && !older.contains(inode) }
+    /// Whether no other client can have changed a file since its creation.
+    package func isAlone(_ inode: InodeID) -> Bool { serves(inode) && !preexisting.contains(inode) }
 
-    /// The masters were asked so often about a directory that it is worth having: true once, and
-    /// then not for half a minute, whatever became of it.
+    /// Counts requests about a directory, and returns true once they justify a delegation. After
+    /// that it returns false for `backoff`, whether or not the delegation was granted.
     package mutating func isWorthHaving(
         _ directory: InodeID, uses: Int, now: Instant
     ) -> Bool {
-        guard session != .none, rights[directory] == nil else { return false }
+        guard session != .none, delegations[directory] == nil else { return false }
         if interests.count >= Self.mostInterests { interests = [:] }
         var interest = interests[directory] ?? Interest(since: now)
         guard interest.since <= now else { return false }
         if now - interest.since > Self.memory { interest = Interest(since: now) }
         interest.uses += uses
         let isWorth = interest.uses >= Self.worth
-        interests[directory] = isWorth ? Interest(since: now + Self.patience) : interest
+        interests[directory] = isWorth ? Interest(since: now + Self.backoff) : interest
         return isWorth && mayHoldMore && directory != .root
-            && part.inodeCount < Limits.heldInodes / 2
+            && tree.inodeCount < Limits.heldInodes / 2
     }
-    /// The same for a copy, where it can't be had: true at most once a second.
+    /// Whether to cache a directory that could not be delegated; true at most once a second.
     package mutating func isWorthCopying(_ directory: InodeID, now: Instant) -> Bool {
         guard var interest = interests[directory], interest.since > now else { return false }
         defer { interests[directory] = interest }
@@ -192,7 +191,7 @@ package struct DelegationCache: Sendable {
         interest.copied = now
         return true
     }
-    /// Whether a copy is worth it with so many names; else it is when more was asked about them.
+    /// Whether the requests so far justify caching a directory with this many entries.
     package mutating func isWorthCopying(_ directory: InodeID, names: UInt64) -> Bool {
         guard var interest = interests[directory] else { return true }
         interest.names = names
@@ -200,147 +199,151 @@ package struct DelegationCache: Sendable {
         interests[directory] = interest
         return interest.isWorthNames
     }
-    /// A directory that the masters have to change, if it is worth having. What others are here,
-    /// and must not be given back for it, makes it so.
+    /// The directory whose delegation to request before a change goes to the masters, if any. A
+    /// delegation is always worthwhile if the change would otherwise force others to be returned.
     package mutating func wish(for change: Change, now: Instant) -> InodeID? {
-        let touched = part.touched(by: change)
+        let touched = tree.touched(by: change)
         let missing = touched.filter { !serves($0) }
-        if missing.count == 1, touched.count > 1, part.home(of: missing[0]) == missing[0] {
+        if missing.count == 1, touched.count > 1, tree.home(of: missing[0]) == missing[0] {
             return isWorthHaving(missing[0], uses: Self.worth, now: now) ? missing[0] : nil
         }
         guard let directory = change.directory else { return nil }
         return isWorthHaving(directory, uses: 2, now: now) ? directory : nil
     }
-    /// A new directory may come with its right.
-    package var mayHoldMore: Bool { session != .none && !isOff && rights.count < Limits.rights }
+    /// Whether the session can accept another delegation.
+    package var mayHoldMore: Bool {
+        session != .none && !isOff && delegations.count < Limits.rights
+    }
 
-    /// A call relies on what is here of an inode until it leaves the directory that this returns;
-    /// nil: the masters have to be asked.
+    /// Pins the directory that covers an inode, and returns it for `leave`. Returns nil if the call
+    /// must go to the masters.
     package mutating func enter(_ inode: InodeID) -> InodeID? {
-        guard serves(inode), let home = part.home(of: inode), !closed.contains(home) else {
+        guard serves(inode), let home = tree.home(of: inode), !closed.contains(home) else {
             return nil
         }
-        rights[home]?.users += 1
+        delegations[home]?.users += 1
         return home
     }
-    /// `belief`: so long the kernel may believe what the call told it.
+    /// Unpins a directory. `belief` is the TTL of the reply that the call gave to the kernel.
     package mutating func leave(
         _ directory: InodeID, now: Instant, belief: Interval = .zero
     ) {
-        rights[directory]?.users -= 1
-        guard belief > .zero, let believed = rights[directory]?.believed else { return }
-        rights[directory]?.believed = max(believed, now + belief + Self.tick)
+        delegations[directory]?.users -= 1
+        guard belief > .zero, let cachedUntil = delegations[directory]?.cachedUntil else { return }
+        delegations[directory]?.cachedUntil = max(cachedUntil, now + belief + Self.tick)
     }
-    /// How long it may believe what it is told now.
+    /// The current kernel cache TTL.
     package func belief(now: Instant) -> Interval {
-        let isWanted = recalledAt.map { now - $0 < Self.caution } ?? false
-        return isWanted ? Self.briefBelief : Self.belief
+        let isWanted = recalledAt.map { now - $0 < Self.recallMemory } ?? false
+        return isWanted ? Self.briefTTL : Self.ttl
     }
 
-    /// What an inode comes and goes with: a directory, or itself if it has names in several.
-    func right(over inode: InodeID) -> InodeID { part.home(of: inode) ?? inode }
+    /// The unit in which an inode is delegated: its home, or the inode itself if it has none.
+    func delegationUnit(over inode: InodeID) -> InodeID { tree.home(of: inode) ?? inode }
 
-    /// What is said of an inode comes from the masters until `open`; nil: somebody else does so.
-    /// What is not served from here needs nothing of it.
+    /// Routes queries about an inode to the masters until `open`. Returns nil if another call has
+    /// already done so, and false if the cache does not serve the inode.
     package mutating func close(_ inode: InodeID) -> Bool? {
         guard serves(inode) else { return false }
-        return closed.insert(right(over: inode)).inserted ? true : nil
+        return closed.insert(delegationUnit(over: inode)).inserted ? true : nil
     }
     package mutating func open(
         _ inode: InodeID, learning attributes: Attributes?, _ layout: Layout?
     ) {
-        closed.remove(right(over: inode))
+        closed.remove(delegationUnit(over: inode))
         if let attributes {
-            part.learn(attributes)
+            tree.learn(attributes)
             lastTime = max(lastTime, attributes.changed)
         }
-        if let layout { part.learn(layout) }
+        if let layout { tree.learn(layout) }
     }
 
-    /// These go back, as soon as they can: others want them. So do all that were idle: who walks
-    /// through a tree does not have to wait for each of its directories. Returns those that are not
-    /// here, and were not removed here without the masters knowing it.
+    /// Starts to return recalled directories, and all idle ones too, so that a client that walks
+    /// the tree does not wait for each. Returns the directories that are not delegated here, except
+    /// those whose removal is still in the journal.
     package mutating func recall(_ directories: [InodeID], now: Instant) -> [InodeID] {
         guard !directories.isEmpty else { return [] }
         recalledAt = now
-        going.formUnion(directories.filter { rights[$0] != nil })
-        let parents = Set(directories + directories.compactMap { try? part.parent(of: $0) })
-        for (directory, right) in rights where right.users == 0 {
-            let isNear = (try? part.parent(of: directory)).map(parents.contains) ?? false
-            if now - right.used > (isNear ? Self.idleAround : Self.idle) {
-                going.insert(directory)
+        returning.formUnion(directories.filter { delegations[$0] != nil })
+        let parents = Set(directories + directories.compactMap { try? tree.parent(of: $0) })
+        for (directory, delegation) in delegations where delegation.users == 0 {
+            let isNear = (try? tree.parent(of: directory)).map(parents.contains) ?? false
+            if now - delegation.used > (isNear ? Self.idleAround : Self.idle) {
+                returning.insert(directory)
             }
         }
-        return directories.filter { rights[$0] == nil && changes[$0] == nil }
+        return directories.filter { delegations[$0] == nil && changes[$0] == nil }
     }
-    /// Those that nobody used since a time go back; all, if more is known here than there may be.
+    /// Starts to return the directories unused since `time`; all of them if the cache is over
+    /// `count` inodes.
     package mutating func dismiss(
         unusedSince time: Instant, atMost count: Int = Limits.heldInodes
     ) {
-        let isFull = part.inodeCount > count
-        for (directory, right) in rights where right.users == 0 {
-            if isFull || right.used < time { going.insert(directory) }
+        let isFull = tree.inodeCount > count
+        for (directory, delegation) in delegations where delegation.users == 0 {
+            if isFull || delegation.used < time { returning.insert(directory) }
         }
     }
-    /// What a change touches that is neither all here nor all elsewhere goes back first.
+    /// Starts to return the delegations that a change touches, if it cannot be applied locally.
     package mutating func giveWay(to change: Change) -> Bool {
-        let homes = part.touched(by: change).compactMap { part.home(of: $0) }
+        let homes = tree.touched(by: change).compactMap { tree.home(of: $0) }
         var isHere = false
-        for home in homes where rights[home] != nil {
-            going.insert(home)
+        for home in homes where delegations[home] != nil {
+            returning.insert(home)
             isHere = true
         }
         return isHere
     }
 
-    /// Directories that nobody relies on any more, not even the kernel, and that leave.
+    /// The returning directories that neither a call nor the kernel's cache relies on any longer.
     package func leaving(now: Instant) -> [InodeID] {
-        going.isEmpty
+        returning.isEmpty
             ? []
-            : going.filter { directory in
-                guard let right = rights[directory] else { return false }
-                return right.users == 0 && !closed.contains(directory) && right.believed <= now
+            : returning.filter { directory in
+                guard let delegation = delegations[directory] else { return false }
+                return delegation.users == 0 && !closed.contains(directory)
+                    && delegation.cachedUntil <= now
             }.sorted()
     }
-    /// They were given back.
+    /// Forgets directories whose delegations have been returned.
     package mutating func gave(_ directories: [InodeID]) {
-        for directory in directories where going.remove(directory) != nil {
-            rights[directory] = nil
-            part.forget(directory, of: session)
-            if rights.isEmpty { older = [] }
+        for directory in directories where returning.remove(directory) != nil {
+            delegations[directory] = nil
+            tree.forget(directory, of: session)
+            if delegations.isEmpty { preexisting = [] }
         }
     }
 
     // MARK: Changes
 
-    /// Makes a change here, if all that it touches is. `isRecoverable`: the masters would
+    /// Applies a change locally, if the delegations cover it. `isRecoverable`: the masters would
     /// reconstruct its effect if the session ended.
     package mutating func make(
         _ change: Change, at time: Timestamp, now: Instant, isRecoverable: Bool = false
     ) -> Local<Outcome> {
         guard session != .none, !isRefused, change.isForJournals else { return .masters }
-        let touched = part.touched(by: change)
-        guard !touched.isEmpty, part.mayExecute(change, by: session) else { return .masters }
-        // Only where a file begins is known here.
-        if case .allocate(_, let first, let wanted) = change,
-            first > 0 || wanted.count > 1 || sets.isEmpty
+        let touched = tree.touched(by: change)
+        guard !touched.isEmpty, tree.mayExecute(change, by: session) else { return .masters }
+        // The partial tree knows only the first chunk of a file.
+        if case .allocate(_, let first, let chosen) = change,
+            first > 0 || chosen.count > 1 || sets.isEmpty
         {
             return .masters
         }
-        if part.mayClose(change, by: session) { return .masters }
-        // The sets may have more of it that an earlier client wrote, and never told anybody of.
+        if tree.mayClose(change, by: session) { return .masters }
+        // The sets may hold data beyond the end that an earlier client never reported.
         if case .lock(let wish, _) = change, wish.flavour == .end,
-            moving[wish.inode] != nil || wish.isExclusive && older.contains(wish.inode)
+            moving[wish.inode] != nil || wish.isExclusive && preexisting.contains(wish.inode)
         {
             return .masters
         }
-        // Loops: a closure would get a copy of all that is here.
+        // These are loops because a closure would copy the whole cache.
         for inode in touched where !serves(inode) { return .masters }
         for inode in touched where !use(inode, now) { return .later }
         guard journal.count < Limits.journalLength else { return .later }
-        if case .lock(let wish, _) = change, let held = part.obstacle(to: wish, of: session) {
-            // Linux gives up a whole file's lock before it asks for another kind of it.
-            if wish.flavour == .flock, part.locks.hasLock(like: wish, session) {
+        if case .lock(let wish, _) = change, let held = tree.obstacle(to: wish, of: session) {
+            // Linux releases an flock before it requests the other mode.
+            if wish.flavour == .flock, tree.locks.hasLock(like: wish, session) {
                 write(.unlock([wish]), at: time)
             }
             return .done(.held(held.session, held.lock))
@@ -350,23 +353,23 @@ package struct DelegationCache: Sendable {
         guard case .created(let attributes, _) = outcome, case .create(let creation) = whole else {
             return .done(outcome)
         }
-        if creation.isHeld { rights[attributes.inode] = Right(used: now) }
+        if creation.isHeld { delegations[attributes.inode] = Delegation(used: now) }
         if case .create(let asked) = change, asked.isOpen { opens[attributes.inode] = 1 }
         return .done(outcome)
     }
 
-    /// Adds what the leader would choose; nil: there is no inode for it now.
+    /// Adds the choices that the leader would make. Returns nil if no reserved inode is left.
     private func complete(_ change: Change) -> Change? {
         func holders(_ parent: InodeID, _ name: [UInt8], _ asked: [SessionID]) -> [SessionID] {
-            guard let inode = part.child(parent, name) else { return [] }
+            guard let inode = tree.child(parent, name) else { return [] }
             return opens[inode] == nil && asked.isEmpty ? [] : [session]
         }
         switch change {
         case .create(var creation):
-            guard let inode = part.delegations.reservations.next else { return nil }
+            guard let inode = tree.delegations.reservations.next else { return nil }
             creation.inode = inode
             creation.isOpen = false
-            creation.isHeld = creation.kind == .directory && rights.count < Limits.rights
+            creation.isHeld = creation.kind == .directory && delegations.count < Limits.rights
             if creation.kind == .file, !sets.isEmpty { creation.set = nextSet }
             return .create(creation)
         case .allocate(let inode, _, _): return .allocate(inode, first: 0, sets: [nextSet])
@@ -375,7 +378,7 @@ package struct DelegationCache: Sendable {
         case .rename(
             let parent, let name, let newParent, let newName, let flags, let own, var left):
             if left != nil {
-                guard let inode = part.delegations.reservations.next else { return nil }
+                guard let inode = tree.delegations.reservations.next else { return nil }
                 left?.inode = inode
             }
             return .rename(
@@ -390,7 +393,7 @@ package struct DelegationCache: Sendable {
         if !sets.isEmpty { (self.sets, isPlacedByGrants) = (sets, true) }
     }
 
-    /// Where the next file begins.
+    /// The replica set for the first chunk of the next file.
     private var nextSet: SetID { sets[Int(made / Self.filesPerSet % UInt64(sets.count))] }
 
     @discardableResult mutating func write(
@@ -398,12 +401,12 @@ package struct DelegationCache: Sendable {
     ) -> Outcome {
         lastTime = max(lastTime + Interval(nanoseconds: 1), time)
         let entry = JournalEntry(time: lastTime, change: change)
-        var touched = part.touched(by: change)
-        let outcome = part.execute(entry, by: session)
+        var touched = tree.touched(by: change)
+        let outcome = tree.execute(entry, by: session)
         guard outcome.isSuccess else { return outcome }
-        for gone in touched where rights[gone] != nil && !part.knows(gone) {
-            rights[gone] = nil
-            going.remove(gone)
+        for gone in touched where delegations[gone] != nil && !tree.knows(gone) {
+            delegations[gone] = nil
+            returning.remove(gone)
         }
         journal.append(entry)
         made += 1
@@ -418,72 +421,73 @@ package struct DelegationCache: Sendable {
         return outcome
     }
 
-    // MARK: Telling
+    // MARK: Sending the journal
 
-    /// What was done up to now is waited for.
-    package mutating func hurry() { wanted = made }
-    /// Whether somebody waits for what was not told.
-    package var isUrgent: Bool { wanted > told || journal.count >= Limits.journalBatch }
+    /// Notes that a caller waits for all changes so far.
+    package mutating func hurry() { awaited = made }
+    /// Whether a caller waits for an unconfirmed change, or a batch is full.
+    package var isUrgent: Bool { awaited > told || journal.count >= Limits.journalBatch }
     /// The number of changes that the masters have not confirmed.
     package var untold: Int { Int(made - told) }
     /// The inodes that would lose a change if the session ended now. A file that was created and
     /// removed again loses nothing.
     package var unconfirmed: [InodeID] {
         Set(affected.compactMap(\.self)).filter { inode in
-            let isRemoved = ((try? part.attributes(of: inode))?.links ?? 0) == 0
+            let isRemoved = ((try? tree.attributes(of: inode))?.links ?? 0) == 0
             return !isRemoved || births[inode] == nil
         }.sorted()
     }
-    /// Whether `nextRequest` has something to say.
+    /// Whether `nextRequest` would return a request.
     package var hasRequest: Bool {
-        session != .none && (flying == 0 && !journal.isEmpty || needsInodes)
+        session != .none && (inFlight == 0 && !journal.isEmpty || needsInodes)
     }
     private var needsInodes: Bool {
-        !isOff && !isReserving && part.delegations.reservations.count < Self.fewInodes
+        !isOff && !isReserving && tree.delegations.reservations.count < Self.fewInodes
     }
 
-    /// What is to be told or asked now; each has to be `answered`.
+    /// The next journal batch or inode reservation. The caller must pass its outcome to `answered`.
     package mutating func nextRequest() -> Change? {
         guard session != .none else { return nil }
         if needsInodes {
             isReserving = true
-            return .reserve(UInt32(Limits.reservedInodes - part.delegations.reservations.count))
+            return .reserve(UInt32(Limits.reservedInodes - tree.delegations.reservations.count))
         }
-        guard flying == 0, !journal.isEmpty else { return nil }
+        guard inFlight == 0, !journal.isEmpty else { return nil }
         var bytes = 0
         for entry in journal.prefix(Limits.journalBatch) {
             bytes += entry.change.weight
-            if flying > 0, bytes > Limits.journalBytes { break }
-            flying += 1
+            if inFlight > 0, bytes > Limits.journalBytes { break }
+            inFlight += 1
         }
-        return .journal(Array(journal.prefix(flying)))
+        return .journal(Array(journal.prefix(inFlight)))
     }
 
-    /// The answer to a request; false: the session is over.
+    /// Applies the outcome of a request. Returns false if the session has ended.
     package mutating func answered(_ request: Change, _ outcome: Outcome) -> Bool {
         switch (request, outcome) {
         case (.reserve, .reserved(let reservation)):
             isReserving = false
-            part.take(reservation, for: session)
-            isOff = part.delegations.reservations.count == 0
-            // Later sets come with the space grants, which know whom this client can reach.
+            tree.take(reservation, for: session)
+            isOff = tree.delegations.reservations.count == 0
+            // Later sets come with the space grants, which account for the servers this client can
+            // reach.
             if !isPlacedByGrants { sets = reservation.sets.map(\.configuration.set) }
         case (.journal, .done):
-            for inode in subjects.prefix(flying).joined() {
-                let through = told + UInt64(flying)
+            for inode in subjects.prefix(inFlight).joined() {
+                let through = told + UInt64(inFlight)
                 if let last = changes[inode], last <= through { changes[inode] = nil }
                 if let birth = births[inode], birth <= through { births[inode] = nil }
             }
-            subjects.removeFirst(flying)
-            affected.removeFirst(flying)
-            journal.removeFirst(flying)
-            told += UInt64(flying)
-            flying = 0
+            subjects.removeFirst(inFlight)
+            affected.removeFirst(inFlight)
+            journal.removeFirst(inFlight)
+            told += UInt64(inFlight)
+            inFlight = 0
             isRefused = false
         case (.reserve, .failed): isReserving = false
         case (.journal, .failed(let error)):
-            // It is told again. While the masters' disks are full, they refuse new changes.
-            flying = 0
+            // The batch is sent again. While their disks are full, the masters refuse new changes.
+            inFlight = 0
             isRefused = error == .noSpace
         default: return false
         }
@@ -492,7 +496,7 @@ package struct DelegationCache: Sendable {
 }
 
 extension Change {
-    /// The directory in which it changes names, if it is one.
+    /// The directory whose entries the change modifies, if there is exactly one.
     fileprivate var directory: InodeID? {
         switch self {
         case .create(let creation): creation.parent
@@ -512,7 +516,7 @@ extension Change {
         }
     }
 
-    /// About how many bytes it takes in the log.
+    /// The approximate size of the change in the log, in bytes.
     fileprivate var weight: Int {
         switch self {
         case .create(let creation): 100 + creation.name.count + creation.target.count

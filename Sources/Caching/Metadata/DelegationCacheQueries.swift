@@ -1,39 +1,40 @@
-// What a client answers from the directories that it has, and which files it has open there.
+// The queries that a client answers from its delegated directories, and its open files in them.
 //
-// Invariant: an answer has all that was done here, told or not, whoever gave the rest of it.
+// Invariant: an answer reflects all local changes, confirmed or not, even if part of it came from
+// the masters.
 
 package import Base
 package import FileTree
 
-/// Directories of which the names are known here: those that this client has, or copies.
+/// A cache that knows all entries of some directories: delegated ones, or read-only copies.
 package protocol KnownNames {
-    /// Whether what is here of an inode is all that there is to know.
+    /// Whether the cache is authoritative for an inode.
     func serves(_ inode: InodeID) -> Bool
-    /// Answers a question about an inode from here; nil: the masters have to be asked.
+    /// Answers a query about an inode, or returns nil if the masters must.
     mutating func ask<Value>(
         about inode: InodeID, now: Instant, _ body: (FileTree) throws(FileError) -> Value
     ) -> Result<Value, FileError>?
 }
 
 extension KnownNames {
-    /// The same for a name; of a directory that is not here only the masters know more.
+    /// Looks up a name. Returns nil for a subdirectory whose attributes only the masters know.
     package mutating func lookup(
         _ parent: InodeID, _ name: [UInt8], now: Instant
     ) -> Result<Attributes, FileError>? {
         guard name != [0x2E, 0x2E] else { return nil }
-        let found = ask(about: parent, now: now) { (part) throws(FileError) in
-            try part.lookup(parent, name)
+        let found = ask(about: parent, now: now) { (tree) throws(FileError) in
+            try tree.lookup(parent, name)
         }
         guard case .success(let attributes)? = found else { return found }
         return serves(attributes.inode) ? found : nil
     }
 
-    /// Names of a directory; without attributes where only the masters know them.
+    /// Lists a directory, without the attributes that only the masters know.
     package mutating func readDirectory(
         _ inode: InodeID, after cookie: UInt64, limit: UInt32, withAttributes: Bool, now: Instant
     ) -> Result<(entries: [DirectoryEntry], atEnd: Bool), FileError>? {
-        let page = ask(about: inode, now: now) { (part) throws(FileError) in
-            try part.readDirectory(
+        let page = ask(about: inode, now: now) { (tree) throws(FileError) in
+            try tree.readDirectory(
                 inode, after: cookie, limit: limit, withAttributes: withAttributes)
         }
         guard withAttributes, case .success(var found)? = page else { return page }
@@ -43,12 +44,12 @@ extension KnownNames {
         return .success(found)
     }
 
-    /// What is needed to open a file: attributes, and the place of its first chunk.
+    /// The attributes of a file and the location of its first chunk, which `open` needs.
     package mutating func place(
         of inode: InodeID, now: Instant
     ) -> Result<(Attributes, Layout), FileError>? {
-        ask(about: inode, now: now) { (part) throws(FileError) in
-            (try part.attributes(of: inode), try part.layout(inode, first: 0, count: 1))
+        ask(about: inode, now: now) { (tree) throws(FileError) in
+            (try tree.attributes(of: inode), try tree.layout(inode, first: 0, count: 1))
         }
     }
 }
@@ -56,38 +57,37 @@ extension KnownNames {
 extension DelegationCache: KnownNames {
     mutating func use(_ inode: InodeID, _ now: Instant) -> Bool {
         guard serves(inode) else { return false }
-        let home = right(over: inode)
+        let home = delegationUnit(over: inode)
         guard !closed.contains(home) else { return false }
-        rights[home]?.used = now
+        delegations[home]?.used = now
         return true
     }
 
-    /// Answers a question about an inode from here; nil: the masters have to be asked.
     package mutating func ask<Value>(
         about inode: InodeID, now: Instant, _ body: (FileTree) throws(FileError) -> Value
     ) -> Result<Value, FileError>? {
         guard use(inode, now) else { return nil }
-        do throws(FileError) { return .success(try body(part)) } catch { return .failure(error) }
+        do throws(FileError) { return .success(try body(tree)) } catch { return .failure(error) }
     }
 
-    /// What the masters said of an inode, with what was done to it here and not told; nil: they
-    /// have to be asked again when they know that.
+    /// Merges unconfirmed local changes into attributes from the masters. Returns nil if the caller
+    /// must query again once the masters have those changes.
     package func amended(_ said: Attributes) -> Attributes? {
-        if serves(said.inode), let own = try? part.attributes(of: said.inode) { return own }
+        if serves(said.inode), let own = try? tree.attributes(of: said.inode) { return own }
         return changes[said.inode] == nil ? said : nil
     }
 
-    /// Whether somebody else here has what is in the way of a lock.
-    package func isHeld(_ wish: FileLock) -> Bool { part.obstacle(to: wish, of: session) != nil }
+    /// Whether another local owner holds a conflicting lock.
+    package func isHeld(_ wish: FileLock) -> Bool { tree.obstacle(to: wish, of: session) != nil }
 
-    /// Whether that one waits for the owner of this one.
+    /// Whether waiting for the lock would deadlock with the local waiters.
     package func closesCycle(_ wish: FileLock, waiting: [FileLock]) -> Bool {
-        part.locks.closesCycle(wish, of: session, waiting: waiting.map { (session, $0) })
+        tree.locks.closesCycle(wish, of: session, waiting: waiting.map { (session, $0) })
     }
 
     // MARK: Open files
 
-    /// Opens a file that is here: attributes, and the place of its first chunk.
+    /// Opens a delegated file. Returns its attributes and the location of its first chunk.
     package mutating func openFile(
         _ inode: InodeID, now: Instant
     ) -> Result<(Attributes, Layout), FileError>? {
@@ -95,8 +95,8 @@ extension DelegationCache: KnownNames {
         if case .success? = found { opens[inode, default: 0] += 1 }
         return found
     }
-    /// One that was opened or made here, as often as that, is closed; true: it is gone, as it had
-    /// no name. `isRetained`: the kernel still refers to it.
+    /// Closes one local open of a file. Returns true if that freed an unlinked file. `isRetained`:
+    /// the kernel still refers to the file.
     package mutating func closeFile(_ inode: InodeID, isRetained: Bool = false) -> Bool {
         guard let count = opens[inode] else { return false }
         opens[inode] = count > 1 ? count - 1 : nil
@@ -107,7 +107,7 @@ extension DelegationCache: KnownNames {
 
     /// Whether the file was removed here and is not open.
     package func isUnusedOrphan(_ inode: InodeID) -> Bool {
-        opens[inode] == nil && (try? part.attributes(of: inode))?.links == 0
+        opens[inode] == nil && (try? tree.attributes(of: inode))?.links == 0
     }
 
     /// Releases removed files. Returns those that only the masters can release.
@@ -118,46 +118,46 @@ extension DelegationCache: KnownNames {
         return unknown
     }
     package func isOpen(_ inode: InodeID) -> Bool { opens[inode] != nil }
-    /// Open files of a directory of which the masters do not know that they are open.
+    /// The open files of a directory that the masters do not know to be open.
     package func openFiles(in directory: InodeID) -> [InodeID] {
-        opens.keys.filter { part.home(of: $0) == directory }.sorted()
+        opens.keys.filter { tree.home(of: $0) == directory }.sorted()
     }
-    /// The same of those that a change touches.
+    /// The same for the files that a change touches.
     package func openFiles(touchedBy change: Change) -> [InodeID] {
-        opens.isEmpty ? [] : part.touched(by: change).filter(isOpen)
+        opens.isEmpty ? [] : tree.touched(by: change).filter(isOpen)
     }
-    /// Files whose content comes before a change of names: it takes them out of the directory with
-    /// which they would go back, or gives them the name of older content.
+    /// The files whose data must be durable before a change: it moves them out of the delegation
+    /// whose return would flush them, or it gives them the name of an older file.
     package func needingContent(for change: Change) -> [InodeID] {
         switch change {
-        case .link(let inode, let parent, _): return part.home(of: inode) == parent ? [] : [inode]
+        case .link(let inode, let parent, _): return tree.home(of: inode) == parent ? [] : [inode]
         case .rename(let parent, let name, let newParent, let newName, let flags, _, _):
-            let moved = part.child(parent, name)
-            let replaced = part.child(newParent, newName)
+            let moved = tree.child(parent, name)
+            let replaced = tree.child(newParent, newName)
             if flags.contains(.exchange) { return [moved, replaced].compactMap(\.self) }
-            // With names in two directories it is nobody's.
-            let links = moved.flatMap { try? part.attributes(of: $0).links } ?? 1
+            // No delegation covers a file with links in two directories.
+            let links = moved.flatMap { try? tree.attributes(of: $0).links } ?? 1
             let stays = parent == newParent || serves(newParent) && links == 1
             return stays && replaced == nil ? [] : [moved].compactMap(\.self)
         default: return []
         }
     }
-    package func hasEnd(of file: InodeID) -> Bool { part.isEndOpen(file, by: session) }
-    /// Until `moved` nothing that is synced relies on what these files come and go with.
+    package func hasEnd(of file: InodeID) -> Bool { tree.isEndOpen(file, by: session) }
+    /// Until `moved`, a sync of these files must not rely on the delegation that covers them.
     package mutating func move(_ files: [InodeID]) {
         for file in files { moving[file, default: 0] += 1 }
     }
     package mutating func moved(_ files: [InodeID]) {
         for file in files { moving[file] = moving[file].flatMap { $0 > 1 ? $0 - 1 : nil } }
     }
-    /// The masters know when these were read.
-    package mutating func note(_ accesses: [Access]) { part.note(accesses) }
-    /// The masters know that the file is open, as others may see it soon.
+    /// Records access times that the masters already have.
+    package mutating func note(_ accesses: [Access]) { tree.note(accesses) }
+    /// Forgets an open file that the masters now track, because other clients may soon see it.
     package mutating func handOver(_ inode: InodeID) {
         opens[inode] = nil
-        if part.home(of: inode) == nil { part.forget(nameless: inode, of: session) }
+        if tree.home(of: inode) == nil { tree.forget(nameless: inode, of: session) }
     }
 
-    /// A change as the masters would make it where root is nobody; nil: they will say why not.
-    package func withoutRoot(_ change: Change) -> Change? { try? part.withoutRoot(change) }
+    /// The change under root squash, or nil if the masters would refuse it.
+    package func withoutRoot(_ change: Change) -> Change? { try? tree.withoutRoot(change) }
 }

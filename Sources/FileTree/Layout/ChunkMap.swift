@@ -15,21 +15,21 @@
 package import Base
 
 package struct ChunkMap: Sendable {
-    private let isPart: Bool
+    private let isPartial: Bool
     private(set) var places = OrderedTable<ChunkPlace>()
     /// Pending truncations by file, and the same by replica set.
     private(set) var cuts = OrderedTable<FileCuts>()
     private(set) var cutOrders = OrderedTable<CutOrder>()
     /// Chunks released since the last tick, which are in no deletion order yet.
-    private(set) var loose: [LooseChunk] = []
+    private(set) var released: [ReleasedChunk] = []
     /// Deletion orders by number, and their index by replica set.
     private(set) var dropOrders = OrderedTable<DropOrder>()
     private var dropsBySet = OrderedTable<SetDrop>()
     /// The number of the last deletion order.
     package private(set) var lastOrder: UInt64
 
-    init(isPart: Bool, lastOrder: UInt64) {
-        self.isPart = isPart
+    init(isPartial: Bool, lastOrder: UInt64) {
+        self.isPartial = isPartial
         self.lastOrder = lastOrder
     }
 
@@ -116,7 +116,7 @@ package struct ChunkMap: Sendable {
 
     /// Every chunk that leaves a layout passes through here.
     mutating func release(_ chunk: LayoutChunk) {
-        if !isPart { loose.append(LooseChunk(set: chunk.set, chunk: chunk.chunk)) }
+        if !isPartial { released.append(ReleasedChunk(set: chunk.set, chunk: chunk.chunk)) }
     }
 
     // MARK: Pending truncations
@@ -143,7 +143,7 @@ package struct ChunkMap: Sendable {
         of inode: InodeID, _ record: InodeRecord, where isGone: (Cut) -> Bool
     ) {
         guard let list = cuts[inode]?.cuts else { return }
-        for cut in list where !isPart && isGone(cut) {
+        for cut in list where !isPartial && isGone(cut) {
             guard let order = order(for: cut, of: inode, record) else {
                 preconditionFailure("a pending truncation ends in an allocated chunk")
             }
@@ -157,8 +157,8 @@ package struct ChunkMap: Sendable {
         removeCuts(of: cut.chunk.inode, record) { $0.truncation == cut.truncation }
     }
 
-    /// Unconfirmed cuts of the sets that are wanted, by set, chunk and truncation, at most
-    /// `limit`. `isWanted` is asked once for each set that has any.
+    /// At most `limit` unconfirmed truncations, ordered by set, chunk and truncation number.
+    /// `isWanted` is called once for each set that has any.
     package func pendingCuts(
         limit: Int, where isWanted: (SetID) -> Bool
     ) -> [CutOrder] {
@@ -179,25 +179,26 @@ package struct ChunkMap: Sendable {
 
     // MARK: Pending deletions
 
-    /// Makes orders of the chunks that left since the last tick. An order is never added to:
-    /// its primary may have it already.
+    /// Groups the chunks released since the last tick into deletion orders. An order never grows,
+    /// because its primary may already have received it.
     mutating func sealDrops() {
-        loose.sort { ($0.set, $0.chunk) < ($1.set, $1.chunk) }
+        released.sort { ($0.set, $0.chunk) < ($1.set, $1.chunk) }
         var start = 0
-        while start < loose.count {
-            let set = loose[start].set
+        while start < released.count {
+            let set = released[start].set
             var end = start
-            while end < loose.count, end - start < Record.chunksPerDrop, loose[end].set == set {
+            while end < released.count, end - start < Record.chunksPerDrop, released[end].set == set
+            {
                 end += 1
             }
             lastOrder += 1
             dropOrders.insert(
                 DropOrder(
-                    order: lastOrder, set: set, chunks: loose[start..<end].map(\.chunk)))
+                    order: lastOrder, set: set, chunks: released[start..<end].map(\.chunk)))
             dropsBySet.insert(SetDrop(set: set, order: lastOrder))
             start = end
         }
-        loose = []
+        released = []
     }
 
     /// Removes a deletion order and returns it, or nil if it was already confirmed.
@@ -207,8 +208,8 @@ package struct ChunkMap: Sendable {
         return drop
     }
 
-    /// Unconfirmed drops of the sets that are wanted, by set and order, at most `limit`.
-    /// `isWanted` is asked once for each set that has any.
+    /// At most `limit` unconfirmed deletions, ordered by set and order number. `isWanted` is called
+    /// once for each set that has any.
     package func pendingDrops(
         limit: Int, where isWanted: (SetID) -> Bool
     ) -> [DropOrder] {
@@ -230,9 +231,9 @@ package struct ChunkMap: Sendable {
         return found
     }
 
-    /// How many chunks wait to be dropped, and how many cuts to be confirmed.
+    /// The number of chunks that await deletion, and of truncations that await confirmation.
     package var pendingCounts: (drops: Int, cuts: Int) {
-        (loose.count + dropOrders.reduce(0) { $0 + $1.chunks.count }, cutOrders.count)
+        (released.count + dropOrders.reduce(0) { $0 + $1.chunks.count }, cutOrders.count)
     }
 
     // MARK: Snapshots and restores
@@ -261,7 +262,7 @@ package struct ChunkMap: Sendable {
     }
 }
 
-/// A chunk after a file's first that has a place.
+/// The location of an allocated chunk other than a file's first.
 struct ChunkPlace: Keyed, Sendable {
     struct Key: Comparable, Sendable {
         var inode: InodeID
@@ -285,15 +286,15 @@ struct ChunkPlace: Keyed, Sendable {
     }
 }
 
-/// The unconfirmed cuts of a file; never empty, at most `Limits.cuts`, sizes ascending.
+/// The pending truncations of a file: 1 to `Limits.cuts`, in ascending order of size.
 struct FileCuts: Keyed, Sendable {
     var inode: InodeID
     var cuts: [Cut]
     var key: InodeID { inode }
 }
 
-/// A chunk that is in no layout any more and in no order yet.
-struct LooseChunk: Sendable {
+/// A chunk that has left its layout and is not yet in a deletion order.
+struct ReleasedChunk: Sendable {
     var set: SetID
     var chunk: ChunkID
 
@@ -303,7 +304,7 @@ struct LooseChunk: Sendable {
     }
 }
 
-/// The orders of a set.
+/// An entry of the index from replica sets to their deletion orders.
 struct SetDrop: Keyed, Comparable, Sendable {
     var set: SetID
     var order: UInt64

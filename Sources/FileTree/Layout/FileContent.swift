@@ -3,7 +3,7 @@
 package import Base
 
 extension FileTree {
-    /// The slot of a regular file that is there.
+    /// The slot of a regular file. Throws stale, isDirectory or invalid.
     func fileSlot(_ inode: InodeID) throws(FileError) -> Int {
         let slot = try slot(inode)
         switch inodes[slot].kind {
@@ -17,8 +17,8 @@ extension FileTree {
         if size == Change.currentSize { return try trimTail(inode) }
         let slot = try fileSlot(inode)
         let old = inodes[slot].size
-        // A client that empties a file by itself may have sent more than it has told of.
-        if size < old || size == 0 && (context.isReplay || inodes.isPart) {
+        // A client that empties a delegated file may have written more than it has reported.
+        if size < old || size == 0 && (context.isReplay || inodes.isPartial) {
             guard try discardContent(slot, from: size) else { return .retry }
         }
         if size > old { inodes[slot].flags.insert(.sparse) }
@@ -42,7 +42,7 @@ extension FileTree {
         return chunks.truncate(inodes.id(slot), &inodes[slot], to: size)
     }
 
-    /// What is wrong with one file is its answer alone.
+    /// Applies size updates. An error affects only the outcome of its own file.
     mutating func extend(_ files: [FileEnd]) -> Outcome {
         var outcomes: [FileEndOutcome] = []
         outcomes.reserveCapacity(files.count)

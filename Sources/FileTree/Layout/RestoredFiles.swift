@@ -11,7 +11,7 @@ package struct RestoredFile: Sendable {
     package var isSparse: Bool
     /// False for files of release 7078c47, which may have holes without being marked sparse.
     package var tracksHoles: Bool
-    /// Those that begin within the file; never empty.
+    /// The chunks that begin within the file; never empty.
     package var chunks: [LayoutChunk]
 }
 

@@ -1,13 +1,12 @@
-// Directories that one session has for itself (K1), as a lock of them: it changes the names there,
-// and the files that have all their names there, by these same rules in a part of the namespace
-// that it keeps, and tells of it afterwards.
+// Directory delegations (K1). The holder changes the entries of the directory, and the files that
+// have all their links in it, in its partial tree. It sends the changes to the masters later, in a
+// journal.
 //
 // Invariants:
-//  1. No other session reads or changes what a right covers: the log refuses the change for now,
-//     and the leader has the right given back before it answers.
-//  2. What is told was decided by these rules on an equal state: nothing of it is refused. If it
-//     is, the session is over, and what follows in its journal with it.
-//  3. The home of an inode follows from the names alone, so no snapshot says it.
+//  1. No other session reads or changes what a delegation covers. The log refuses such a change
+//     for now, and the leader recalls the delegation before it replies.
+//  2. The holder applied each journal entry by the same rules to an equal state, so the masters
+//     refuse none. If they do, the session ends and the rest of its journal is discarded.
 
 package import Base
 
@@ -39,8 +38,8 @@ package struct Delegations: Sendable {
 extension FileTree {
     package mutating func enableDelegations(_ isEnabled: Bool) { delegations.setEnabled(isEnabled) }
 
-    /// The directory whose right covers an inode: a directory's is its own, another's that which
-    /// has all of its names.
+    /// The directory whose delegation covers an inode. For a directory that is the directory
+    /// itself; for another inode, the directory that contains all of its links.
     package func home(of inode: InodeID) -> InodeID? {
         guard let slot = inodes.find(inode) else { return nil }
         let record = inodes[slot]
@@ -52,8 +51,8 @@ extension FileTree {
         return first.directory
     }
 
-    /// Whether the session alone changes an inode: by the right over its home, or because it has
-    /// open what has no name any more.
+    /// Whether only this session can change the inode: it holds the delegation of the inode's home,
+    /// or it is the only holder of an orphan.
     package func isHeld(_ inode: InodeID, by session: SessionID) -> Bool {
         guard let home = home(of: inode) else {
             return orphans.isHeld(inode, by: session)
@@ -79,8 +78,8 @@ extension FileTree {
         }
     }
 
-    /// The first right of another session over one of these.
-    package func foreignRight(
+    /// The first delegation of another session that covers one of the inodes.
+    package func foreignDelegation(
         over inodes: [InodeID], of session: SessionID
     ) -> (session: SessionID, lock: FileLock)? {
         guard locks.directoryCount > 0 else { return nil }
@@ -91,28 +90,29 @@ extension FileTree {
         return nil
     }
 
-    /// The right that keeps a session from making a change now. A directory that is moved, replaced
-    /// or removed by its name may be nobody's, not even the session's own: its client would not
-    /// know.
+    /// The delegation that blocks a change. A directory that is moved, replaced or removed by name
+    /// must not be delegated even to the same session, whose partial tree would miss the change.
     package func obstacle(to change: Change, of session: SessionID) -> FileLock? {
         guard locks.directoryCount > 0 else { return nil }
-        if let found = foreignRight(over: touched(by: change), of: session) { return found.lock }
+        if let found = foreignDelegation(over: touched(by: change), of: session) {
+            return found.lock
+        }
         return named(by: change).lazy.compactMap { inode in
             home(of: inode) == inode ? obstacle(to: .names(of: inode), of: .none)?.lock : nil
         }.first
     }
 
-    /// The attributes of a directory of which sessions may have copies.
+    /// The attributes of a directory that is small enough for clients to cache.
     package func attributes(ofShared directory: InodeID) throws(FileError) -> Attributes {
         let slot = try directorySlot(directory)
         guard inodes[slot].size <= Limits.heldNames else { throw .notPermitted }
         return attributes(slot)
     }
 
-    /// The slot of a directory that a session may have for itself.
-    func heldSlot(_ wish: FileLock, _ session: SessionID) throws(FileError) -> Int {
-        let slot = try directorySlot(wish.inode)
-        guard wish.inode != .root, delegations.isEnabled == true,
+    /// The slot of a directory, if the directory can be delegated to the session.
+    func delegableSlot(_ request: FileLock, _ session: SessionID) throws(FileError) -> Int {
+        let slot = try directorySlot(request.inode)
+        guard request.inode != .root, delegations.isEnabled == true,
             inodes[slot].size <= Limits.heldNames,
             !hasLocks(in: slot)
         else { throw .notPermitted }
@@ -143,9 +143,9 @@ extension FileTree {
         return .reserved(Reservation(inodes: made, truncation: firstTruncation))
     }
 
-    /// Whether a session changes all of this by itself. A file is made shorter this way only to
-    /// nothing: what it has later gets new chunks, whose places are in the log before anything is
-    /// written to them (S6).
+    /// Whether the session's delegations cover the whole change. A journal can shorten a file only
+    /// to zero: later data then goes to new chunks, which are in the log before any write to them
+    /// (S6).
     package func mayExecute(_ change: Change, by session: SessionID) -> Bool {
         if case .truncate(let inode, let size) = change, size > 0 {
             guard let slot = inodes.find(inode), size >= inodes[slot].size else { return false }

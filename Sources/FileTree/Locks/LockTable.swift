@@ -1,17 +1,15 @@
-// The locks of files (K8), by Linux's rules: an owner's ranges split and merge, an owner never
-// waits for itself, and what nobody has may be given back.
+// File locks (K8), with Linux's semantics: an owner's ranges split and merge, an owner never waits
+// for itself, and unlocking a range that is not locked succeeds.
 //
-//   state     event                              next
-//   (none)    lock, nobody else's is in its way  held
-//   held      unlock, closeSession, the inode    (none)
-//             goes
-//   held      the session expires                owed: held by a dead session, whose writes may
-//                                                still arrive
-//   owed      fenced: every set refuses them     (none)
+//   state     event                               next
+//   (none)    lock without a conflict             held
+//   held      unlock, closeSession, inode freed   (none)
+//   held      the session expires                 awaiting fence: its writes may still arrive
+//   awaiting  every set fences the session        (none)
 //
 // Invariants:
-//  1. Locks of two owners that exclude each other are never in the table together.
-//  2. An owner's ranges in a file do not meet, and those of one kind do not touch.
+//  1. The table never contains conflicting locks of two owners.
+//  2. An owner's ranges in a file do not overlap, and ranges of the same mode are not adjacent.
 
 package import Base
 
@@ -62,7 +60,7 @@ package struct LockTable: Sendable {
     /// Contains only sessions that have entries.
     private var usage = OrderedTable<Usage>()
     /// Expired sessions whose locks stay in force until the sessions are fenced.
-    package private(set) var owing: [SessionID] = []
+    package private(set) var awaitingFence: [SessionID] = []
     /// The number of directory delegations.
     private(set) var directoryCount = 0
     /// The number of files with an open end (see OpenEnds.swift).
@@ -95,33 +93,36 @@ package struct LockTable: Sendable {
         return next.map { $0.lock.inode == file && $0.lock.flavour != .names } ?? false
     }
 
-    /// The first lock of another owner that is in the way of this one.
+    /// The first lock of another owner that conflicts with the request.
     package func obstacle(
-        to wish: FileLock, of session: SessionID
+        to request: FileLock, of session: SessionID
     ) -> (session: SessionID, lock: FileLock)? {
         let start = HeldLock.Key(
-            inode: wish.inode, flavour: wish.flavour.rawValue, session: .none, owner: 0, first: 0)
+            inode: request.inode, flavour: request.flavour.rawValue, session: .none, owner: 0,
+            first: 0)
         for held in locks.elements(from: start) {
-            guard held.lock.inode == wish.inode, held.lock.flavour == wish.flavour else { break }
-            let isOwn = held.session == session && held.lock.owner == wish.owner
-            if !isOwn, held.lock.excludes(wish) { return (held.session, held.lock) }
+            guard held.lock.inode == request.inode, held.lock.flavour == request.flavour else {
+                break
+            }
+            let isOwn = held.session == session && held.lock.owner == request.owner
+            if !isOwn, held.lock.excludes(request) { return (held.session, held.lock) }
         }
         return nil
     }
 
-    /// Whether one of those who have what is in the way of a lock waits, directly or through
-    /// others, for the owner who wishes it. Linux looks at fcntl's locks alone, and so does this.
+    /// Whether waiting for a lock would deadlock: the holder of a conflicting lock waits, directly
+    /// or indirectly, for the requester. As on Linux, only fcntl locks are considered.
     package func closesCycle(
-        _ wish: FileLock, of session: SessionID, waiting: [(session: SessionID, lock: FileLock)]
+        _ request: FileLock, of session: SessionID, waiting: [(session: SessionID, lock: FileLock)]
     ) -> Bool {
-        guard wish.flavour == .posix, !waiting.isEmpty else { return false }
+        guard request.flavour == .posix, !waiting.isEmpty else { return false }
         struct Owner: Hashable {
             var session: SessionID
             var id: UInt64
         }
-        let asker = Owner(session: session, id: wish.owner)
+        let asker = Owner(session: session, id: request.owner)
         var seen: Set<Owner> = []
-        var next = [(session: session, lock: wish)]
+        var next = [(session: session, lock: request)]
         while let wait = next.popLast() {
             let first = FileLock(inode: wait.lock.inode, flavour: .posix, owner: 0)
             for held in locks.elements(from: HeldLock.Key(first, .none)) {
@@ -141,43 +142,43 @@ package struct LockTable: Sendable {
         return false
     }
 
-    /// Whether an owner has anything of a file.
-    package func hasLock(like wish: FileLock, _ session: SessionID) -> Bool {
-        !ownLocks(wish, session).isEmpty
+    /// Whether the owner has any lock of this flavour on the file.
+    package func hasLock(like request: FileLock, _ session: SessionID) -> Bool {
+        !ownLocks(request, session).isEmpty
     }
 
-    func ownLocks(_ wish: FileLock, _ session: SessionID) -> [FileLock] {
-        var start = HeldLock.Key(wish, session)
+    func ownLocks(_ request: FileLock, _ session: SessionID) -> [FileLock] {
+        var start = HeldLock.Key(request, session)
         start.first = 0
         return locks.elements(from: start).prefix {
-            $0.lock.inode == wish.inode && $0.lock.flavour == wish.flavour
-                && $0.session == session && $0.lock.owner == wish.owner
+            $0.lock.inode == request.inode && $0.lock.flavour == request.flavour
+                && $0.session == session && $0.lock.owner == request.owner
         }.map(\.lock)
     }
 
-    /// Gives an owner this range, or takes it, whatever it had of it.
+    /// Locks or unlocks a range for an owner, replacing the owner's locks within it.
     mutating func replace(
-        _ wish: FileLock, by session: SessionID, isHeld: Bool, isReplay: Bool
+        _ request: FileLock, by session: SessionID, isHeld: Bool, isReplay: Bool
     ) throws(FileError) {
-        var new = wish
+        var new = request
         var gone: [FileLock] = []
         var left: [FileLock] = []
-        for own in ownLocks(wish, session) {
-            let isSame = isHeld && own.isExclusive == wish.isExclusive
+        for own in ownLocks(request, session) {
+            let isSame = isHeld && own.isExclusive == request.isExclusive
             // Both ends are below 2^63.
-            if isSame, own.first <= wish.last + 1, wish.first <= own.last + 1 {
+            if isSame, own.first <= request.last + 1, request.first <= own.last + 1 {
                 new.first = min(new.first, own.first)
                 new.last = max(new.last, own.last)
                 gone.append(own)
-            } else if own.meets(wish) {
+            } else if own.meets(request) {
                 gone.append(own)
                 var part = own
-                if own.first < wish.first {
-                    part.last = wish.first - 1
+                if own.first < request.first {
+                    part.last = request.first - 1
                     left.append(part)
                 }
-                if own.last > wish.last {
-                    part.first = wish.last + 1
+                if own.last > request.last {
+                    part.first = request.last + 1
                     part.last = own.last
                     left.append(part)
                 }
@@ -186,10 +187,10 @@ package struct LockTable: Sendable {
         if isHeld { left.append(new) }
         let growth = left.count - gone.count
         if growth > 0 {
-            // Who tells of a lock could not count those that he has elsewhere.
+            // A client that journals a lock cannot count its locks outside the delegation.
             let bound = Limits.locksPerSession * (isReplay ? 2 : 1)
             guard (usage[session]?.total ?? 0) + growth <= bound,
-                heldLocks(of: wish.inode).count + growth <= Limits.locksPerFile
+                heldLocks(of: request.inode).count + growth <= Limits.locksPerFile
             else { throw .noLocks }
         }
         for lock in gone { remove(HeldLock(session: session, lock: lock)) }
@@ -230,10 +231,12 @@ package struct LockTable: Sendable {
         }
         guard isLast else { return }
         lockedFiles.remove(Holding(session: held.session, inode: held.lock.inode))
-        if !owing.isEmpty, !usage.contains(held.session) { owing.removeAll { $0 == held.session } }
+        if !awaitingFence.isEmpty, !usage.contains(held.session) {
+            awaitingFence.removeAll { $0 == held.session }
+        }
     }
 
-    /// The inode goes, and its locks with it.
+    /// Removes the locks of an inode that is being freed.
     mutating func removeAll(of inode: InodeID) {
         for held in heldLocks(of: inode) { remove(held) }
     }
@@ -250,6 +253,8 @@ package struct LockTable: Sendable {
 
     /// Keeps the locks of an expired session in force until the session is fenced.
     mutating func retain(forExpired session: SessionID) {
-        if usage.contains(session), !owing.contains(session) { owing.append(session) }
+        if usage.contains(session), !awaitingFence.contains(session) {
+            awaitingFence.append(session)
+        }
     }
 }

@@ -4,35 +4,37 @@ package import Base
 
 extension FileTree {
     /// The first lock of another owner that conflicts with this one.
-    package func obstacle(to wish: FileLock, of session: SessionID) -> (
+    package func obstacle(to request: FileLock, of session: SessionID) -> (
         session: SessionID, lock: FileLock
     )? {
-        locks.obstacle(to: wish, of: session)
+        locks.obstacle(to: request, of: session)
     }
 
     mutating func lock(
-        _ wish: FileLock, by session: SessionID
+        _ request: FileLock, by session: SessionID
     ) throws(FileError) -> Outcome {
-        let slot = wish.flavour == .names ? try heldSlot(wish, session) : try fileSlot(wish.inode)
-        // Linux gives up a whole file's lock before it asks for another kind of it.
-        if wish.flavour == .flock,
-            locks.ownLocks(wish, session).first?.isExclusive != wish.isExclusive
+        let slot =
+            request.flavour == .names
+            ? try delegableSlot(request, session) : try fileSlot(request.inode)
+        // Linux releases an flock before it requests the other mode.
+        if request.flavour == .flock,
+            locks.ownLocks(request, session).first?.isExclusive != request.isExclusive
         {
-            try replaceLocks(wish, by: session, isHeld: false)
+            try replaceLocks(request, by: session, isHeld: false)
         }
-        if wish.flavour == .end {
-            // Who asks for it has the file for himself, and may have asked for more before.
-            if isEndOpen(wish.inode, by: session, isLonger: true) {
+        if request.flavour == .end {
+            // The requester holds the file's delegation, and may already have the stronger lock.
+            if isEndOpen(request.inode, by: session, isLonger: true) {
                 return .opened(attributes(slot), headLayout(slot))
             }
-            closeEnd(of: wish.inode)
+            closeEnd(of: request.inode)
         }
-        if let (holder, lock) = obstacle(to: wish, of: session) { return .held(holder, lock) }
-        try replaceLocks(wish, by: session, isHeld: true)
+        if let (holder, lock) = obstacle(to: request, of: session) { return .held(holder, lock) }
+        try replaceLocks(request, by: session, isHeld: true)
         return .opened(attributes(slot), headLayout(slot))
     }
 
-    /// Ranges that are not held, or whose file is gone, are no error.
+    /// Unlocking a range that is not locked, or a file that no longer exists, succeeds.
     mutating func unlock(
         _ ranges: [FileLock], by session: SessionID
     ) throws(FileError) -> Outcome {
@@ -41,9 +43,9 @@ extension FileTree {
         return .done
     }
 
-    private mutating func replaceLocks(_ wish: FileLock, by session: SessionID, isHeld: Bool)
+    private mutating func replaceLocks(_ request: FileLock, by session: SessionID, isHeld: Bool)
         throws(FileError)
     {
-        try locks.replace(wish, by: session, isHeld: isHeld, isReplay: context.isReplay)
+        try locks.replace(request, by: session, isHeld: isHeld, isReplay: context.isReplay)
     }
 }

@@ -1,21 +1,20 @@
-// Files whose ends are open (K5): the client that has them for itself wrote to them, and made it
-// safe, and did not tell the masters of the time, or of more of the file. That has no gap and lies
-// in one chunk, so the set of that chunk can say where the file ends when the client is gone.
+// Open ends (K5). A client with a delegation can sync a file without reporting the new mtime or
+// size to the masters. The unreported data has no hole and lies in one chunk, so that chunk's
+// replica set can determine the size if the client is lost.
 //
-//   the end   event                                             next
-//   told      its client syncs the file                         open: it has the lock of the end
-//   open      the client tells of size and time, or gives the   told
-//             directory back
-//   open      the client's session expires                      owed: its directory is nobody's
-//   owed      there may be more, and the set, which takes       told: the file changed now, and the
-//             nothing more of the client, has found it; or      directory is free
-//             there is not, and the session is fenced
+//   the end   event                                         next
+//   reported  the client syncs the file                     open: the client holds an `.end` lock
+//   open      the client reports size and mtime, or         reported
+//             returns the delegation
+//   open      the client's session expires                  owed: the directory stays blocked
+//   owed      the session is fenced, and the set has found  reported: mtime is updated, and the
+//             the end if the file can be longer             directory is free
 
 package import Base
 
 extension FileTree {
-    /// Whether a session may have written to a file what it did not tell; `isLonger`: behind its
-    /// end too.
+    /// Whether a session may have unreported writes in a file. With `isLonger`, only writes beyond
+    /// the recorded size count.
     package func isEndOpen(
         _ file: InodeID, by session: SessionID, isLonger: Bool = false
     ) -> Bool {
@@ -26,7 +25,7 @@ extension FileTree {
         return held.isExclusive || !isLonger
     }
 
-    /// The masters know where the file ends.
+    /// Records that the masters know the size of the file.
     mutating func closeEnd(of file: InodeID) {
         guard locks.openEndCount > 0, let (session, lock) = obstacle(to: .end(of: file), of: .none)
         else {
@@ -35,7 +34,7 @@ extension FileTree {
         locks.remove(HeldLock(session: session, lock: lock))
     }
 
-    /// The session has told all that it did in these directories.
+    /// Closes the ends in directories whose changes the session has fully reported.
     mutating func closeEnds(in directories: some Sequence<InodeID>, of session: SessionID) {
         let directories = Set(directories)
         guard locks.openEndCount > 0, !directories.isEmpty else { return }
@@ -44,9 +43,9 @@ extension FileTree {
         }
     }
 
-    // MARK: Clients that are gone
+    // MARK: Expired sessions
 
-    /// Where the masters believe that a file ends, if there can be more of it.
+    /// The recorded end of a file, or nil if the file cannot be longer than recorded.
     private func knownEnd(of file: InodeID) -> CutOrder? {
         guard let slot = inodes.find(file), inodes[slot].kind == .file else { return nil }
         let (index, from) = inodes[slot].size.quotientAndRemainder(
@@ -58,8 +57,8 @@ extension FileTree {
         }
     }
 
-    /// What a session that is over and fenced has no more: all but files of which the end is to be
-    /// found, and their directories.
+    /// The locks that fencing releases: all but the ends that a replica set must still find, and
+    /// the delegations of their directories.
     private func locksToFree(of session: SessionID) -> [HeldLock] {
         let all = locks.all(of: session)
         guard locks.openEndCount > 0 else { return all }
@@ -80,14 +79,14 @@ extension FileTree {
         }
     }
 
-    /// The set of a file's last chunk found content without a gap up to here.
+    /// Applies the end of the contiguous data that the set of a file's last chunk has found.
     package mutating func confirmEnd(_ end: CutOrder, at time: Timestamp) {
         context = ChangeContext(time: time)
         let file = end.chunk.inode
         guard let known = knownEnd(of: file), known.chunk == end.chunk, known.set == end.set,
             known.truncation == end.truncation, end.from <= UInt32(Limits.chunk),
             let (session, _) = obstacle(to: .end(of: file), of: .none),
-            locks.owing.contains(session),
+            locks.awaitingFence.contains(session),
             let slot = inodes.find(file)
         else { return }
         setSize(slot, inodes[slot].size + UInt64(max(end.from, known.from) - known.from))

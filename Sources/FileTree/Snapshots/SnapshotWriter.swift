@@ -3,13 +3,13 @@
 
 package import Base
 
-/// What an item of a snapshot is; they come in this order. Names follow their directory,
-/// replies their session.
+/// The tags of snapshot items, in the order in which the items appear. Entries follow their
+/// directory, and replies follow their session.
 package enum SnapshotItem: UInt8, Comparable {
     case head = 1
     case inode, directory, name, target, attributes, place, cuts, session, reply, holding
-    case server, disk, set, operations, loose, drop, load, loadedSet, lock, reservation, settings
-    case facts, event, key, guest, policy, expiredKey
+    case server, disk, set, operations, released, drop, load, loadedSet, lock, reservation, settings
+    case facts, event, key, restrictedSession, policy, expiredKey
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 }

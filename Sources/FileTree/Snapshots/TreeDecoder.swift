@@ -28,7 +28,7 @@ package struct TreeDecoder: Sendable {
         guard slots < 1 << 40 else { throw Self.wrong("inodes", slots) }
         self.slots = Int(slots)
         self.lastSession = lastSession
-        tree = FileTree(isPart: false, lastOrder: lastOrder)
+        tree = FileTree(isPartial: false, lastOrder: lastOrder)
     }
 
     private static func wrong(_ field: StaticName, _ value: UInt64 = 0) -> DecodeError {
@@ -50,7 +50,7 @@ package struct TreeDecoder: Sendable {
         case .place: try readPlace(&reader)
         case .cuts: try readCuts(&reader)
         case .holding: try readHolding(&reader)
-        case .loose:
+        case .released:
             let set = try reader.read(SetID.self)
             tree.chunks.release(LayoutChunk(chunk: try reader.readChunk(), set: set))
             chunks[set, default: 0] += 1
@@ -71,7 +71,7 @@ package struct TreeDecoder: Sendable {
         }
     }
 
-    /// The state, if it is whole.
+    /// Returns the tree, if it is complete and consistent.
     package mutating func finish() throws(DecodeError) -> FileTree {
         guard tree.inodes.lastSlot == slots else { throw .truncated }
         let reserved = Set(tree.delegations.reserved.map(\.inode.slot))

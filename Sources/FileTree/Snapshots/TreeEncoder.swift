@@ -43,7 +43,7 @@ package struct TreeEncoder: Sendable {
                 $0.writeList($1.cuts) { $1.encode(into: &$0) }
             }
         case .holding: writer.walk(tree.orphans.holdings) { $1.encode(into: &$0) }
-        case .loose: writer.walk(tree.chunks.loose) { $1.encode(into: &$0) }
+        case .released: writer.walk(tree.chunks.released) { $1.encode(into: &$0) }
         case .drop: writer.walk(tree.chunks.dropOrders) { $1.encode(into: &$0) }
         case .lock: writer.walk(tree.locks.locks) { $1.encode(into: &$0) }
         case .reservation: writer.walk(tree.delegations.reserved) { $1.encode(into: &$0) }
@@ -66,7 +66,7 @@ package struct TreeEncoder: Sendable {
             writer.write(record.links)
             writer.write(record.user)
             writer.write(record.group)
-            // Where a directory is in the table of directories is this master's own affair.
+            // The index in the directory table is local to this master.
             writer.write(record.kind == .directory ? 0 : record.auxiliary)
             writer.write(record.truncation)
             writer.write(record.size)
@@ -125,7 +125,7 @@ extension FileTree {
     }
 
     package func addPendingOrders(to sum: inout DigestSum) {
-        for loose in chunks.loose { sum.add(loose.encode) }
+        for released in chunks.released { sum.add(released.encode) }
         for drop in chunks.dropOrders { sum.add(drop.encode) }
         for cut in chunks.cutOrders { sum.add(cut.encode) }
     }

@@ -1,16 +1,15 @@
-// Access control lists as POSIX 1003.1e draft 17 and acl(5) have them. The kernel checks them; what
-// they say of the mode, of new files, and the other way round is decided here, with the names.
+// Access control lists as in POSIX 1003.1e draft 17 and acl(5). The kernel enforces them. This file
+// keeps them consistent with the mode, and applies default ACLs to new files.
 //
 // Invariants:
-//  1. The owner's, the mask's (without one the group's) and the others' rights are those of the
-//     mode: each change of the one changes the other.
-//  2. A list that says no more than the mode is not kept.
+//  1. The owner, mask (or group, without a mask) and other entries equal the bits of the mode.
+//  2. An access ACL that is equivalent to the mode is not stored.
 
 import Base
 
-/// One list, as an extended attribute has it: version 2, then entries of tag 2, rights 2, id 4.
+/// An ACL in its xattr format: version 2, then entries of tag (2 bytes), rights (2) and id (4).
 struct AccessList: Hashable, Sendable {
-    /// That of an inode, and that which what is made in a directory gets.
+    /// The xattr names of the access ACL and of a directory's default ACL.
     static let access = Array("system.posix_acl_access".utf8)
     static let standard = Array("system.posix_acl_default".utf8)
 
@@ -22,7 +21,7 @@ struct AccessList: Hashable, Sendable {
         case mask = 0x10
         case others = 0x20
 
-        /// Of a list in order: owner, users, group, groups, mask, others.
+        /// Entries are ordered: owner, users, group, groups, mask, others.
         var rank: UInt16 { rawValue }
         var isNamed: Bool { self == .user || self == .namedGroup }
     }
@@ -33,7 +32,7 @@ struct AccessList: Hashable, Sendable {
     }
     private var entries: [Entry]
 
-    /// nil: malformed, out of order, or without what each list must have.
+    /// Returns nil if the ACL is malformed, is out of order, or lacks a required entry.
     init?(_ bytes: [UInt8]) {
         guard bytes.count >= 4, (bytes.count - 4) % 8 == 0 else { return nil }
         var reader = ByteReader(bytes[...])
@@ -66,10 +65,10 @@ struct AccessList: Hashable, Sendable {
         return writer.bytes
     }
 
-    /// Whether the mode says as much.
+    /// Whether the ACL is equivalent to a mode.
     var isPlain: Bool { entries.count == 3 }
 
-    /// The entries that are those of a mode, with where its bits are.
+    /// The entries that correspond to the mode, with their bit positions in it.
     private var shared: [(index: Int, shift: UInt16)] {
         let middle = entries.contains { $0.tag == .mask } ? Tag.mask : .group
         return entries.indices.compactMap { index in
@@ -82,7 +81,7 @@ struct AccessList: Hashable, Sendable {
         }
     }
 
-    /// The nine bits of a mode that it stands for; or, setting them, what `chmod` does to it.
+    /// The nine permission bits of the mode. Setting them has the effect of `chmod`.
     var rights: UInt16 {
         get { shared.reduce(0) { $0 | entries[$1.index].rights << $1.shift } }
         set { for (index, shift) in shared { entries[index].rights = newValue >> shift & 7 } }
@@ -98,7 +97,7 @@ extension FileTree {
         return isThere ? AccessList(list.items[index].value) : nil
     }
 
-    /// The mode of what is made in a directory, and the lists that it gets from there.
+    /// The mode of a new inode, and the ACLs that it inherits from its directory.
     func inherit(
         _ creation: Creation, _ mode: UInt16
     ) -> (mode: UInt16, lists: [ExtendedAttribute]) {
@@ -118,7 +117,7 @@ extension FileTree {
         return (mode & ~0o777 | own.rights, lists)
     }
 
-    /// The mode of an inode was changed.
+    /// Updates the access ACL after a change of the mode.
     mutating func followMode(_ slot: Int) {
         let inode = inodes.id(slot)
         guard var own = list(AccessList.access, of: inode), var all = attributeLists[inode] else {
@@ -129,7 +128,7 @@ extension FileTree {
         attributeLists.insert(all)
     }
 
-    /// What is kept of a list that is set, and the mode that it makes; nil: nothing is kept.
+    /// Validates a new ACL. Returns the value to store, if any, and the resulting mode.
     func accept(
         _ name: [UInt8], _ value: [UInt8], of slot: Int
     ) throws(FileError) -> (value: [UInt8]?, mode: UInt16) {

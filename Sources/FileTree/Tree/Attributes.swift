@@ -37,8 +37,8 @@ extension FileTree {
         return .entry(attributes(slot))
     }
 
-    /// A new owner must not inherit the old one's set-uid; set-gid without group execution is
-    /// no privilege (Linux keeps it).
+    /// A new owner must not inherit set-uid. Set-gid without group execute grants no privilege, and
+    /// Linux keeps it.
     private mutating func clearPrivileges(_ slot: Int) {
         inodes[slot].mode &= ~0o4000
         if inodes[slot].mode & 0o010 != 0 { inodes[slot].mode &= ~0o2000 }
@@ -51,7 +51,7 @@ extension FileTree {
         }
     }
 
-    /// Somebody read these. Not a change: ctime stays, and whoever has a right over them keeps it.
+    /// Updates access times. This leaves ctime unchanged and recalls no delegation.
     package mutating func note(_ accesses: [Access]) {
         for access in accesses {
             guard let slot = inodes.find(access.inode), access.time > inodes[slot].accessed,
@@ -87,7 +87,7 @@ extension FileTree {
         var list = attributeLists[inode] ?? AttributeList(inode: inode, items: [])
         let (index, isThere) = list.position(name)
         guard isThere else {
-            // Linux takes away a list that is not there.
+            // On Linux, removing an ACL that does not exist succeeds.
             if isAccessList(name) { return .done }
             throw .noAttribute
         }
@@ -116,17 +116,18 @@ extension FileTree {
 }
 
 extension Access {
-    /// Whether it may have come after the last change of the inode, or so soon before that the
-    /// change told only of what was written earlier. Others may have set another time since.
+    /// Whether the access may have followed the last change of the inode. That includes an access
+    /// shortly before a change that only reported earlier writes. An older access is ignored,
+    /// because another client may have set the time since.
     package func counts(after changed: Timestamp) -> Bool {
         changed - time < Limits.sessionRenewal * 2
     }
 }
 
-// What chattr forbids, to everybody.
+// The immutable and append-only flags of chattr, which apply to all users.
 extension FileTree {
-    /// Whether the flags of what a change touches are against it. What was written is not: clients
-    /// refuse that before.
+    /// Whether the flags of an affected inode forbid the change. Size updates are not checked,
+    /// because clients refuse the writes themselves.
     func isForbidden(_ change: Change) -> Bool {
         guard inodes.hasFlagged else { return false }
         func has(_ flags: InodeFlags, _ inodes: InodeID...) -> Bool {
@@ -161,11 +162,11 @@ extension FileTree {
 struct AttributeList: Keyed, Sendable {
     typealias Item = ExtendedAttribute
     var inode: InodeID
-    /// By name, bytewise.
+    /// Sorted bytewise by name.
     var items: [Item]
     var key: InodeID { inode }
 
-    /// Where the name is or would be.
+    /// The index of the name, or the index at which to insert it.
     func position(_ name: [UInt8]) -> (index: Int, isThere: Bool) {
         for (index, item) in items.enumerated() {
             if item.name == name { return (index, true) }
@@ -173,6 +174,6 @@ struct AttributeList: Keyed, Sendable {
         }
         return (items.count, false)
     }
-    /// Bytes of all names and values.
+    /// The total size of all names and values.
     var bytes: Int { items.reduce(0) { $0 + $1.name.count + $1.value.count } }
 }

@@ -1,10 +1,10 @@
-// What is wrong with a change whatever the state is: bounds and malformed names.
+// The checks of a change that do not depend on the state: bounds and malformed names.
 
 package import Base
 
 extension Change {
-    /// Why the change is refused in every state, or nil. Apply checks it again, so a leader may
-    /// answer with it at once and save the log an entry.
+    /// The error that refuses the change in every state, or nil. Apply checks it again, so the
+    /// leader may reply with it at once and save a log entry.
     package var fault: FileError? {
         switch self {
         case .create(let creation): return creation.fault
@@ -37,9 +37,9 @@ extension Change {
             return attributeNameFault(name)
                 ?? (value.count > Limits.attributeValue ? .listTooLong : nil)
         case .removeExtendedAttribute(_, let name): return attributeNameFault(name)
-        case .lock(let wish, _): return wish.fault
+        case .lock(let request, _): return request.fault
         case .unlock(let ranges):
-            // A part may leave two, of which one may be too much: it comes alone.
+            // A partial unlock can split a lock and exceed the limit, so it must come alone.
             guard ranges.count < 2 || ranges.allSatisfy(\.isWhole) else { return .invalid }
             return ranges.lazy.compactMap(\.fault).first
                 ?? listFault(ranges.count, Limits.unlocks)
@@ -48,7 +48,7 @@ extension Change {
         case .reserve(let count): return count > Limits.reservedInodes ? .invalid : nil
         case .journal(let entries):
             return entries.isEmpty ? .invalid : listFault(entries.count, Limits.journalBatch)
-        // It becomes a command of its own.
+        // Opening a session is a separate command.
         case .openSession: return .invalid
         case .releaseOrphans, .renewSession, .closeSession, .operate: return nil
         }
@@ -89,13 +89,13 @@ private func listFault(_ count: Int, _ bound: Int) -> FileError? {
 }
 
 extension Change {
-    /// Whether a session may make such a change by itself.
+    /// Whether a client may apply such a change locally and journal it.
     package var isForJournals: Bool {
         switch self {
         case .create, .link, .unlink, .removeDirectory, .rename, .setAttributes, .truncate, .extend,
             .allocate, .setExtendedAttribute, .removeExtendedAttribute, .releaseOrphans:
             true
-        case .lock(let wish, _): wish.flavour.isForJournals
+        case .lock(let request, _): request.flavour.isForJournals
         case .unlock(let ranges): ranges.allSatisfy(\.flavour.isForJournals)
         default: false
         }
@@ -103,7 +103,7 @@ extension Change {
 }
 
 extension Outcome {
-    /// Whether all of the change was made.
+    /// Whether the whole change succeeded.
     package var isSuccess: Bool {
         switch self {
         case .done, .entry, .created, .opened, .layout: true

@@ -1,14 +1,14 @@
-// The names of one directory.
+// The entries of one directory, and the table of all directories.
 //
 // Invariants:
-//  1. A cookie is never reused: reading a directory goes on after the last cookie seen, whatever
-//     was removed or added since. A name that stays is seen exactly once.
+//  1. A cookie is never reused. A listing resumes after the last cookie that it saw, whatever was
+//     added or removed since, and sees every remaining entry exactly once.
 //  2. `names` has one key for each entry: the hash of its name and its cookie. Names are compared
-//     byte by byte; equal hashes only cost time.
+//     byte by byte, so hash collisions only cost time.
 
 import Base
 
-/// One name.
+/// A directory entry.
 struct Dentry: Sendable {
     var cookie: UInt64
     var inode: InodeID
@@ -16,18 +16,18 @@ struct Dentry: Sendable {
 }
 
 struct Directory: Sendable {
-    /// 1 and 2 are the mount's, for "." and "..".
+    /// The mount uses cookies 1 and 2 for "." and "..".
     private(set) var nextCookie: UInt64 = 3
     private(set) var entries = DentryTable()
     private var names = NameIndex()
 
-    /// Without a name, as a new one or as a snapshot begins it.
+    /// Creates an empty directory.
     init(nextCookie: UInt64 = 3) { self.nextCookie = nextCookie }
 
-    /// Cookies go on so far ahead.
+    /// Skips `count` cookies.
     mutating func skipCookies(_ count: UInt64) { nextCookie += count }
 
-    /// Takes the next name of a snapshot; false if it can't be there.
+    /// Appends an entry from a snapshot. Returns false if it is a duplicate or out of order.
     mutating func restore(_ entry: Dentry) -> Bool {
         guard entry.cookie >= 3, entry.cookie < nextCookie, find(entry.name) == nil,
             entries.append(entry.cookie, entry.inode, entry.name)
@@ -58,7 +58,7 @@ struct Directory: Sendable {
         names.remove(NameKey(hash: NameKey.hash(entry.name), cookie: entry.cookie))
     }
 
-    /// The name at a cookie leads to another inode.
+    /// Points the entry with this cookie at another inode.
     mutating func replace(_ cookie: UInt64, with inode: InodeID) {
         entries.replace(cookie, with: inode)
     }

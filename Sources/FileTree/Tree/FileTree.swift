@@ -47,14 +47,14 @@ package struct FileTree: Sendable {
     /// The context of the change in progress.
     var context = ChangeContext(time: .zero)
 
-    init(isPart: Bool, lastOrder: UInt64 = 0) {
-        inodes = InodeTable(isPart: isPart)
-        chunks = ChunkMap(isPart: isPart, lastOrder: lastOrder)
+    init(isPartial: Bool, lastOrder: UInt64 = 0) {
+        inodes = InodeTable(isPartial: isPartial)
+        chunks = ChunkMap(isPartial: isPartial, lastOrder: lastOrder)
     }
 
     /// Creates a complete tree that contains only the root directory.
     package init(rootMode: UInt16, rootUser: UInt32, rootGroup: UInt32) {
-        self.init(isPart: false)
+        self.init(isPartial: false)
         var root = InodeRecord(generation: 0, kind: .directory)
         root.mode = rootMode & 0o7777
         root.links = 2
@@ -108,7 +108,7 @@ package struct FileTree: Sendable {
         case .releaseOrphans(let inodes):
             for inode in inodes { release(inode, by: session) }
             return .done
-        case .lock(let wish, _): return try lock(wish, by: session)
+        case .lock(let request, _): return try lock(request, by: session)
         case .unlock(let ranges): return try unlock(ranges, by: session)
         case .reserve(let count): return reserve(count, for: session)
         case .openSession, .renewSession, .closeSession, .operate, .journal: throw .invalid
@@ -121,7 +121,7 @@ package struct FileTree: Sendable {
         for inode in orphans.inodes(heldBy: session, limit: .max) { release(inode, by: session) }
         for inode in delegations.reservations(of: session) {
             delegations.removeReservation(inode, of: session)
-            inodes.giveBack(inode)
+            inodes.cancelReservation(inode)
         }
         if retainsLocks {
             locks.retain(forExpired: session)

@@ -1,46 +1,45 @@
-// The table of inodes. What few inodes have (extended attributes, targets, chunks after the
-// first, cuts) is in side tables of the namespace.
+// The inode table. Data that few inodes have (extended attributes, symlink targets, chunks after
+// the first, pending truncations) is in separate tables.
 //
 // Invariants:
-//  1. A slot's generation rises each time its inode is freed; at the last generation the slot is
-//     given up. So an inode id is never reissued (S8).
-//  2. Free slots are a list through their own records, last freed first: part of the state.
-//  3. A client's part of a namespace has inodes of the cell at places of its own: `slot` of an
-//     inode id says where it is only through `find`.
+//  1. A slot's generation rises each time its inode is freed, and the slot is retired at the last
+//     generation. An inode number is therefore never reused (S8).
+//  2. Free slots form a LIFO list through their records. The list is replicated state.
+//  3. A partial tree stores inodes in slots of its own. Only `find` maps a number to a slot.
 
 import Base
 
 /// One inode: 88 bytes.
 struct InodeRecord: Sendable {
     var generation: UInt32
-    /// Nil: the slot is free, and `size` is the next free slot (0: none).
+    /// Nil if the slot is free. `size` is then the next free slot, or 0.
     var kind: FileKind?
     var flags: InodeFlags = []
     var mode: UInt16 = 0
     var links: UInt32 = 0
     var user: UInt32 = 0
     var group: UInt32 = 0
-    /// Of a device its number, of a file its first chunk's version, of a directory its place in
-    /// the table of directories.
+    /// Device: its number. File: the version of the first chunk. Directory: its `DirectoryTable`
+    /// index.
     var auxiliary: UInt32 = 0
-    /// Of a file its bytes, of a symlink the target's, of a directory its names.
+    /// File: its length. Symlink: the length of the target. Directory: the number of entries.
     var size: UInt64 = 0
     var accessed = Timestamp.zero
     var modified = Timestamp.zero
     var changed = Timestamp.zero
-    /// Zero: nobody knows.
+    /// The birth time; zero if unknown.
     var born = Timestamp.zero
-    /// Of a file the set of its first chunk (0: no place), of a directory its parent's id.
+    /// File: the replica set of the first chunk, or 0. Directory: the inode number of the parent.
     var place: UInt64 = 0
-    /// How many truncations shortened the file.
+    /// The number of truncations that shortened the file.
     var truncation: UInt32 = 0
-    /// Of what is no directory and has one name: the directory that has it (see `addHome`).
+    /// The directory that contains a non-directory with one link (see `HomeTable`).
     var home: UInt64 = 0
 }
 
 extension InodeRecord {
-    /// How snapshots have kind, flags, and whether the time of birth is known: kind in the lowest
-    /// three bits, four flags above the twelve of the mode.
+    /// The snapshot encoding. `kind` holds the kind in its lowest three bits, the linkable flag,
+    /// and whether a birth time follows. `mode` holds four flags above the twelve mode bits.
     var coded: (kind: UInt8, mode: UInt16) {
         let isLinkable: UInt8 = flags.contains(.linkable) ? 0x40 : 0
         return (
@@ -48,7 +47,7 @@ extension InodeRecord {
             mode | UInt16(flags.rawValue & 0xF) << 12
         )
     }
-    /// Reads it. Nil: there is no such kind.
+    /// Decodes `coded`. Returns nil for an unknown kind.
     init?(generation: UInt32, kind code: UInt8, mode: UInt16) {
         self.init(generation: generation)
         kind = FileKind(rawValue: code & 7)
@@ -62,33 +61,33 @@ extension InodeRecord {
 
 struct InodeTable: Sendable {
     private var records = Slab<InodeRecord>()
-    /// The slot that the next inode gets; 0: a new one.
+    /// The slot for the next inode; 0 if the table must grow.
     private(set) var firstFree: UInt64 = 0
-    /// No inode gets a lower generation: those that a loaded state knows nothing of had them.
+    /// The lowest generation of a new inode. Lower ones may have been issued after a dump.
     private(set) var leastGeneration: UInt32 = 0
-    /// Inodes in use.
+    /// The number of inodes in use.
     private(set) var count: UInt64 = 0
-    /// Some inode may have a flag that users set; else nobody has to look for one.
+    /// False if no inode has ever had a flag that users can set, which skips the checks.
     private(set) var hasFlagged = false
-    /// Of a part: where inodes are, by their slots, and what these are.
+    /// In a partial tree: the local slot for each slot of the cell, and the reverse mapping.
     private var places: [UInt64: Int]?
     private var slots: [UInt64] = [0]
 
     /// Slot 0 stays empty: 0 means none.
-    init(isPart: Bool = false) {
+    init(isPartial: Bool = false) {
         records.append(InodeRecord(generation: 0))
-        if isPart { places = [:] }
+        if isPartial { places = [:] }
     }
-    var isPart: Bool { places != nil }
+    var isPartial: Bool { places != nil }
 
     mutating func setLeastGeneration(_ generation: UInt32) { leastGeneration = generation }
     /// Records that an inode has a flag that users can set.
     mutating func noteFlagged() { hasFlagged = true }
 
-    /// Slots that were ever used, from 1 to here.
+    /// The highest slot that was ever used.
     var lastSlot: Int { records.count - 1 }
 
-    /// The slot of an inode that is there.
+    /// The slot of an inode, or nil if the inode does not exist.
     func find(_ inode: InodeID) -> Int? {
         let slot: Int
         if let places {
@@ -115,7 +114,7 @@ struct InodeTable: Sendable {
             slot: places == nil ? UInt64(slot) : slots[slot], generation: records[slot].generation)
     }
 
-    /// Adds an inode, whose generation is set here; `id`: one that was reserved.
+    /// Adds an inode and assigns its generation. `id` is a reserved inode number to use.
     mutating func add(_ record: InodeRecord, as id: InodeID? = nil) -> Int {
         precondition(record.kind != nil, "an inode has a kind")
         count += 1
@@ -125,20 +124,20 @@ struct InodeTable: Sendable {
         records[slot].generation = generation
         return slot
     }
-    /// An inode id that `add` gets later, or `giveBack`.
+    /// Reserves an inode number for a later `add` or `cancelReservation`.
     mutating func reserve() -> InodeID {
         let slot = takeSlot()
         return id(slot)
     }
-    /// Whether the id is of a slot that nobody uses.
+    /// Whether the inode number refers to a slot that is not in use.
     func isUnused(_ id: InodeID) -> Bool {
         if places != nil { return find(id) == nil }
         return id.slot > 0 && id.slot < UInt64(records.count)
             && records[Int(id.slot)].kind == nil
             && records[Int(id.slot)].generation == id.generation
     }
-    /// A reserved id that was never used; nobody gets it again.
-    mutating func giveBack(_ id: InodeID) { retire(Int(id.slot)) }
+    /// Releases a reserved inode number that was not used. The number is never issued again.
+    mutating func cancelReservation(_ id: InodeID) { retire(Int(id.slot)) }
 
     private mutating func takeSlot() -> Int {
         guard firstFree != 0 else {
@@ -150,7 +149,7 @@ struct InodeTable: Sendable {
         records[slot] = InodeRecord(generation: max(records[slot].generation, leastGeneration))
         return slot
     }
-    /// Where an inode with this id goes.
+    /// The slot for a new inode with this number.
     private mutating func place(_ id: InodeID) -> Int {
         guard places != nil else { return Int(id.slot) }
         let slot = takeSlot()
@@ -161,13 +160,13 @@ struct InodeTable: Sendable {
         return slot
     }
 
-    /// Puts a record of a snapshot into the next slot.
+    /// Appends a record from a snapshot.
     mutating func restore(_ record: InodeRecord) {
         records.append(record)
         if !record.flags.isDisjoint(with: .settable) { hasFlagged = true }
         if record.kind != nil { count += 1 }
     }
-    /// Takes the list of free slots as a snapshot has it; false if it is none, or has one of these.
+    /// Restores the free list. Returns false if it is malformed or contains a reserved slot.
     mutating func restore(firstFree: UInt64, without reserved: Set<UInt64>) -> Bool {
         self.firstFree = firstFree
         var left = UInt64(lastSlot) - count
@@ -188,7 +187,7 @@ struct InodeTable: Sendable {
         places?[slots[slot]] = nil
         retire(slot)
     }
-    /// The slot's next inode has another id.
+    /// Frees a slot under a new generation.
     private mutating func retire(_ slot: Int) {
         let generation = records[slot].generation
         guard generation < 1 << 24 - 1 else {

@@ -3,9 +3,9 @@
 package import Base
 
 extension FileTree {
-    /// Whether an inode is the key's directory, or below it by one of its names. What the session
-    /// has for itself, or open without a name, it reaches wherever that is by now: its client can't
-    /// know of a move further up.
+    /// Whether an inode is the key's directory, or has a link below it. Delegated inodes and open
+    /// orphans stay accessible wherever they are now, because the client cannot know that an
+    /// ancestor has moved.
     package func reaches(_ inode: InodeID, with key: ClientKey, by session: SessionID) -> Bool {
         guard !key.isToken, let slot = inodes.find(inode) else { return false }
         if inode == key.root || isHeld(inode, by: session) { return true }
@@ -16,7 +16,8 @@ extension FileTree {
         return homes.directories(of: inode).contains { isOpen($0.directory, to: key) }
     }
 
-    /// Whether a path from the key's directory leads into this one: inode numbers can be guessed.
+    /// Whether a searchable path leads from the key's directory to this one. The check is needed
+    /// because inode numbers can be guessed.
     private func isOpen(_ directory: InodeID, to key: ClientKey) -> Bool {
         var place = directory
         while let slot = inodes.find(place), key.rights(on: attributes(slot)).contains(.search) {
@@ -27,7 +28,7 @@ extension FileTree {
         return false
     }
 
-    /// What a key allows to do with an inode; nil: that is not there, or not for it.
+    /// The access that a key grants to an inode; nil if the inode is missing or out of scope.
     package func rights(on inode: InodeID, with key: ClientKey, by session: SessionID) -> Rights? {
         guard reaches(inode, with: key, by: session) else { return nil }
         return inodes.find(inode).map { key.rights(on: attributes($0)) }

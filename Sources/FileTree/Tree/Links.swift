@@ -1,27 +1,28 @@
-// Names and inodes: create, link, unlink, remove a directory; the POSIX rules of each.
+// Creating, linking and removing inodes, with the POSIX rules for each operation.
 //
-// Invariant: `links` of a directory is 2 + its subdirectories, of anything else its names.
+// Invariant: `links` is 2 plus the number of subdirectories for a directory, and the number of
+// directory entries for any other inode.
 
 import Base
 
 extension FileTree {
-    /// The slot of an inode that is there.
+    /// The slot of an inode. Throws stale if the inode does not exist.
     func slot(_ inode: InodeID) throws(FileError) -> Int {
         guard let slot = inodes.find(inode) else { throw .stale }
         return slot
     }
 
-    /// The slot of a directory that is there.
+    /// The slot of a directory. Throws stale or notDirectory.
     func directorySlot(_ inode: InodeID) throws(FileError) -> Int {
         let slot = try slot(inode)
         guard inodes[slot].kind == .directory else { throw .notDirectory }
         return slot
     }
 
-    /// The names of the directory in a slot.
+    /// The entries of the directory in a slot.
     func directory(_ slot: Int) -> Directory { directories[inodes[slot].auxiliary] }
 
-    /// A name in the directory in a slot.
+    /// Looks up a name in the directory in a slot.
     func find(_ name: [UInt8], in slot: Int) -> Dentry? {
         directories[inodes[slot].auxiliary].find(name)
     }
@@ -38,27 +39,26 @@ extension FileTree {
         touch(slot)
     }
 
-    /// The content of the inode changed now.
+    /// Updates mtime and ctime.
     mutating func touch(_ slot: Int) {
         inodes[slot].modified = later(than: inodes[slot].modified)
         noteChange(slot)
     }
-    /// Something of the inode changed now. Clients tell news from older answers by this time, so it
-    /// never goes back, nor stands still.
+    /// Updates ctime. Clients order replies by ctime, so it strictly increases.
     mutating func noteChange(_ slot: Int) {
         inodes[slot].changed = later(than: inodes[slot].changed)
     }
-    /// The same of bytes, which were written before the masters hear of them: who looks twice sees
-    /// one time.
+    /// Updates ctime for data that was written before the masters learned of it. The time of the
+    /// write is used where possible, so that the writer sees the same ctime before and after.
     mutating func noteWrite(_ slot: Int, at time: Timestamp) {
         if time > inodes[slot].changed {
             inodes[slot].changed = time
-        } else if !context.isReplay, !inodes.isPart {
-            // What a session did where only it could has no older answers.
+        } else if !context.isReplay, !inodes.isPartial {
+            // Under a delegation, no older reply exists that ctime would have to supersede.
             noteChange(slot)
         }
     }
-    /// Now, or just after a time that a client's journal may have said: it can be ahead of the log.
+    /// The time of the change, or just after `last` if a journal put `last` ahead of the log time.
     private func later(than last: Timestamp) -> Timestamp {
         let isEarlier = last <= context.time || last - context.time > Limits.journalDrift
         return isEarlier ? context.time : last + Interval(nanoseconds: 1)
@@ -124,8 +124,8 @@ extension FileTree {
             targets.insert(SymlinkTarget(inode: inode, target: creation.target))
         }
         insertName(parent, creation.name, inode)
-        // Who gets the right with the new directory knows nothing of lists.
-        if creation.isHeld, context.isReplay || inodes.isPart || inherited.lists.isEmpty {
+        // A client that receives the delegation in this reply would not know the inherited ACLs.
+        if creation.isHeld, context.isReplay || inodes.isPartial || inherited.lists.isEmpty {
             locks.add(HeldLock(session: session, lock: .names(of: inode)))
         }
         return .created(attributes(slot), layout(slot, first: 0, count: 1))
@@ -139,7 +139,7 @@ extension FileTree {
         let parent = try directorySlot(parent)
         guard find(name, in: parent) == nil else { throw .exists }
         guard inodes[slot].kind != .directory else { throw .notPermitted }
-        // An orphan has no way back, as on Linux, but for who made it without a name.
+        // As on Linux, only the creator of an O_TMPFILE file can link an orphan.
         let isOwn = orphans.isHeld(inode, by: session)
         guard inodes[slot].links > 0 || isOwn && inodes[slot].flags.contains(.linkable) else {
             throw .notFound
@@ -182,7 +182,7 @@ extension FileTree {
         return .done
     }
 
-    /// The slot that a name leads to.
+    /// The slot of the inode that a directory entry refers to.
     func known(_ entry: Dentry) -> Int {
         guard let slot = inodes.find(entry.inode) else {
             preconditionFailure("a name leads to an inode")
@@ -190,7 +190,7 @@ extension FileTree {
         return slot
     }
 
-    /// One name less, in this directory.
+    /// Drops one link. After the last, the inode is freed, or becomes an orphan of `holders`.
     mutating func dropLink(_ entry: Dentry, from directory: InodeID, _ holders: [SessionID]) {
         let slot = known(entry)
         inodes[slot].links -= 1
@@ -201,7 +201,7 @@ extension FileTree {
         for session in holders { orphans.hold(entry.inode, by: session) }
     }
 
-    /// Frees an inode that has no name and no holder, with all it has in other tables.
+    /// Frees an inode that has no link and no holder, with its entries in the other tables.
     mutating func removeInode(_ inode: InodeID) {
         guard let slot = inodes.find(inode) else {
             preconditionFailure("an inode is removed once")

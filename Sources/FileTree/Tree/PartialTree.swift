@@ -1,14 +1,14 @@
-// The part of a cell's namespace that a client has for itself (K1): the same tables and the same
-// rules, with those directories, their files and nothing else.
+// A partial tree: the directories that are delegated to a client (K1) or cached by it, and their
+// files. It uses the same tables and rules as the masters' tree.
 //
-// Invariant: what is in a part is as it will be in the cell when all that was done here was told,
-// but for subdirectories that the client does not have: of these the name alone is right.
+// Invariant: a partial tree matches the state that the masters will have once they have replayed
+// the journal. The exception is subdirectories that are not delegated: only their names are valid.
 
 package import Base
 
 extension FileTree {
     /// An empty partial tree.
-    package static var partial: FileTree { FileTree(isPart: true) }
+    package static var partial: FileTree { FileTree(isPartial: true) }
 
     /// Applies a change that the session journals. A refusal leaves the tree unchanged.
     package mutating func execute(_ entry: JournalEntry, by session: SessionID) -> Outcome {
@@ -23,18 +23,18 @@ extension FileTree {
         }
     }
 
-    /// What the session may make by itself.
+    /// Adds inode numbers that the session may use for new files.
     package mutating func take(_ reservation: Reservation, for session: SessionID) {
         firstTruncation = reservation.truncation
         delegations.reserve(reservation.inodes, for: session)
     }
 
-    /// Inodes that are known.
+    /// The number of inodes in the tree.
     package var inodeCount: Int { Int(inodes.count) }
-    /// Whether anything is known of an inode.
+    /// Whether the tree contains the inode.
     package func knows(_ inode: InodeID) -> Bool { inodes.find(inode) != nil }
 
-    /// The session has this directory, of which no name is known.
+    /// Adds a delegated directory without entries.
     package mutating func take(
         _ directory: Attributes, _ extended: [ExtendedAttribute] = [], for session: SessionID
     ) {
@@ -49,8 +49,7 @@ extension FileTree {
         locks.add(HeldLock(session: session, lock: .names(of: directory.inode)))
     }
 
-    /// Names of a directory after a cookie, with all that a client has to know of them to have it
-    /// for itself.
+    /// One page of the entries after a cookie, with all that a client needs to serve them.
     package func content(
         of directory: InodeID, after cookie: UInt64
     ) throws(FileError) -> DirectoryContent {
@@ -68,7 +67,7 @@ extension FileTree {
                     kind: attributes.kind, attributes: attributes),
                 layout: attributes.kind == .file ? layout(slot, first: 0, count: 1) : nil,
                 target: targets[entry.inode]?.target ?? [],
-                // Those of a directory come with its own right.
+                // A directory's attributes arrive with its own delegation.
                 extended: attributes.kind == .directory
                     ? [] : attributeLists[entry.inode]?.items ?? [])
             bytes += name.weight
@@ -85,7 +84,7 @@ extension FileTree {
         return page
     }
 
-    /// The session has this directory, which had these names.
+    /// Adds a delegated directory with its entries.
     package mutating func take(
         _ directory: Attributes, _ content: DirectoryContent, for session: SessionID
     ) {
@@ -135,7 +134,7 @@ extension FileTree {
         }
     }
 
-    /// The masters made this of an inode.
+    /// Updates an inode from a reply of the masters.
     package mutating func learn(_ new: Attributes, _ layout: Layout? = nil) {
         guard let slot = inodes.find(new.inode) else { return }
         if new.kind == .file { setSize(slot, new.size) }
@@ -151,7 +150,7 @@ extension FileTree {
         inodes[slot].changed = new.changed
         if let layout { learn(layout) }
     }
-    /// Where a file begins, as a layout of its first chunk says.
+    /// Updates a file's first chunk and pending truncations from a layout.
     package mutating func learn(_ layout: Layout) {
         guard let slot = inodes.find(layout.inode), inodes[slot].kind == .file else { return }
         inodes[slot].truncation = layout.truncation
@@ -161,13 +160,13 @@ extension FileTree {
         inodes[slot].auxiliary = first?.chunk.version ?? 0
     }
 
-    /// The session does not have the directory any more, and knows nothing of its files.
+    /// Removes a directory whose delegation was returned, and its files.
     package mutating func forget(_ directory: InodeID, of session: SessionID) {
         guard let slot = inodes.find(directory), inodes[slot].kind == .directory else { return }
         let names = self.directory(slot).entries.map(\.inode)
         for inode in names {
             guard let child = inodes.find(inode) else { continue }
-            // The masters may have moved it to another directory that came here since.
+            // The masters may have moved the file to a directory that was delegated since.
             if inodes[child].kind != .directory {
                 homes.forget(inode, in: directory)
                 let isElsewhere = ![0, directory.rawValue].contains(inodes[child].home)
@@ -181,7 +180,7 @@ extension FileTree {
         let parent = InodeID(rawValue: inodes[slot].place)
         if !isHeld(parent, by: session) { drop(directory) }
     }
-    /// A file without a name is to get one where the session has no right.
+    /// Removes an unlinked file that is about to be linked outside the delegated directories.
     package mutating func forget(nameless file: InodeID, of session: SessionID) {
         release(file, by: session)
     }

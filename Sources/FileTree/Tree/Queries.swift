@@ -2,13 +2,13 @@
 
 package import Base
 
-/// Chunks of one layout; the wire's bound.
+/// The most chunks in one layout that the wire format allows.
 private let layoutBound: UInt32 = 4_096
 
 extension FileTree {
-    /// The inode of a name. Throws notFound, stale, notDirectory or what is wrong with the name.
+    /// Looks up a name. Throws notFound, stale, notDirectory, or the error for a malformed name.
     package func lookup(_ parent: InodeID, _ name: [UInt8]) throws(FileError) -> Attributes {
-        // An NFS server that knows a directory by its number alone asks for the one above it.
+        // An NFS server that has only a directory's file handle looks up "..".
         if name == [0x2E, 0x2E] { return attributes(try slot(try self.parent(of: parent))) }
         if let fault = nameFault(name) { throw fault }
         guard let entry = find(name, in: try directorySlot(parent)) else {
@@ -34,8 +34,8 @@ extension FileTree {
         return target.target
     }
 
-    /// Names after a cookie (0: from the start), at least one if there is any, at most `limit`
-    /// and `Limits.directoryPage`. Throws stale or notDirectory.
+    /// The entries after a cookie, or from the start for cookie 0. Returns at least one if any
+    /// remain, and at most `limit` and `Limits.directoryPage`. Throws stale or notDirectory.
     package func readDirectory(
         _ inode: InodeID, after cookie: UInt64, limit: UInt32, withAttributes: Bool
     ) throws(FileError) -> (entries: [DirectoryEntry], atEnd: Bool) {
@@ -54,7 +54,7 @@ extension FileTree {
         return (entries, true)
     }
 
-    /// What the names of a directory stand for, if there are not too many to look through.
+    /// The inodes in a directory; empty if it has more than `Limits.heldNames` entries.
     package func inodes(in directory: InodeID) -> [InodeID] {
         guard let slot = inodes.find(directory), inodes[slot].kind == .directory,
             inodes[slot].size <= Limits.heldNames
@@ -79,16 +79,16 @@ extension FileTree {
         return attributeLists[inode]?.items.map(\.name) ?? []
     }
 
-    /// Where chunks `first ..< first + count` of a file are (count at most 4,096), without
-    /// `sets`: see `resolve`. Of anything but a file an empty layout. Throws stale.
+    /// The locations of chunks `first ..< first + count`, at most 4,096. `ClusterMap.resolve` fills
+    /// in `sets`. The layout of a non-file is empty. Throws stale.
     package func layout(
         _ inode: InodeID, first: UInt32, count: UInt32
     ) throws(FileError) -> Layout {
         layout(try slot(inode), first: first, count: min(count, layoutBound))
     }
 
-    /// What a file is now that a client knows by a truncation number; size and layout are of one
-    /// moment.
+    /// Revalidates a file that a client knows by its truncation number. The returned size and
+    /// layout are consistent with each other.
     package func look(_ file: FileEnd) -> FileEndOutcome {
         do throws(FileError) {
             let slot = try slot(file.inode)
@@ -100,13 +100,13 @@ extension FileTree {
         }
     }
 
-    /// What a name stands for; of a directory that leaves a part that may be known no more.
+    /// The inode of a name. A partial tree may no longer know the entries of a returned directory.
     package func child(_ parent: InodeID, _ name: [UInt8]) -> InodeID? {
         guard let slot = inodes.find(parent), inodes[slot].kind == .directory else { return nil }
         return find(name, in: slot)?.inode
     }
 
-    /// The inodes that a change moves, replaces or removes by their names.
+    /// The inodes that a change moves, replaces or removes by name.
     func named(by change: Change) -> [InodeID] {
         switch change {
         case .unlink(let parent, let name, _), .removeDirectory(let parent, let name):
@@ -130,7 +130,7 @@ extension FileTree {
             .setExtendedAttribute(let inode, _, _, _), .removeExtendedAttribute(let inode, _):
             return [inode]
         case .extend(let files, _): return files.map(\.inode)
-        case .lock(let wish, _): return wish.flavour == .names ? [] : [wish.inode]
+        case .lock(let request, _): return request.flavour == .names ? [] : [request.inode]
         case .unlock(let ranges): return ranges.filter { $0.flavour != .names }.map(\.inode)
         default: return []
         }

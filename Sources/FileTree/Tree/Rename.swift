@@ -1,4 +1,4 @@
-// Rename, as renameat2: the checks in Linux's order, then the change, which can't fail.
+// Rename with the semantics of renameat2. The checks run in Linux's order; the rest cannot fail.
 
 package import Base
 
@@ -20,7 +20,7 @@ extension FileTree {
             if replacesDirectory, contains(replaced.inode, parent) {
                 throw flags.contains(.exchange) ? .invalid : .notEmpty
             }
-            // Two names of one file: POSIX leaves both.
+            // If both names are links to one file, POSIX keeps both.
             if replaced.inode == entry.inode { return .done }
             if flags.contains(.exchange) {
                 exchange(source, entry, target, replaced)
@@ -46,20 +46,20 @@ extension FileTree {
     private func contains(_ ancestor: InodeID, _ inode: InodeID) -> Bool {
         var inode = inode
         while inode != ancestor {
-            // Of a part of a namespace nobody knows what is above it.
+            // A partial tree does not contain all ancestors.
             guard inode != .root, let slot = inodes.find(inode) else { return false }
             inode = InodeID(rawValue: inodes[slot].place)
         }
         return true
     }
 
-    /// Whether a change may put a directory below itself as far as a part of a namespace can tell:
-    /// it moves one, and nothing that is known is above both places.
+    /// Whether a partial tree cannot rule out that a rename creates a cycle: the rename moves a
+    /// directory, and the source and the target have no known common ancestor.
     package func mayClose(_ change: Change, by session: SessionID) -> Bool {
         guard case .rename(let parent, _, let newParent, _, _, _, _) = change, parent != newParent,
             named(by: change).contains(where: { home(of: $0) == $0 })
         else { return false }
-        /// Of a directory that somebody else may move it is not known where it is.
+        /// The known ancestors. Another client may move a directory that is not delegated.
         func trail(_ directory: InodeID) -> Set<InodeID> {
             var trail: Set = [directory]
             var last = directory
@@ -105,7 +105,7 @@ extension FileTree {
         setParent(other.inode, from: target, to: source)
     }
 
-    /// The inode's name moved from one directory to another, or within one.
+    /// Updates an inode whose entry moved to another directory, or within one.
     private mutating func setParent(_ inode: InodeID, from source: Int, to target: Int) {
         guard let slot = inodes.find(inode) else { preconditionFailure("a name leads to an inode") }
         noteChange(slot)

@@ -1,15 +1,15 @@
-// Changes by a key with which root is nobody (S12). A client that changes a directory by itself
-// keeps to this as the masters do.
+// Root squash: changes made with a key that maps root to nobody (S12). A client applies the same
+// rules in its delegated directories.
 //
 // Invariants:
-//  1. It looks only at the inodes that a change touches: a part of the namespace has no others.
-//  2. What comes out of it comes out the same a second time.
+//  1. The rules read only the inodes that a change touches, because a partial tree has no others.
+//  2. Squashing is idempotent.
 
 package import Base
 
 extension FileTree {
-    /// The change with nobody in the place of root. Errors: notPermitted and accessDenied, where
-    /// only root could make it.
+    /// The change with root replaced by nobody. Throws notPermitted or accessDenied if the change
+    /// requires root.
     package func withoutRoot(_ change: Change) throws(FileError) -> Change {
         if isPrivileged(change) { throw .notPermitted }
         guard isAllowedByModes(change) else { throw .accessDenied }
@@ -17,7 +17,7 @@ extension FileTree {
         switch change {
         case .create(var creation):
             (creation.user, creation.group) = (squash(creation.user), squash(creation.group))
-            // No program runs with the rights of root's group, which a directory may give it.
+            // A set-gid directory could otherwise yield a set-gid program of root's group.
             if let parent = found(creation.parent), parent.group == 0, parent.mode & 0o2000 != 0 {
                 creation.mode &= ~0o2000
             }
@@ -43,7 +43,7 @@ extension FileTree {
         found(inode)?.rightsWithoutRoot.contains(wanted) ?? true
     }
 
-    /// Whether it takes a capability, or being the owner of what is root's.
+    /// Whether the change requires a capability, or ownership of an inode that root owns.
     private func isPrivileged(_ change: Change) -> Bool {
         func isSticky(_ directory: InodeID, _ name: [UInt8]) -> Bool {
             guard let parent = found(directory), parent.user == 0, parent.mode & 0o1000 != 0 else {
@@ -53,7 +53,7 @@ extension FileTree {
         }
         switch change {
         case .create(let creation):
-            // Anybody may make a whiteout.
+            // Creating a whiteout needs no privilege.
             return creation.kind == .blockDevice
                 || creation.kind == .characterDevice && creation.device != 0
         case .link(let inode, _, _): return !allows([.read, .write], inode)
@@ -65,14 +65,14 @@ extension FileTree {
             let flags = found(inode)?.flags.intersection(.settable)
             return changes.flags != nil && changes.flags != flags
                 || !changes.isTouch && isOfRoot(inode)
-        // Who writes to a program takes these away.
+        // Any write to a program removes its file capabilities.
         case .removeExtendedAttribute(_, Array("security.capability".utf8)): return false
         case .setExtendedAttribute(let inode, let name, _, _),
             .removeExtendedAttribute(let inode, let name):
             if isAccessList(name) { return isOfRoot(inode) }
             return ["trusted.", "security."].contains { name.starts(with: $0.utf8) }
-        // Others would wait for a directory in which this client can do nothing.
-        case .lock(let wish, _): return wish.flavour == .names && !allows(.all, wish.inode)
+        // Other clients would wait for a delegation that this client cannot use.
+        case .lock(let request, _): return request.flavour == .names && !allows(.all, request.inode)
         default: return false
         }
     }
@@ -85,8 +85,8 @@ extension FileTree {
             allows(names, parent)
         case .rename(let parent, _, let newParent, _, _, _, _):
             allows(names, parent) && allows(names, newParent)
-        case .lock(let wish, _) where wish.flavour == .posix || wish.flavour == .flock:
-            allows(.read, wish.inode) || allows(.write, wish.inode)
+        case .lock(let request, _) where request.flavour == .posix || request.flavour == .flock:
+            allows(.read, request.inode) || allows(.write, request.inode)
         case .setAttributes(_, let changes) where !changes.isTouch: true
         case .unlock: true
         default: touched(by: change).allSatisfy { allows(.write, $0) }

@@ -29,7 +29,7 @@ extension MasterCore {
 
     /// The client keys with which connections are accepted.
     package var validKeys: ValidKeys {
-        ValidKeys(ids: namespace.keys.all.map(\.id), isCurrent: lead != nil || hasCaughtUp)
+        ValidKeys(ids: metadata.keys.all.map(\.id), isCurrent: lead != nil || hasCaughtUp)
     }
     /// Whether this follower has applied everything that its leader reported as chosen.
     private var hasCaughtUp: Bool {
@@ -43,7 +43,7 @@ extension MasterCore {
 
     /// Ends a request of which nothing may be done, or noted, before its answer; false: it goes on.
     mutating func turnsAway(_ request: inout MetadataRequest, _ address: ReplyAddress) -> Bool {
-        guard let key = namespace.keys.key(address.grant) else {
+        guard let key = metadata.keys.key(address.grant) else {
             let query = QueuedQuery(
                 address: address, session: request.session, query: .keys,
                 barrier: .init(rawValue: 0), isOfStranger: true)
@@ -55,7 +55,7 @@ extension MasterCore {
             return true
         }
         // A session that is not there may be somebody else's when the answer is due.
-        if case .query = request.body, !namespace.sessions.contains(request.session) {
+        if case .query = request.body, !metadata.sessions.contains(request.session) {
             request.session = .none
         }
         if case .change(let change) = request.body {
@@ -68,7 +68,7 @@ extension MasterCore {
     }
     private func refusal(of request: MetadataRequest, with key: ClientKey) -> FileError? {
         let session = request.session
-        if namespace.sessions.contains(session), namespace.keys.grant(of: session) != key.id {
+        if metadata.sessions.contains(session), metadata.keys.grant(of: session) != key.id {
             return .accessDenied
         }
         guard case .query(let query) = request.body else { return nil }
@@ -84,7 +84,7 @@ extension MasterCore {
     private mutating func confined(_ change: Change, to key: ClientKey, _ session: SessionID)
         -> Change
     {
-        let tree = namespace.tree
+        let tree = metadata.tree
         func isOutside(_ inode: InodeID) -> Bool {
             tree.knows(inode) && !tree.reaches(inode, with: key, by: session)
         }
@@ -92,7 +92,7 @@ extension MasterCore {
         switch change {
         case .extend(let files, let numbers):
             return .extend(
-                tree.hiding(files, without: [], with: key, by: session), numbers: numbers)
+                tree.masking(files, without: [], with: key, by: session), numbers: numbers)
         case .unlock(let ranges):
             return .unlock(
                 ranges.filter { !isOutside($0.inode) || tree.locks.hasLock(like: $0, session) })
@@ -111,7 +111,7 @@ extension MasterCore {
     /// The answer to a question that a key does not open as it is; nil: as for others.
     mutating func answer(guest query: inout QueuedQuery) -> MetadataReply? {
         let session = query.session
-        guard let key = namespace.keys.key(query.address.grant) else {
+        guard let key = metadata.keys.key(query.address.grant) else {
             return session == .none ? denial(.accessDenied) : .outcome(.sessionDead)
         }
         if query.isOfStranger { return .outcome(.retry) }
@@ -119,13 +119,13 @@ extension MasterCore {
         // A token tells what it has to the one session that it opens.
         case .keys: return .keys(key.isToken && session == .none ? [] : [key])
         case .permits(let chunks):
-            guard namespace.sessions.contains(session) else { return .outcome(.sessionDead) }
+            guard metadata.sessions.contains(session) else { return .outcome(.sessionDead) }
             return .permits(permits(for: chunks, key, session))
         // What the guest takes for the root.
         case .attributes(.root), .lookup(key.root, [0x2E, 0x2E]):
             query.query = .attributes(key.root)
         case .look(let files):
-            query.query = .look(namespace.tree.hiding(files, without: [], with: key, by: session))
+            query.query = .look(metadata.tree.masking(files, without: [], with: key, by: session))
             return nil
         default: break
         }
@@ -134,7 +134,7 @@ extension MasterCore {
     }
     /// Whether anybody would have got that error: programs ask for files that were just removed.
     private func isGone(_ inodes: [InodeID], _ error: FileError) -> Bool {
-        error == .stale && !inodes.allSatisfy(namespace.tree.knows)
+        error == .stale && !inodes.allSatisfy(metadata.tree.knows)
     }
 
     private func refusal(
@@ -153,7 +153,7 @@ extension MasterCore {
             wanted = []
         }
         for inode in query.subjects {
-            guard let rights = namespace.tree.rights(on: inode, with: key, by: session) else {
+            guard let rights = metadata.tree.rights(on: inode, with: key, by: session) else {
                 return .stale
             }
             guard rights.contains(wanted) else { return .accessDenied }
@@ -170,9 +170,9 @@ extension MasterCore {
         }
         switch query {
         case .extendedAttribute(let inode, let name):
-            return isRoots(name, of: try? namespace.tree.attributes(of: inode))
+            return isRoots(name, of: try? metadata.tree.attributes(of: inode))
         case .content(let directory, let cookie):
-            guard let page = try? namespace.tree.content(of: directory, after: cookie) else {
+            guard let page = try? metadata.tree.content(of: directory, after: cookie) else {
                 return false
             }
             return page.extended.contains { isRoots($0.name, of: nil) }
@@ -191,7 +191,7 @@ extension MasterCore {
         }
         guard case .extend(_, let numbers) = change else { return true }
         return numbers.allSatisfy { said in
-            guard let set = namespace.cluster.set(said.set), said.number > set.number else {
+            guard let set = metadata.cluster.set(said.set), said.number > set.number else {
                 return true
             }
             let reported = set.configuration.members.compactMap { replica(said.set, $0)?.prepared }
@@ -209,13 +209,13 @@ extension MasterCore {
         }
         if case .failed(let error) = outcome,
             [.accessDenied, .notPermitted, .readOnly, .stale].contains(error),
-            !isGone(namespace.tree.touched(by: change), error)
+            !isGone(metadata.tree.touched(by: change), error)
         {
             unpermitted += 1
         }
         // What a client made by itself it is about to write.
         let begun = change.begunFiles.compactMap {
-            try? namespace.tree.layout($0, first: 0, count: 1).chunks.first?.chunk
+            try? metadata.tree.layout($0, first: 0, count: 1).chunks.first?.chunk
         }
         reply(withPermits(.outcome(outcome), also: begun, session, to), to: to)
     }
@@ -225,7 +225,7 @@ extension MasterCore {
         _ reply: MetadataReply, also others: [ChunkID] = [], _ session: SessionID,
         _ address: ReplyAddress
     ) -> MetadataReply {
-        guard address.grant != 0, let key = namespace.keys.key(of: session), key.id == address.grant
+        guard address.grant != 0, let key = metadata.keys.key(of: session), key.id == address.grant
         else { return reply }
         let named: [LayoutChunk] =
             switch reply {
@@ -244,9 +244,9 @@ extension MasterCore {
         let secret = permitSecret(keys: [])
         return chunks.prefix(Permit.most).compactMap { chunk in
             guard
-                let layout = try? namespace.tree.layout(chunk.inode, first: chunk.index, count: 1),
+                let layout = try? metadata.tree.layout(chunk.inode, first: chunk.index, count: 1),
                 let place = layout.chunks.first, place.chunk == chunk,
-                let rights = namespace.tree.rights(on: chunk.inode, with: key, by: session)
+                let rights = metadata.tree.rights(on: chunk.inode, with: key, by: session)
             else { return nil }
             return Permit(
                 rights, on: chunk, truncation: layout.truncation,
@@ -263,7 +263,7 @@ extension MasterCore {
     /// With their orders chunk servers hear how permits are checked, and which keys there are.
     mutating func tellSecret(to server: ServerID) {
         guard versions[.server(server), default: 0] >= Hello.withKeys else { return }
-        send(.server(server), permitSecret(keys: namespace.keys.all.map(\.id)).frame())
+        send(.server(server), permitSecret(keys: metadata.keys.all.map(\.id)).frame())
     }
 }
 

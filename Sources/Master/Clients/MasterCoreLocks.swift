@@ -69,13 +69,13 @@ extension MasterCore {
     mutating func awaitLock(
         _ lock: FileLock, atMost interval: Interval, _ session: SessionID, _ address: ReplyAddress
     ) {
-        guard namespace.sessions.contains(session) else { return reply(.sessionDead, to: address) }
+        guard metadata.sessions.contains(session) else { return reply(.sessionDead, to: address) }
         guard var queue = lead?.locks, queue.count < Self.placeBound else {
             return reply(.failed(.busy), to: address)
         }
         // Who was answered may have been interrupted since; else he asks again.
         let waiting = queue.places.filter { $0.address != nil }.map { ($0.session, $0.lock) }
-        if namespace.tree.locks.closesCycle(lock, of: session, waiting: waiting) {
+        if metadata.tree.locks.closesCycle(lock, of: session, waiting: waiting) {
             return reply(.failed(.deadlock), to: address)
         }
         let until = time.now + max(.zero, min(interval, Limits.lockPark))
@@ -118,7 +118,7 @@ extension MasterCore {
         guard case .change(.lock(let wish, waits: true)) = request.body,
             let place = lead?.locks.places.first(where: {
                 $0.hasTurn && $0.excludes(wish, of: request.session)
-            }), !namespace.sessions.isSettled(request.session, request.number)
+            }), !metadata.sessions.isSettled(request.session, request.number)
         else { return nil }
         return .held(place.session, place.lock)
     }
@@ -141,7 +141,7 @@ extension MasterCore {
     /// from the start.
     mutating func truncated(_ inode: InodeID, by session: SessionID, _ outcome: Outcome) {
         let lock = FileLock(inode: inode, flavour: .append, owner: 0)
-        guard outcome == .retry, namespace.tree.obstacle(to: lock, of: session) != nil else {
+        guard outcome == .retry, metadata.tree.obstacle(to: lock, of: session) != nil else {
             return endTurn(of: lock, session, isGranted: true)
         }
         lead?.locks.places.removeAll {
@@ -172,16 +172,16 @@ extension MasterCore {
     mutating func goOverLocks() {
         guard let queue = lead?.locks,
             time.now >= queue.wake
-                || queue.releases != namespace.tree.locks.releases && !queue.places.isEmpty
+                || queue.releases != metadata.tree.locks.releases && !queue.places.isEmpty
         else { return }
         var next = LockQueue()
-        next.releases = namespace.tree.locks.releases
+        next.releases = metadata.tree.locks.releases
         var turns = queue.places.filter { $0.hasTurn && $0.until > time.now }
         var wanted: [(holder: SessionID, inode: InodeID)] = []
         for var place in queue.places {
             // Who moves a directory waits for his own right to it too.
             let asker = place.lock.flavour == .names ? SessionID.none : place.session
-            let held = namespace.tree.obstacle(to: place.lock, of: asker)
+            let held = metadata.tree.obstacle(to: place.lock, of: asker)
             if let held, place.lock.flavour == .append || place.lock.flavour == .names {
                 wanted.append((held.session, place.lock.inode))
             }
@@ -224,7 +224,7 @@ extension MasterCore {
 
     /// Others may have what expired sessions had, once no write of theirs can arrive any more.
     mutating func freeOwedLocks() {
-        guard lead?.isFencing == false, let owed = namespace.owedFence,
+        guard lead?.isFencing == false, let owed = metadata.owedFence,
             let version = fencedVersion, owed <= version
         else { return }
         lead?.isFencing = true
@@ -234,14 +234,14 @@ extension MasterCore {
     /// The version of the list of expired sessions that the primary of every set keeps to. A set of
     /// which no member is heard can't be read either, and hears of the list before anything else.
     private var fencedVersion: UInt64? {
-        var version = namespace.sessions.fenceVersion
-        for set in lead?.sets.states ?? [] where !namespace.restore.isHeld(set.id) {
+        var version = metadata.sessions.fenceVersion
+        for set in lead?.sets.states ?? [] where !metadata.restore.isHeld(set.id) {
             let configuration = set.record.configuration
             let isHeard = configuration.members.contains {
-                namespace.cluster.disk($0).map(isUp) ?? false
+                metadata.cluster.disk($0).map(isUp) ?? false
             }
             guard isHeard else { continue }
-            guard let disk = namespace.cluster.disk(configuration.primary), isUp(disk),
+            guard let disk = metadata.cluster.disk(configuration.primary), isUp(disk),
                 let server = lead?.server(disk.server),
                 set.isFrozen || replica(set.id, disk.id)?.epoch == configuration.epoch
             else { return nil }

@@ -90,10 +90,10 @@ extension MasterCore {
             return reply(.done, to: address)
         case .report(let report): return receive(report, session, address)
         case .writing(let inodes):
-            guard namespace.sessions.contains(session) else {
+            guard metadata.sessions.contains(session) else {
                 return reply(.sessionDead, to: address)
             }
-            for inode in inodes where namespace.tree.knows(inode) { addWriter(session, to: inode) }
+            for inode in inodes where metadata.tree.knows(inode) { addWriter(session, to: inode) }
             return reply(.done, to: address)
         case .flushed(let inodes):
             lead?.writers.confirm(inodes, by: session)
@@ -110,13 +110,13 @@ extension MasterCore {
             lead?.shared.remove(directories, through: number, of: session)
             return reply(.done, to: address)
         case .open(let inode), .openForWriting(let inode):
-            guard namespace.sessions.contains(session) else {
+            guard metadata.sessions.contains(session) else {
                 return reply(.sessionDead, to: address)
             }
             lead?.files.open(inode, by: session)
             barrier = lead?.removalTag ?? barrier
         case .wanted(_, let leader):
-            guard namespace.sessions.contains(session) else {
+            guard metadata.sessions.contains(session) else {
                 return reply(.sessionDead, to: address)
             }
             lead?.shared.heard(session, follows: leader, now: time.now)
@@ -145,7 +145,7 @@ extension MasterCore {
         _ report: ClientReport, _ session: SessionID, _ address: ReplyAddress
     ) {
         // Only the log may declare a session dead; this master may have lost its leadership.
-        guard namespace.sessions.contains(session), let disks = lead?.view.disks else {
+        guard metadata.sessions.contains(session), let disks = lead?.view.disks else {
             return reply(.grant(SpaceGrant()), to: address)
         }
         var report = report
@@ -230,14 +230,14 @@ extension MasterCore {
     ) -> MetadataReply {
         do throws(FileError) {
             if case .obstacle(let wish) = query {
-                let found = namespace.tree.obstacle(to: wish, of: session)
+                let found = metadata.tree.obstacle(to: wish, of: session)
                 return .outcome(found.map { .held($0.session, $0.lock) } ?? .done)
             }
             // What it changed there by itself may be still to come.
-            if case .share(let inode, _, _) = query, namespace.tree.isHeld(inode, by: session) {
+            if case .share(let inode, _, _) = query, metadata.tree.isHeld(inode, by: session) {
                 return .outcome(.held(session, .names(of: inode)))
             }
-            if let inode = query.openedFile, namespace.tree.isForeignOrphan(inode, for: session) {
+            if let inode = query.openedFile, metadata.tree.isForeignOrphan(inode, for: session) {
                 throw FileError.stale
             }
             let result = try result(of: query, by: session)
@@ -255,7 +255,7 @@ extension MasterCore {
     }
 
     private func look(_ file: FileEnd, by session: SessionID) -> FileEndOutcome {
-        let outcome = namespace.tree.look(file)
+        let outcome = metadata.tree.look(file)
         if file.end > 0, case .done(let attributes) = outcome,
             lead?.audit.hasLostData(attributes) == true
         {
@@ -263,7 +263,7 @@ extension MasterCore {
         }
         guard case .done(let attributes) = outcome, file.modified != .zero,
             lead?.writes.isWritten(attributes, after: file.modified, notBy: session) == true,
-            let layout = try? namespace.tree.layout(file.inode, first: 0, count: 0)
+            let layout = try? metadata.tree.layout(file.inode, first: 0, count: 0)
         else { return outcome }
         return .outdated(attributes, layout)
     }
@@ -273,56 +273,56 @@ extension MasterCore {
     {
         switch query {
         case .lookup(let parent, let name):
-            return .outcome(.entry(try namespace.tree.lookup(parent, name)))
+            return .outcome(.entry(try metadata.tree.lookup(parent, name)))
         case .attributes(let inode):
-            return .outcome(.entry(try namespace.tree.attributes(of: inode)))
-        case .readLink(let inode): return .bytes(try namespace.tree.readLink(inode))
+            return .outcome(.entry(try metadata.tree.attributes(of: inode)))
+        case .readLink(let inode): return .bytes(try metadata.tree.readLink(inode))
         case .readDirectory(let inode, let cookie, let limit, let withAttributes):
-            let page = try namespace.tree.readDirectory(
+            let page = try metadata.tree.readDirectory(
                 inode, after: cookie, limit: limit, withAttributes: withAttributes)
             return .directory(page.entries, atEnd: page.atEnd)
         case .extendedAttribute(let inode, let name):
-            return .bytes(try namespace.tree.extendedAttribute(inode, name))
+            return .bytes(try metadata.tree.extendedAttribute(inode, name))
         case .extendedAttributes(let inode):
-            return .names(try namespace.tree.extendedAttributes(inode))
+            return .names(try metadata.tree.extendedAttributes(inode))
         case .layout(let inode, let first, let count):
-            let layout = try namespace.tree.layout(inode, first: first, count: count)
+            let layout = try metadata.tree.layout(inode, first: first, count: count)
             return .outcome(.layout(resolve(layout)))
         case .content(let inode, let cookie):
-            return .content(try namespace.tree.content(of: inode, after: cookie))
+            return .content(try metadata.tree.content(of: inode, after: cookie))
         case .share(let inode, _, _):
-            return .outcome(.entry(try namespace.tree.attributes(ofShared: inode)))
+            return .outcome(.entry(try metadata.tree.attributes(ofShared: inode)))
         case .look(let files): return .outcome(.extended(files.map { look($0, by: session) }))
         case .open(let inode), .openForWriting(let inode):
             let count = UInt32(Limits.chunksPerAllocation)
-            let layout = try namespace.tree.layout(inode, first: 0, count: count)
-            return .outcome(.opened(try namespace.tree.attributes(of: inode), resolve(layout)))
+            let layout = try metadata.tree.layout(inode, first: 0, count: count)
+            return .outcome(.opened(try metadata.tree.attributes(of: inode), resolve(layout)))
         case .close, .opened: return .outcome(.done)
         case .sets(let sets):
-            return .sets(sets.compactMap { namespace.cluster.setView($0, isUp: isUp) })
+            return .sets(sets.compactMap { metadata.cluster.setView($0, isUp: isUp) })
         case .statistics: return knowsSpace ? .statistics(statistics) : .outcome(.retry)
         case .status: return .status(status)
         case .map(let after): return .map(map(after: after))
         case .operations: return .operations(operations)
         case .clients(let last):
-            var clients = namespace.clients(after: last)
+            var clients = metadata.clients(after: last)
             for watch in lead?.locks.watches ?? [] {
                 let index = clients.firstIndex { $0.session == watch.session }
                 if let index { clients[index].backlog = watch.backlog }
             }
             return .clients(clients)
         case .masters: return .masters(mastersView)
-        case .facts: return .facts(namespace.cellFacts)
-        case .keys: return .keys(namespace.keys.all)
+        case .facts: return .facts(metadata.cellFacts)
+        case .keys: return .keys(metadata.keys.all)
         case .permits: return .permits([])
-        case .events(let last): return .events(namespace.events.page(after: last))
+        case .events(let last): return .events(metadata.events.page(after: last))
         case .cell(let query): return .cell(answer(query))
         case .order, .snapshot, .part, .awaitLock, .wanted, .obstacle, .unshare, .report, .writing,
             .flushed:
             preconditionFailure("handled elsewhere")
         }
     }
-    func resolve(_ layout: Layout) -> Layout { namespace.cluster.resolve(layout, isUp: isUp) }
+    func resolve(_ layout: Layout) -> Layout { metadata.cluster.resolve(layout, isUp: isUp) }
 
     // MARK: Changes
 
@@ -432,7 +432,7 @@ extension MasterCore {
         _ parent: InodeID, _ name: [UInt8], removedBy session: SessionID, isRetained: Bool
     ) -> [SessionID] {
         let place = NamePlace(parent: parent, name: name)
-        let inode = namespace.tree.child(parent, name)
+        let inode = metadata.tree.child(parent, name)
         var found = Set(lead?.lookups.sessions(.name(place), now: time.now) ?? [])
         if let inode { found.formUnion(lead?.lookups.sessions(.inode(inode), now: time.now) ?? []) }
         if isRetained { found.insert(session) } else { found.remove(session) }
@@ -442,7 +442,7 @@ extension MasterCore {
         } else if let inode {
             found.formUnion(lead?.files.holders(of: inode) ?? [])
         }
-        return found.filter(namespace.sessions.contains).sorted()
+        return found.filter(metadata.sessions.contains).sorted()
     }
 }
 

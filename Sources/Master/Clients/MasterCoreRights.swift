@@ -40,7 +40,7 @@ extension MasterCore {
         var touched = query.subjects
         switch query {
         case .lookup(let parent, let name):
-            if let found = try? namespace.tree.lookup(parent, name) { touched.append(found.inode) }
+            if let found = try? metadata.tree.lookup(parent, name) { touched.append(found.inode) }
         case .obstacle: return false
         default: break
         }
@@ -49,8 +49,8 @@ extension MasterCore {
     }
     /// The same of a change.
     mutating func isForeign(_ change: Change, for session: SessionID) -> Bool {
-        noteUse(of: namespace.tree.touched(by: change), by: session)
-        guard let right = namespace.tree.obstacle(to: change, of: session) else {
+        noteUse(of: metadata.tree.touched(by: change), by: session)
+        guard let right = metadata.tree.obstacle(to: change, of: session) else {
             return isCopied(change)
         }
         recall(.names(of: right.inode), for: session)
@@ -59,7 +59,7 @@ extension MasterCore {
     /// Whether a change touches what others may read from copies: they are told.
     private mutating func isCopied(_ change: Change) -> Bool {
         var isCopied = false
-        for directory in copied(by: change).compactMap(namespace.tree.home(of:)) {
+        for directory in copied(by: change).compactMap(metadata.tree.home(of:)) {
             if lead?.shared.delays(directory, now: time.now) ?? false { isCopied = true }
         }
         if isCopied { lead?.wakeWatches(time.now) }
@@ -68,7 +68,7 @@ extension MasterCore {
 
     /// The inodes of a change that clients may know from copies.
     private func copied(by change: Change) -> [InodeID] {
-        guard case .lock(let wish, _) = change else { return namespace.tree.touched(by: change) }
+        guard case .lock(let wish, _) = change else { return metadata.tree.touched(by: change) }
         return wish.flavour == .names ? [wish.inode] : []
     }
 
@@ -87,15 +87,15 @@ extension MasterCore {
     }
 
     private mutating func noteUse(of inodes: [InodeID], by session: SessionID) {
-        guard namespace.tree.delegations.isEnabled == true else { return }
+        guard metadata.tree.delegations.isEnabled == true else { return }
         for inode in inodes {
-            guard let home = namespace.tree.home(of: inode) else { continue }
+            guard let home = metadata.tree.home(of: inode) else { continue }
             lead?.uses.note(home, by: session, now: time.now)
         }
     }
 
     private mutating func recall(over inodes: [InodeID], for session: SessionID) -> Bool {
-        guard let found = namespace.tree.foreignRight(over: inodes, of: session) else {
+        guard let found = metadata.tree.foreignDelegation(over: inodes, of: session) else {
             return false
         }
         recall(.names(of: found.lock.inode), for: session)
@@ -107,7 +107,7 @@ extension MasterCore {
     mutating func use(against request: MetadataRequest) -> Outcome? {
         let session = request.session
         guard case .change(.lock(let wish, _)) = request.body, wish.flavour == .names,
-            !namespace.sessions.isSettled(session, request.number)
+            !metadata.sessions.isSettled(session, request.number)
         else { return nil }
         let unknown = lead?.files.unknown(now: time.now) ?? []
         guard let lead else { return nil }
@@ -118,7 +118,7 @@ extension MasterCore {
             return .held(.none, wish)
         }
         guard lead.files.sessions.contains(where: { $0 != session }) else { return nil }
-        let isOpen = namespace.tree.inodes(in: wish.inode).contains { inode in
+        let isOpen = metadata.tree.inodes(in: wish.inode).contains { inode in
             lead.files.holders(of: inode).contains { $0 != session }
         }
         return isOpen ? .held(.none, wish) : nil
@@ -129,17 +129,17 @@ extension MasterCore {
     func delegatedEntry(_ query: QueuedQuery) -> Attributes? {
         guard case .lookup(let parent, let name) = query.query,
             versions[query.address.peer, default: .max] >= Hello.withDiagnostics,
-            namespace.tree.foreignRight(over: [parent], of: query.session) == nil
+            metadata.tree.foreignDelegation(over: [parent], of: query.session) == nil
         else { return nil }
-        return try? namespace.tree.lookup(parent, name)
+        return try? metadata.tree.lookup(parent, name)
     }
 
     // MARK: Writers of shared files
 
     /// A writer can delay other clients, so a restricted key must allow writing to the file.
     mutating func addWriter(_ session: SessionID, to inode: InodeID) {
-        if let key = namespace.keys.key(of: session),
-            namespace.tree.rights(on: inode, with: key, by: session)?.contains(.write) != true
+        if let key = metadata.keys.key(of: session),
+            metadata.tree.rights(on: inode, with: key, by: session)?.contains(.write) != true
         {
             return
         }
@@ -162,13 +162,13 @@ extension MasterCore {
     mutating func earlyOutcome(of queued: QueuedChange) -> Outcome? {
         let session = queued.request.session
         guard case .truncate(let inode, let size) = queued.change,
-            !namespace.sessions.isSettled(session, queued.request.number)
+            !metadata.sessions.isSettled(session, queued.request.number)
         else { return nil }
         if size == Change.currentSize {
-            if namespace.format < 3 { return .failed(.notSupported) }
+            if metadata.format < 3 { return .failed(.notSupported) }
             let append = FileLock(inode: inode, flavour: .append, owner: 0)
-            if lead?.writers.isTailClean(inode, fence: namespace.sessions.fenceVersion) == true,
-                namespace.tree.obstacle(to: append, of: session) == nil
+            if lead?.writers.isTailClean(inode, fence: metadata.sessions.fenceVersion) == true,
+                metadata.tree.obstacle(to: append, of: session) == nil
             {
                 return .done
             }
@@ -188,9 +188,9 @@ extension MasterCore {
                 lead?.files.holders(of: file.inode).contains(session) == true
             else { return }
             lead?.writers.add(session, to: file.inode)
-            lead?.writers.markTailClean(file.inode, fence: namespace.sessions.fenceVersion)
+            lead?.writers.markTailClean(file.inode, fence: metadata.sessions.fenceVersion)
         case (.truncate(let inode, Change.currentSize), .opened):
-            lead?.writers.markTailClean(inode, fence: namespace.sessions.fenceVersion)
+            lead?.writers.markTailClean(inode, fence: metadata.sessions.fenceVersion)
         case (_, .extended(let outcomes)):
             let areHoldersKnown = lead?.files.unknown(now: time.now).isEmpty ?? true
             for case .done(let file) in outcomes {
@@ -206,7 +206,7 @@ extension MasterCore {
     func withoutForeign(_ reply: MetadataReply, _ session: SessionID) -> MetadataReply {
         guard case .directory(var entries, let atEnd) = reply else { return reply }
         for index in entries.indices where entries[index].kind == .directory {
-            if namespace.tree.foreignRight(over: [entries[index].inode], of: session) != nil {
+            if metadata.tree.foreignDelegation(over: [entries[index].inode], of: session) != nil {
                 entries[index].attributes = nil
             }
         }
@@ -219,13 +219,13 @@ extension MasterCore {
         for _ in 0..<Limits.reservedSets {
             if let set = chooseSet(avoiding: servers), !sets.contains(set) { sets.append(set) }
         }
-        return sets.sorted().compactMap { namespace.cluster.setView($0, isUp: isUp) }
+        return sets.sorted().compactMap { metadata.cluster.setView($0, isUp: isUp) }
     }
 
     /// A new cell uses journals, until an operator says otherwise; one that was used before there
     /// were any goes on without.
     mutating func chooseJournals() {
-        guard namespace.tree.delegations.isEnabled == nil, namespace.isUntouched,
+        guard metadata.tree.delegations.isEnabled == nil, metadata.isUntouched,
             lead?.isOperating == false
         else { return }
         lead?.isOperating = true

@@ -28,31 +28,31 @@ extension MasterCore {
     }
 
     mutating func watchFormat() {
-        guard namespace.format < CellFacts.newestFormat, lead?.isOperating == false else { return }
-        let newer = namespace.format + 1...CellFacts.newestFormat
+        guard metadata.format < CellFacts.newestFormat, lead?.isOperating == false else { return }
+        let newer = metadata.format + 1...CellFacts.newestFormat
         guard let format = newer.last(where: { master(before: $0) == nil }) else { return }
         lead?.isOperating = true
         submit(.raise(format: format), for: .operate)
     }
     /// Why an operation can't be in the log yet; nil: it can.
     func refusal(ofFormat operation: Operation) -> Outcome? {
-        guard operation.format > namespace.format else { return nil }
+        guard operation.format > metadata.format else { return nil }
         let subject = master(before: operation.format) ?? configuration.id
         return .refused(Refusal(.olderMaster, UInt64(subject.rawValue)))
     }
 
     /// A set that lost a member gets another one after this.
     var repairDelay: Interval {
-        namespace.settings.values.repairDelay.map { .seconds(Int64($0)) } ?? initialRepairDelay
+        metadata.settings.values.repairDelay.map { .seconds(Int64($0)) } ?? initialRepairDelay
     }
 
     /// For how long a set waits for a member in maintenance: one that left its sets when this one
     /// lost a member.
     func rest(of state: SetState) -> Interval {
         let members = state.record.configuration.members
-        let waits = namespace.resting.filter { rest in
+        let waits = metadata.resting.filter { rest in
             guard lead?.server(rest.server)?.isUp == false else { return false }
-            return namespace.cluster.diskRecords.contains { disk in
+            return metadata.cluster.diskRecords.contains { disk in
                 guard disk.server == rest.server, !members.contains(disk.id),
                     let left = departures.time(of: disk.id)
                 else { return false }
@@ -65,8 +65,8 @@ extension MasterCore {
     /// How long a writable set waits for servers in maintenance that could complete it; nil if they
     /// could not. This includes sets that were created without those servers.
     func maintenanceWait(of set: SetConfiguration) -> Interval? {
-        let homes = Set(set.members.compactMap { namespace.cluster.disk($0)?.server.unit })
-        let away = namespace.resting.filter { rest in
+        let homes = Set(set.members.compactMap { metadata.cluster.disk($0)?.server.unit })
+        let away = metadata.resting.filter { rest in
             rest.until > logTime && lead?.server(rest.server)?.isUp == false
                 && !homes.contains(rest.server.unit)
         }
@@ -79,21 +79,21 @@ extension MasterCore {
     private static let leaving = Interval.seconds(5)
 
     mutating func balance() {
-        let percent = namespace.settings.values.balance ?? Limits.balancePercent
+        let percent = metadata.settings.values.balance ?? Limits.balancePercent
         guard let lead, time.now >= lead.nextBalance else { return }
         self.lead?.nextBalance = time.now + configuration.balancePause
-        let last = namespace.rebalancer.plan
-        guard percent > 0, namespace.format >= 1, !lead.isOperating, namespace.settings.mayBalance
+        let last = metadata.rebalancer.plan
+        guard percent > 0, metadata.format >= 1, !lead.isOperating, metadata.settings.mayBalance
         else {
             return
         }
         if let last, last.state.isOpen {
-            guard last.id == namespace.settings.ownPlan, isStuck(last) else { return }
+            guard last.id == metadata.settings.ownPlan, isStuck(last) else { return }
             report("plan \(last.id) of moves is given up: its places can't be used")
             self.lead?.isOperating = true
             return submit(.balance(nil), for: .operate)
         }
-        guard namespace.cluster.draining.isEmpty, namespace.resting.isEmpty,
+        guard metadata.cluster.draining.isEmpty, metadata.resting.isEmpty,
             lead.sets.states.allSatisfy({ $0.task == nil && !$0.isWaiting && $0.held == nil })
         else { return }
         let sets = lead.sets.states.map { state in

@@ -84,9 +84,9 @@ extension MasterCore {
     mutating func refreshView() {
         guard let lead else { return }
         self.lead?.shares = FileSystemShares(lead.servers)
-        let draining = namespace.cluster.draining
+        let draining = metadata.cluster.draining
         let presumed = time.now - lead.since < Limits.serverSilence
-        let servers = namespace.cluster.serverRecords.map { record in
+        let servers = metadata.cluster.serverRecords.map { record in
             let machine = record.address.machine
             let state = lead.server(record.id)
             return ClusterView.Server(
@@ -95,7 +95,7 @@ extension MasterCore {
                 isUp: state?.isUp ?? false || presumed && state?.heard == nil,
                 isDraining: draining.contains(record.id))
         }
-        let disks = namespace.cluster.diskRecords.map { record in
+        let disks = metadata.cluster.diskRecords.map { record in
             let report = diskReport(record.id)
             return ClusterView.Disk(
                 id: record.id, server: record.server,
@@ -104,7 +104,7 @@ extension MasterCore {
                 flushTime: report?.flushTime ?? 0, isGray: isGray(record.id),
                 hasFailed: !isUp(record))
         }
-        let resting = namespace.resting.map(\.server)
+        let resting = metadata.resting.map(\.server)
         var view = ClusterView(servers: servers, disks: disks, sets: [])
         view.links = lead.sets.links.map
         view.rest(resting, goal: goal)
@@ -129,7 +129,7 @@ extension MasterCore {
 
     /// The last report of a disk, with its share of the file system.
     private func diskReport(_ id: DiskID) -> DiskReport? {
-        guard let disk = namespace.cluster.disk(id), let state = lead?.server(disk.server),
+        guard let disk = metadata.cluster.disk(id), let state = lead?.server(disk.server),
             let report = state.disks.first(where: { $0.disk == id })
         else { return nil }
         return counted(report, state)

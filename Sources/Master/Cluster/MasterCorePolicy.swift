@@ -16,19 +16,19 @@ package enum SeedOption: Hashable, Sendable {
 extension MasterCore {
     /// Replicas per chunk.
     var goal: Int {
-        let policy = namespace.policy
+        let policy = metadata.policy
         if policy.isGoalConfirmed { return Int(policy.goal) }
         return max(policy.isSeeded ? Int(policy.goal) : configuration.goal, lead?.inferredGoal ?? 1)
     }
     var trashTime: Interval {
-        namespace.policy.isSeeded ? namespace.policy.trashTime : configuration.trashTime
+        metadata.policy.isSeeded ? metadata.policy.trashTime : configuration.trashTime
     }
     var initialRepairDelay: Interval {
-        namespace.policy.isSeeded ? namespace.policy.initialRepairDelay : configuration.repairDelay
+        metadata.policy.isSeeded ? metadata.policy.initialRepairDelay : configuration.repairDelay
     }
     /// The policy in force, which follows the leader's options until it is seeded.
     var effectivePolicy: CellPolicy {
-        var policy = namespace.policy
+        var policy = metadata.policy
         policy.goal = UInt8(goal)
         policy.trashTime = trashTime
         policy.initialRepairDelay = initialRepairDelay
@@ -38,9 +38,9 @@ extension MasterCore {
     /// Runs before every round, so that repair never acts on a goal that is too low.
     mutating func seedPolicy() {
         inferGoal()
-        guard namespace.format >= CellFacts.policyFormat, lead?.isSeeding == false else { return }
-        let seed = goal > namespace.policy.goal ? Command.Action.seedPolicy(effectivePolicy) : nil
-        for action in [seed, namespace.rootOwnerCommand].compactMap({ $0 }) {
+        guard metadata.format >= CellFacts.policyFormat, lead?.isSeeding == false else { return }
+        let seed = goal > metadata.policy.goal ? Command.Action.seedPolicy(effectivePolicy) : nil
+        for action in [seed, metadata.rootOwnerCommand].compactMap({ $0 }) {
             lead?.isSeeding = true
             submit(action, for: .seed)
         }
@@ -50,13 +50,13 @@ extension MasterCore {
     /// too: if a host is down during the upgrade, its disks may be the only record of the full
     /// membership.
     mutating func inferGoal() {
-        guard !namespace.policy.isGoalConfirmed, var widest = lead?.inferredGoal else { return }
+        guard !metadata.policy.isGoalConfirmed, var widest = lead?.inferredGoal else { return }
         for replica in (lead?.replicas ?? [:]).values where replica.report.members.count > widest {
             if reflectsGoal(replica.report) { widest = replica.report.members.count }
         }
-        if !namespace.policy.isSeeded {
+        if !metadata.policy.isSeeded {
             widest = max(widest, departures.widestMembership)
-            for set in namespace.cluster.setRecords.map(\.configuration) {
+            for set in metadata.cluster.setRecords.map(\.configuration) {
                 widest = max(widest, Int(set.minMembers), set.members.count)
             }
         }
@@ -66,17 +66,17 @@ extension MasterCore {
     /// Whether the membership in a report is evidence of the goal.
     private func reflectsGoal(_ report: SetReport) -> Bool {
         // An empty stray replica may date from before an operator lowered the goal.
-        guard let set = namespace.cluster.set(report.set),
+        guard let set = metadata.cluster.set(report.set),
             report.epoch >= set.configuration.epoch || report.prepared > .none
         else { return false }
-        if report.members.count > 2 || namespace.restore.isHeld(report.set) { return true }
+        if report.members.count > 2 || metadata.restore.isHeld(report.set) { return true }
         // A move at goal 1 has two members for one epoch, and does not set `memberLeft`.
         return set.memberLeft > .zero && !set.configuration.members.contains(report.disk)
     }
 
     /// Warns once about each option of this master that the policy overrides.
     mutating func warnAboutIgnoredOptions() {
-        for option in uncheckedOptions where namespace.policy.isSeeded {
+        for option in uncheckedOptions where metadata.policy.isSeeded {
             let (name, given, actual): (String, UInt32, UInt32) =
                 switch option {
                 case .goal: ("goal", UInt32(configuration.goal), UInt32(goal))

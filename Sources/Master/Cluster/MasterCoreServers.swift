@@ -212,9 +212,9 @@ extension MasterCore {
 
     /// Whether the log does not know it yet. Capacities that shift a little are no news.
     private func isNews(_ record: ServerRecord, _ disks: [DiskReport]) -> Bool {
-        guard namespace.cluster.server(record.id) == record else { return true }
+        guard metadata.cluster.server(record.id) == record else { return true }
         return disks.contains { report in
-            guard let known = namespace.cluster.disk(report.disk) else { return true }
+            guard let known = metadata.cluster.disk(report.disk) else { return true }
             let (low, high) = (
                 min(known.capacity, report.capacity), max(known.capacity, report.capacity)
             )
@@ -249,7 +249,7 @@ extension MasterCore {
                 isAlarm: true)
         }
         let isFull = set.stored >= Limits.setStored || set.chunks >= Limits.setChunks
-        if isFull, !state.isChanging, namespace.cluster.set(set.set)?.isFull == false {
+        if isFull, !state.isChanging, metadata.cluster.set(set.set)?.isFull == false {
             lead?.sets.update(set.set) { $0.isChanging = true }
             submit(.setFull(set.set), for: .fillSet(set.set))
         }
@@ -288,21 +288,21 @@ extension MasterCore {
     }
     /// Orders go to the servers of the primaries, and only for sets that are as they should be.
     private func isOrdered(_ set: SetRecord, from server: ServerID) -> Bool {
-        namespace.cluster.disk(set.configuration.primary)?.server == server
+        metadata.cluster.disk(set.configuration.primary)?.server == server
             && lead?.sets[set.configuration.set]?.isFrozen == false
     }
     private func pendingDrops(of server: ServerID, limit: Int) -> [DropOrder] {
-        namespace.pendingDrops(limit: limit) { isOrdered($0, from: server) }
+        metadata.pendingDrops(limit: limit) { isOrdered($0, from: server) }
     }
     private func pendingCuts(of server: ServerID, limit: Int) -> [CutOrder] {
-        namespace.pendingCuts(limit: limit) { isOrdered($0, from: server) }
+        metadata.pendingCuts(limit: limit) { isOrdered($0, from: server) }
     }
 
     // MARK: Orders
 
     /// Sessions expired: every server hears of it at once (C16).
     mutating func oweFences() {
-        let version = namespace.sessions.fenceVersion
+        let version = metadata.sessions.fenceVersion
         for server in lead?.servers ?? [] where server.isUp && server.toldFences != version {
             lead?.owe(server.id)
         }
@@ -335,10 +335,10 @@ extension MasterCore {
             isLeader: true, leader: configuration.id, wantsAllSets: false, configurations: [],
             drops: [], cuts: [], masters: located)
         let mayAsk = lead?.server(server)?.mayAskForAll(time.now) ?? true
-        if lead?.server(server)?.askedIn == 0, namespace.restore.heldCount > 0 {
+        if lead?.server(server)?.askedIn == 0, metadata.restore.heldCount > 0 {
             orders.wantsAllSets = true
         }
-        let disks = namespace.cluster.diskRecords.filter { $0.server == server }.map(\.id)
+        let disks = metadata.cluster.diskRecords.filter { $0.server == server }.map(\.id)
         var outdated: [SetID] = []
         for state in lead?.sets.states ?? [] where !state.isFrozen {
             let configuration = state.record.configuration
@@ -353,29 +353,29 @@ extension MasterCore {
         let last = lead?.server(server)?.lastConfigured ?? SetID(rawValue: 0)
         let rotated = outdated.filter { $0 > last } + outdated.filter { $0 <= last }
         orders.configurations = rotated.lazy.compactMap {
-            namespace.cluster.setView($0, isUp: isUp)
+            metadata.cluster.setView($0, isUp: isUp)
         }
         .prefix(fitting: ServerOrders.bytesPerList)
-        orders.isRemoved = namespace.cluster.hasRemoved(server)
+        orders.isRemoved = metadata.cluster.hasRemoved(server)
         orders.drops = pendingDrops(of: server, limit: ServerOrders.dropsPerPage)
         orders.cuts = pendingCuts(of: server, limit: ServerOrders.cutsPerPage)
-        orders.ends = namespace.owedEnds(
+        orders.ends = metadata.owedEnds(
             through: lead?.server(server)?.fences ?? 0, limit: ServerOrders.cutsPerPage
         ) { isOrdered($0, from: server) }
         orders.fills = fillOrders(for: server).prefix(fitting: ServerOrders.bytesPerList)
         orders.discards = discardOrders(for: server).prefix(fitting: ServerOrders.bytesPerList)
-        orders.scrub = namespace.scrubs.order(of: server)
-        let version = namespace.sessions.fenceVersion
+        orders.scrub = metadata.scrubs.order(of: server)
+        let version = metadata.sessions.fenceVersion
         let isNews = lead?.server(server)?.fences != version
         orders.fences = FenceList(
-            version: version, sessions: isNews ? namespace.sessions.fences : nil)
+            version: version, sessions: isNews ? metadata.sessions.fences : nil)
         return orders
     }
 
     /// What the present incarnation of a disk reported of a set.
     func replica(_ set: SetID, _ disk: DiskID) -> SetReport? {
         guard let state = lead?.replicas[ReplicaKey(set: set, disk: disk)],
-            state.incarnation == namespace.cluster.disk(disk)?.incarnation
+            state.incarnation == metadata.cluster.disk(disk)?.incarnation
         else { return nil }
         return state.report
     }

@@ -127,7 +127,7 @@ extension MasterCore {
         watchWornDisks()
         chooseJournals()
         watchFormat()
-        let upDisks = Set(namespace.cluster.diskRecords.filter(isUp).map(\.id))
+        let upDisks = Set(metadata.cluster.diskRecords.filter(isUp).map(\.id))
         for index in lead?.sets.states.indices ?? 0..<0 { look(at: index, upDisks) }
         refreshView()
         resizeSets()
@@ -136,9 +136,9 @@ extension MasterCore {
         balance()
         guard let lead, time.now - lead.lastTick >= Self.tickTime else { return }
         self.lead?.lastTick = time.now
-        let counts = namespace.counts
-        if counts.sessions > 0 || namespace.tree.chunks.pendingCounts.drops > 0
-            || namespace.awaitsEnds
+        let counts = metadata.counts
+        if counts.sessions > 0 || metadata.tree.chunks.pendingCounts.drops > 0
+            || metadata.awaitsEnds
         {
             submit(.tick, for: .tick)
         }
@@ -157,7 +157,7 @@ extension MasterCore {
     private mutating func look(at index: Int, _ upDisks: Set<DiskID>) {
         guard !hold(at: index), let state = lead?.sets.states[index] else { return }
         let configuration = state.record.configuration
-        let disks = configuration.members.compactMap { namespace.cluster.disk($0) }
+        let disks = configuration.members.compactMap { metadata.cluster.disk($0) }
         let isUp = disks.allSatisfy { upDisks.contains($0.id) }
         let incarnations = disks.map(\.incarnation)
         let isCurrent = incarnations == state.record.incarnations
@@ -168,7 +168,7 @@ extension MasterCore {
         let isServing = replicas.contains {
             $0.disk == configuration.primary && $0.isServing && $0.epoch == configuration.epoch
         }
-        let (known, now) = (namespace.cluster.set(state.id), time.now)
+        let (known, now) = (metadata.cluster.set(state.id), time.now)
         lead?.sets.update(at: index) { set in
             set.record = known ?? set.record
             set.isUsable = isUp && isCurrent && !set.isFrozen
@@ -230,7 +230,7 @@ extension MasterCore {
         // One that was started again has nothing to say before the next epoch (C10).
         let runs = zip(configuration.members, record.incarnations)
         return reported.filter { disk in
-            runs.contains { $0.0 == disk && $0.1 == namespace.cluster.disk(disk)?.incarnation }
+            runs.contains { $0.0 == disk && $0.1 == metadata.cluster.disk(disk)?.incarnation }
         }
     }
 
@@ -251,7 +251,7 @@ extension MasterCore {
     private func survivor(of configuration: SetConfiguration) -> DiskID? {
         let there = configuration.members.filter { !isGone($0) }
         guard there.count == 1, configuration.members.count > 1, configuration.minMembers > 1,
-            let disk = namespace.cluster.disk(there[0]), isUp(disk)
+            let disk = metadata.cluster.disk(there[0]), isUp(disk)
         else { return nil }
         return disk.id
     }
@@ -278,7 +278,7 @@ extension MasterCore {
             lead.lastRegistration == lead.since && !lead.servers.contains(where: \.isRegistering)
             && lead.servers.count(where: \.isUp) * 2 > lead.servers.count
         let grace = isFailover ? Self.failoverGrace : Limits.evictionGrace
-        for disk in namespace.cluster.diskRecords {
+        for disk in metadata.cluster.diskRecords {
             let isKnown = lead.server(disk.server)?.heard != nil
             let isPatient = !isKnown && time.now - lead.since < grace
             if isUp(disk) || isPatient {
@@ -293,11 +293,11 @@ extension MasterCore {
     mutating func propose(_ members: [DiskID], preferring hub: DiskID? = nil, for record: SetRecord)
     {
         let old = record.configuration
-        let incarnations = members.compactMap { namespace.cluster.disk($0)?.incarnation }
+        let incarnations = members.compactMap { metadata.cluster.disk($0)?.incarnation }
         let present = members.compactMap { replica(old.set, $0) }
         guard incarnations.count == members.count, present.count == members.count else { return }
         let run = zip(old.members, record.incarnations).first { $0.0 == old.primary }?.1
-        let isSameRun = run == namespace.cluster.disk(old.primary)?.incarnation
+        let isSameRun = run == metadata.cluster.disk(old.primary)?.incarnation
         // An operator spoke of what is damaged on these members, and of no others.
         let acceptsLoss =
             old.acceptsLoss && members == old.members && !isLossOver(of: old, present)
@@ -340,15 +340,15 @@ extension MasterCore {
         var changed: SetRecord?
         switch (purpose, outcome) {
         case (.createSet, .set(let configuration)), (.changeEpoch, .set(let configuration)):
-            changed = namespace.cluster.set(configuration.set)
+            changed = metadata.cluster.set(configuration.set)
         case (.changeEpoch(let set), _), (.fillSet(let set), _):
-            changed = namespace.cluster.set(set)
+            changed = metadata.cluster.set(set)
         default: break
         }
         guard let changed else { return }
         lead?.sets.put(changed)
         for disk in changed.configuration.members {
-            if let server = namespace.cluster.disk(disk)?.server { lead?.owe(server) }
+            if let server = metadata.cluster.disk(disk)?.server { lead?.owe(server) }
         }
     }
 }

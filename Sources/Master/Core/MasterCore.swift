@@ -1,4 +1,4 @@
-// A master: Paxos over the log of its disk, the namespace that it decides about, and, while it
+// A master: Paxos over the log of its disk, the metadata that it decides about, and, while it
 // leads, the clients and chunk servers. Pure; MasterServer runs it.
 //
 //   state       event                     next
@@ -18,7 +18,7 @@
 // Invariants:
 //  1. A reply to a change leaves after its command was chosen and applied (M7); a reply to a
 //     question after a read index (M10).
-//  2. `lead` is soft: what must survive a leader is in the namespace.
+//  2. `lead` is soft: what must survive a leader is in `metadata`.
 //  3. Chunk servers hear of an epoch only after its command was chosen (C1).
 
 package import Base
@@ -151,7 +151,7 @@ package struct MasterCore: NodeCore, Sendable {
     private var ticketBase: UInt64 = 0
     /// Nil while the log is replayed.
     package internal(set) var paxos: PaxosNode?
-    var namespace: MasterState
+    var metadata: MasterState
     /// What only a leader has.
     var lead: Leadership?
     var random: SeededRandom
@@ -178,7 +178,7 @@ package struct MasterCore: NodeCore, Sendable {
                 cell: configuration.cell, owner: .master(configuration.id),
                 disk: configuration.disk, segmentSize: configuration.segmentSize,
                 hasCheckpoints: true))
-        namespace = MasterState(
+        metadata = MasterState(
             rootMode: configuration.rootMode, rootUser: configuration.rootUser,
             rootGroup: configuration.rootGroup)
         random = SeededRandom(seed: configuration.seed)
@@ -193,9 +193,9 @@ package struct MasterCore: NodeCore, Sendable {
     /// The last slot that it applied.
     package var applied: Slot { paxos?.delivered ?? .none }
     /// What the log may have in it, as far as it was applied.
-    package var format: UInt16 { namespace.format }
-    /// The state of its namespace; equal on all masters that applied the same slots.
-    package var stateDigest: Digest { namespace.digest() }
+    package var format: UInt16 { metadata.format }
+    /// The digest of its metadata; equal on all masters that applied the same slots.
+    package var stateDigest: Digest { metadata.digest() }
 
     // MARK: NodeCore
 
@@ -473,19 +473,19 @@ package struct MasterCore: NodeCore, Sendable {
 
     private mutating func startLeading(_ ballot: Ballot) {
         report("leads in ballot \(ballot)")
-        let sessions = namespace.sessions.views.map(\.id)
+        let sessions = metadata.sessions.views.map(\.id)
         lead = Leadership(
-            now: time.now, time: max(namespace.time, time.wall), sessions: sessions,
+            now: time.now, time: max(metadata.time, time.wall), sessions: sessions,
             shared: SharedDirectories(
                 leader: ballot.mark, older: sessions, pause: configuration.aloneTime / 60,
                 now: time.now),
-            servers: namespace.cluster.serverRecords, sets: namespace.cluster.setRecords)
+            servers: metadata.cluster.serverRecords, sets: metadata.cluster.setRecords)
         lead?.secret = Digest(hmacOf: Array("\(ballot.mark)".utf8), key: configuration.secret).bytes
         for index in lead?.sets.states.indices ?? 0..<0 { _ = hold(at: index) }
-        lead?.transitions = TransitionWatch(after: namespace.events.all)
+        lead?.transitions = TransitionWatch(after: metadata.events.all)
         inferGoal()
         recordElection()
-        let held = namespace.restore.heldCount
+        let held = metadata.restore.heldCount
         if held > 0 {
             report(
                 "this state was loaded from a dump: \(held) sets wait until all chunk servers "

@@ -10,10 +10,10 @@ extension MasterCore {
     mutating func apply(_ entry: ChosenEntry) {
         switch entry.body {
         case .begin(let wall):
-            timeBeforeElection = namespace.time
+            timeBeforeElection = metadata.time
             let action = Command.Action.begin(
                 round: entry.ballot.round, leader: entry.ballot.node)
-            _ = namespace.apply(Command(time: wall, action: action), slot: entry.slot)
+            _ = metadata.apply(Command(time: wall, action: action), slot: entry.slot)
             noteApplied(entry.slot, bytes: 0, isSnapshot: false)
         case .members(let next):
             follow(next, at: entry)
@@ -30,8 +30,8 @@ extension MasterCore {
                 let count = try reader.read(UInt32.self)
                 for index in 0..<Int(count) {
                     let command = try Command(from: &reader)
-                    departures.note(command, namespace)
-                    let outcome = namespace.apply(command, slot: entry.slot)
+                    departures.note(command, metadata)
+                    let outcome = metadata.apply(command, slot: entry.slot)
                     if case .postponeDeadlines(let jump) = command.action {
                         witness.account(for: jump)
                     }
@@ -45,7 +45,7 @@ extension MasterCore {
                 // Another release wrote it: going on would make this master differ.
                 halt("slot \(entry.slot) can't be read: \(error)")
             }
-            if circle.lastLed != nil { witness.observe(namespace.time, now: time.now) }
+            if circle.lastLed != nil { witness.observe(metadata.time, now: time.now) }
             noteApplied(entry.slot, bytes: bytes.count, isSnapshot: isSnapshot)
         }
     }
@@ -128,7 +128,7 @@ extension MasterCore {
         case .createSet, .changeEpoch, .fillSet: setChanged(command.purpose, outcome)
         case .tick:
             let known = lead?.trackedSessions ?? []
-            for session in known where !namespace.sessions.contains(session) { lead?.end(session) }
+            for session in known where !metadata.sessions.contains(session) { lead?.end(session) }
             oweFences()
         // After a conflict the next regular round tries again.
         case .seed, .event: return

@@ -1,4 +1,4 @@
-// What a leader knows beyond the namespace: who waits for an answer, who has which file open, how
+// What a leader knows beyond the metadata: who waits for an answer, who has which file open, how
 // the chunk servers are. All of it is lost with the leadership and comes back by itself.
 //
 // Invariants:

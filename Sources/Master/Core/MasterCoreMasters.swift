@@ -239,7 +239,7 @@ extension MasterCore {
     /// answered all the same, and so is what may be on its way (M12).
     func refusal(of request: MetadataRequest, _ change: Change) -> Outcome? {
         guard space.isShort, !change.isUpkeep,
-            !namespace.sessions.isSettled(request.session, request.number)
+            !metadata.sessions.isSettled(request.session, request.number)
         else { return nil }
         // While it hands over, clients wait for the one that leads then.
         let isQuiet =

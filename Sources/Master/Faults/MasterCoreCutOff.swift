@@ -69,7 +69,7 @@ extension MasterCore {
         let (server, now) = (notice.from, time.now)
         // A busy leader also makes servers try other masters, but it still gets their reports.
         guard let heard = lead.map({ $0.server(server)?.reported ?? $0.since }),
-            now - heard >= CutOffServers.gap, !namespace.cluster.hasRemoved(server)
+            now - heard >= CutOffServers.gap, !metadata.cluster.hasRemoved(server)
         else { return }
         if cutOff.noticed.updateValue(now, forKey: server) == nil {
             report(

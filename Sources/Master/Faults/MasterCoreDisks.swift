@@ -20,7 +20,7 @@ extension MasterCore {
     /// Disks that the log knows, and that their server does not report any more. Of a server that
     /// is down nobody knows.
     func lostDisks(of server: ServerID) -> [DiskID] {
-        namespace.cluster.diskRecords.filter { $0.server == server && isLost($0) }.map(\.id)
+        metadata.cluster.diskRecords.filter { $0.server == server && isLost($0) }.map(\.id)
     }
     private func isLost(_ disk: DiskRecord) -> Bool {
         guard let state = lead?.server(disk.server), let heard = state.heard else { return false }
@@ -36,10 +36,10 @@ extension MasterCore {
 
     mutating func watchLostDisks() {
         guard let lead, !lead.isOperating else { return }
-        let lost = namespace.cluster.diskRecords.first { disk in
+        let lost = metadata.cluster.diskRecords.first { disk in
             guard let since = lead.downSince[disk.id] else { return false }
             return time.now - since >= initialRepairDelay && isLost(disk)
-                && !namespace.cluster.holdsCopy(disk.id)
+                && !metadata.cluster.holdsCopy(disk.id)
         }
         guard let lost else { return }
         report(
@@ -53,14 +53,14 @@ extension MasterCore {
     mutating func watchWornDisks() {
         for server in lead?.servers ?? [] where server.isUp {
             let damaged = server.present.map(\.scrub.everDamaged).max() ?? 0
-            if namespace.cluster.draining.contains(server.id) {
+            if metadata.cluster.draining.contains(server.id) {
                 lead?.update(server.id) { $0.spared = damaged }
                 continue
             }
             guard damaged >= server.spared + Limits.wornRecords, lead?.isOperating == false
             else { continue }
             let up = lead?.servers.count(where: \.isUp) ?? 0
-            guard namespace.cluster.draining.count * 3 < up, namespace.cluster.mayDrain(server.id)
+            guard metadata.cluster.draining.count * 3 < up, metadata.cluster.mayDrain(server.id)
             else { continue }
             report(
                 "\(damaged) records of \(name(of: server.id)) were found damaged: it is drained",

@@ -62,11 +62,11 @@ extension MasterCore {
     }
 
     private mutating func callGray(_ disk: DiskID, in set: SetID) {
-        let others = namespace.cluster.diskRecords.filter {
+        let others = metadata.cluster.diskRecords.filter {
             $0.id != disk && isUp($0) && !isGray($0.id)
         }
-        let gray = namespace.cluster.diskRecords.count { isGray($0.id) }
-        guard gray * 3 < namespace.cluster.diskRecords.count(where: { isUp($0) }),
+        let gray = metadata.cluster.diskRecords.count { isGray($0.id) }
+        guard gray * 3 < metadata.cluster.diskRecords.count(where: { isUp($0) }),
             Set(others.map(\.server)).count >= PlacementPolicy.minimum(goal: goal)
         else { return }
         var pause = configuration.grayPause

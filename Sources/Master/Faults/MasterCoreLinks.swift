@@ -63,7 +63,7 @@ extension MasterCore {
             return
         }
         let servers = (lead?.servers ?? []).filter {
-            $0.isUp && !$0.isRefused && namespace.cluster.server($0.id) != nil
+            $0.isUp && !$0.isRefused && metadata.cluster.server($0.id) != nil
                 && versions[.server($0.id), default: 0] >= Hello.withDiagnostics
         }
         for server in servers where awaitsProbe(server.id) {
@@ -71,7 +71,7 @@ extension MasterCore {
             lead?.sets.links.suspect(peer.id, server.id)
         }
         for path in lead?.sets.links.advance(servers: servers.map(\.id), now: now) ?? [] {
-            guard let address = namespace.cluster.server(path.to)?.address else { continue }
+            guard let address = metadata.cluster.server(path.to)?.address else { continue }
             let probe = LinkProbe(
                 leader: configuration.id, from: path.from, to: path.to, address: address)
             send(.server(path.from), probe.frame())
@@ -101,7 +101,7 @@ extension MasterCore {
 
     /// Has the link between the servers of two disks probed.
     mutating func suspectLink(_ one: DiskID, _ other: DiskID) {
-        guard let one = namespace.cluster.disk(one), let other = namespace.cluster.disk(other)
+        guard let one = metadata.cluster.disk(one), let other = metadata.cluster.disk(other)
         else { return }
         lead?.sets.links.suspect(one.server, other.server)
     }
@@ -143,7 +143,7 @@ extension MasterCore {
     }
 
     func isAvoided(_ disk: DiskID, _ state: SetState) -> Bool {
-        namespace.cluster.disk(disk).map { state.avoided.contains($0.server, now: time.now) }
+        metadata.cluster.disk(disk).map { state.avoided.contains($0.server, now: time.now) }
             ?? false
     }
 
@@ -176,11 +176,11 @@ extension MasterCore {
     /// take over. Callers may repeat the call with every report.
     package mutating func movePrimary(of set: SetID, awayFrom servers: Set<ServerID>) {
         guard let current = lead?.sets[set]?.record.configuration,
-            let home = namespace.cluster.disk(current.primary)?.server, servers.contains(home)
+            let home = metadata.cluster.disk(current.primary)?.server, servers.contains(home)
         else { return }
         let now = time.now
         guard current.members.count > 1 else { return relocate(current, awayFrom: servers) }
-        let homes = current.members.compactMap { namespace.cluster.disk($0)?.server }
+        let homes = current.members.compactMap { metadata.cluster.disk($0)?.server }
         lead?.sets.update(set) { $0.avoided.insert(homes.filter(servers.contains), now: now) }
         guard let state = lead?.sets[set], !state.isWaiting, !state.isFrozen, !state.isChanging,
             let hub = hubs(of: state, reaching: current.members + [state.fill].compactMap { $0 })
@@ -195,11 +195,11 @@ extension MasterCore {
 
     /// A set of goal 1 has no backup that could take over, so MasterCoreRepair moves its replica.
     private mutating func relocate(_ set: SetConfiguration, awayFrom servers: Set<ServerID>) {
-        guard namespace.settings.enforcedGoal == 1, let view = lead?.view,
+        guard metadata.settings.enforcedGoal == 1, let view = lead?.view,
             view.disks.contains(where: { disk in
                 !servers.contains(disk.server) && view.obstacle(disk.id) == nil
                     && view.connects(set.primary, to: [disk.id])
-            }), let home = namespace.cluster.disk(set.primary)?.server
+            }), let home = metadata.cluster.disk(set.primary)?.server
         else { return }
         let now = time.now
         var isNew = false

@@ -14,17 +14,17 @@ extension MasterCore {
         switch query {
         case .diagnostics: .diagnostics(diagnostics)
         case .clients(let last):
-            .clients(namespace.clients(after: last).map { detail(of: $0.session, $0.label) })
-        case .expiredKeys: .expiredKeys(namespace.keys.expiredKeys)
+            .clients(metadata.clients(after: last).map { detail(of: $0.session, $0.label) })
+        case .expiredKeys: .expiredKeys(metadata.keys.expiredKeys)
         case .status(let last): .page(of: status, after: last)
         case .restoreLosses(let cursor):
-            .restoreLosses(lead?.audit.losses(after: cursor, in: namespace) ?? RestoreLosses())
+            .restoreLosses(lead?.audit.losses(after: cursor, in: metadata) ?? RestoreLosses())
         }
     }
 
     mutating func advanceAudit() {
-        guard namespace.tree.firstTruncation > 0 else { return }
-        let requests = lead?.audit.step(namespace, versions: versions, now: time.now)
+        guard metadata.tree.firstTruncation > 0 else { return }
+        let requests = lead?.audit.step(metadata, versions: versions, now: time.now)
         for (peer, frame) in requests ?? [] { send(peer, frame) }
     }
 
@@ -41,10 +41,10 @@ extension MasterCore {
     mutating func noteHost(of session: SessionID, _ address: ReplyAddress) {
         guard case .client(let connection) = address.peer,
             let host = surroundings.clientHosts[connection],
-            namespace.sessions.contains(session),
-            namespace.keys.grant(of: session) == address.grant,
+            metadata.sessions.contains(session),
+            metadata.keys.grant(of: session) == address.grant,
             lead?.sessionHosts.updateValue(host, forKey: session) == nil,
-            let key = namespace.keys.key(of: session), key.isToken
+            let key = metadata.keys.key(of: session), key.isToken
         else { return }
         record(.joinedFrom, name: "\(key.name) \(host)")
     }
@@ -61,7 +61,7 @@ extension MasterCore {
     }
 
     private var diagnostics: CellDiagnostics {
-        let clients = namespace.sessions.views.map { detail(of: $0.id, $0.label) }
+        let clients = metadata.sessions.views.map { detail(of: $0.id, $0.label) }
         // If the list is truncated, both kinds of fault must remain in it.
         let lost = clients.filter { $0.lostFiles > 0 }.prefix(CellDiagnostics.clientLimit / 2)
         let blocked = clients.filter { !$0.unreachable.isEmpty && !lost.contains($0) }
@@ -73,7 +73,7 @@ extension MasterCore {
     private func detail(of session: SessionID, _ label: String) -> ClientDetail {
         let report = lead?.reports[session] ?? ClientReport()
         return ClientDetail(
-            session: session, label: label, key: namespace.keys.key(of: session)?.name ?? "",
+            session: session, label: label, key: metadata.keys.key(of: session)?.name ?? "",
             address: lead?.sessionHosts[session] ?? "", keyFingerprints: report.keyFingerprints,
             unreachable: report.unreachable, lostFiles: report.lostFiles,
             lostPaths: report.lostPaths)
@@ -82,7 +82,7 @@ extension MasterCore {
     /// The most urgent key comes first.
     private func expiringKeys(usedBy clients: [ClientDetail]) -> [ExpiringKey] {
         let sessions = Dictionary(clients.map { ($0.key, 1 as UInt32) }, uniquingKeysWith: +)
-        let keys = namespace.keys.all.filter {
+        let keys = metadata.keys.all.filter {
             !$0.isToken && $0.hasEnded(at: logTime + Self.expiryWarning)
         }
         return keys.sorted { $0.until < $1.until }.map { key in

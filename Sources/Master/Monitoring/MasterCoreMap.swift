@@ -10,7 +10,7 @@ extension MasterCore {
     /// A page of the map, of the sets after one.
     package func map(after set: SetID) -> SetMap {
         let states = (lead?.sets.states ?? []).drop { $0.id <= set }
-        let disks = namespace.cluster.diskRecords.map(\.id)
+        let disks = metadata.cluster.diskRecords.map(\.id)
         let page = states.prefix(Limits.mappedSets).lazy.map { status(of: $0, disks) }
             .prefix(fitting: Limits.frameHead / 2)
         return SetMap(sets: page, isLast: page.count == states.count)
@@ -35,7 +35,7 @@ extension MasterCore {
             isServing: state.isServing && !state.isWaiting, isFrozen: state.isFrozen,
             keepsTrash: keepsTrash(state),
             idle: state.idleSince.map { (time.now - $0).wholeSeconds } ?? 0, held: state.held,
-            chunks: namespace.cluster.set(state.id)?.chunks ?? state.record.chunks, copies: copies,
+            chunks: metadata.cluster.set(state.id)?.chunks ?? state.record.chunks, copies: copies,
             task: task)
     }
 
@@ -49,11 +49,11 @@ extension MasterCore {
             return sum + bytes - min(bytes, filledBytes(state))
         }
         return CellOperations(
-            draining: namespace.cluster.draining, rebalance: namespace.rebalancer.plan,
+            draining: metadata.cluster.draining, rebalance: metadata.rebalancer.plan,
             unknownSets: Array((lead?.sets.unknown ?? []).prefix(Limits.reportedSets)),
             repairBytes: bytes, copyRate: copyRate, repairWait: lacking.longestWait,
             leading: lead.map { (time.now - $0.since).wholeSeconds } ?? 0,
-            usesJournals: namespace.tree.delegations.isEnabled == true)
+            usesJournals: metadata.tree.delegations.isEnabled == true)
     }
 }
 

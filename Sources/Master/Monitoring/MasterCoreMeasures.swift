@@ -17,7 +17,7 @@ extension MasterCore {
         ]
         guard lead != nil else { return own }
         let (status, operations) = (status, operations)
-        let resting = namespace.resting.map(\.server)
+        let resting = metadata.resting.map(\.server)
         let masters = status.masters.map { master in
             Measure(.masterUp, master.isUp ? 1 : 0, MeasureLabel("master", "\(master.id)"))
         }
@@ -34,14 +34,14 @@ extension MasterCore {
             ("healthy", status.sets.healthy), ("waiting", status.sets.waiting),
             ("under_replicated", status.sets.underReplicated),
         ].map { Measure(.sets, $0.1, MeasureLabel("state", $0.0)) }
-        let kept = namespace.tree.locks.counts
+        let kept = metadata.tree.locks.counts
         return own + masters + servers + sets + [
             Measure(.files, status.files), Measure(.directories, status.directories),
             Measure(.fileBytes, status.fileBytes), Measure(.sessions, status.sessions),
             Measure(.rights, UInt64(kept.directories)), Measure(.locks, UInt64(kept.locks)),
             Measure(.repairBytes, operations.repairBytes),
             Measure(.copyRate, operations.copyRate),
-            Measure(.drops, UInt64(namespace.tree.chunks.pendingCounts.drops)),
+            Measure(.drops, UInt64(metadata.tree.chunks.pendingCounts.drops)),
         ] + clientUse.measures
     }
 }

@@ -11,7 +11,7 @@ extension MasterCore {
     /// begun to lead would call a cell full that is not.
     var knowsSpace: Bool {
         guard let lead, time.now - lead.since < Limits.serverSilence else { return true }
-        return namespace.cluster.serverRecords.allSatisfy { lead.server($0.id)?.reported != nil }
+        return metadata.cluster.serverRecords.allSatisfy { lead.server($0.id)?.reported != nil }
     }
 
     /// Capacity and free space as one copy sees them.
@@ -23,7 +23,7 @@ extension MasterCore {
             free += disk.capacity > disk.used ? disk.capacity - disk.used : 0
         }
         let copies = UInt64(goal)
-        let counts = namespace.counts
+        let counts = metadata.counts
         return CellStatistics(
             capacity: capacity / copies, free: free / copies,
             files: counts.files + counts.directories)
@@ -31,7 +31,7 @@ extension MasterCore {
 
     /// Everything that the leader knows of the cell.
     var status: CellStatus {
-        let counts = namespace.counts
+        let counts = metadata.counts
         return CellStatus(
             cell: configuration.cell, goal: UInt8(goal),
             configuration: masters.membership.number, round: paxos?.promised.round ?? 0,
@@ -60,7 +60,7 @@ extension MasterCore {
     }
 
     private var serverStatus: [ServerStatus] {
-        namespace.cluster.serverRecords.map { record in
+        metadata.cluster.serverRecords.map { record in
             let state = lead?.server(record.id)
             let isUp = state?.isUp ?? false
             let away = isUp ? (length: Interval.zero, isLonger: false) : silence(of: record.id)
@@ -77,7 +77,7 @@ extension MasterCore {
     /// As last reported; of a server that this leader never heard, what the log knows.
     private func disks(of server: ServerID, _ state: ServerState?) -> [DiskReport] {
         if let state, state.heard != nil { return counted(state) }
-        return namespace.cluster.diskRecords.filter { $0.server == server }.map { record in
+        return metadata.cluster.diskRecords.filter { $0.server == server }.map { record in
             DiskReport(
                 disk: record.id, incarnation: record.incarnation, capacity: record.capacity,
                 used: 0, stored: 0, logical: 0, recentBytes: 0, hasFailed: false)

@@ -6,7 +6,7 @@
 //  1. What is not known of a server counts as needed: a leader that never heard of it can't know
 //     what it has.
 //  2. This is caution, not safety: the log takes what an operator forces, and refuses only to
-//     forget members (Namespace).
+//     forget members (`ClusterMap`).
 
 import Base
 import MasterState
@@ -43,7 +43,7 @@ extension MasterCore {
     func silence(of server: ServerID) -> (length: Interval, isLonger: Bool) {
         guard let lead else { return (.zero, true) }
         if let reported = lead.server(server)?.reported { return (time.now - reported, false) }
-        let left = namespace.cluster.diskRecords.filter { $0.server == server }
+        let left = metadata.cluster.diskRecords.filter { $0.server == server }
             .compactMap { departures.time(of: $0.id) }.min()
         // It was silent before it had to leave.
         let before = Limits.serverSilence + Limits.eviction
@@ -55,7 +55,7 @@ extension MasterCore {
         guard case .operate(let operation) = change else { return nil }
         if let refusal = refusal(ofFormat: operation) { return refusal }
         // The leader seeds the policy right after it has raised the format.
-        if operation.format >= CellFacts.policyFormat, !namespace.policy.isSeeded { return .retry }
+        if operation.format >= CellFacts.policyFormat, !metadata.policy.isSeeded { return .retry }
         let gone: [ServerID] =
             switch operation {
             case .removeServer(let server): [server]
@@ -69,20 +69,20 @@ extension MasterCore {
             ? nil : neededSet(of: gone).map { .refused(Refusal(.mayBeNeeded, $0.rawValue)) }
     }
     private func holdsCopy(_ server: ServerID) -> Bool {
-        namespace.cluster.diskRecords.contains {
-            $0.server == server && namespace.cluster.holdsCopy($0.id)
+        metadata.cluster.diskRecords.contains {
+            $0.server == server && metadata.cluster.holdsCopy($0.id)
         }
     }
 
     /// A set with data that would lack copies without these servers, and of which one of them may
     /// have a copy; nil: the cell can do without them.
     func neededSet(of gone: [ServerID]) -> SetID? {
-        let disks = namespace.cluster.diskRecords.filter { gone.contains($0.server) }
+        let disks = metadata.cluster.diskRecords.filter { gone.contains($0.server) }
         guard let lead, !disks.isEmpty else { return nil }
         let isHeard = gone.allSatisfy { lead.server($0)?.reported != nil }
         let needed = lead.sets.states.first { state in
             let current = state.record.configuration
-            guard namespace.cluster.set(state.id)?.chunks ?? 0 > 0 else { return false }
+            guard metadata.cluster.set(state.id)?.chunks ?? 0 > 0 else { return false }
             let there = current.members.count { member in
                 !disks.contains { $0.id == member } && isUsable(member)
                     && replica(state.id, member).map { !$0.hasRot } ?? false
@@ -99,8 +99,8 @@ extension MasterCore {
 
     /// Forgets a server in whose place another one answers, when nothing that it had is needed.
     mutating func watchLostServers() {
-        guard let lead, !lead.isOperating, namespace.restore.heldCount == 0 else { return }
-        let records = namespace.cluster.serverRecords
+        guard let lead, !lead.isOperating, metadata.restore.heldCount == 0 else { return }
+        let records = metadata.cluster.serverRecords
         let lost = records.first { old in
             guard let state = lead.server(old.id), !state.isUp,
                 silence(of: old.id).length >= initialRepairDelay,
@@ -120,17 +120,17 @@ extension MasterCore {
 
     /// A chunk server as operators know it; with its id where another has the same name.
     func name(of server: ServerID) -> String {
-        let record = namespace.cluster.server(server) ?? lead?.server(server)?.record
+        let record = metadata.cluster.server(server) ?? lead?.server(server)?.record
         guard let name = record?.name, !name.isEmpty else { return "server \(server)" }
-        let isDouble = namespace.cluster.serverRecords.contains {
+        let isDouble = metadata.cluster.serverRecords.contains {
             $0.id != server && $0.name == name
         }
         return isDouble ? "\(name) (\(server))" : name
     }
     /// A disk by its server, and by its id where that has another one now.
     func name(of disk: DiskID) -> String {
-        guard let record = namespace.cluster.disk(disk) else { return "disk \(disk)" }
-        let isAlone = !namespace.cluster.diskRecords.contains {
+        guard let record = metadata.cluster.disk(disk) else { return "disk \(disk)" }
+        let isAlone = !metadata.cluster.diskRecords.contains {
             $0.server == record.server && $0.id != disk
         }
         return name(of: record.server) + (isAlone ? "" : " (disk \(disk))")

@@ -69,7 +69,7 @@ extension MasterCore {
     }
 
     private mutating func skipStalledMove() {
-        guard let plan = namespace.rebalancer.plan, plan.state == .running, namespace.format >= 3,
+        guard let plan = metadata.rebalancer.plan, plan.state == .running, metadata.format >= 3,
             lead?.isOperating == false
         else { return }
         let stalled = plan.moves.first { move in
@@ -88,7 +88,7 @@ extension MasterCore {
 
     /// Moves of the open plan that are still to come, by set.
     var openMoves: [SetID: ReplicaMove] {
-        guard let plan = namespace.rebalancer.plan, plan.state == .running else { return [:] }
+        guard let plan = metadata.rebalancer.plan, plan.state == .running else { return [:] }
         var moves: [SetID: ReplicaMove] = [:]
         for move in plan.moves where move.state == .waiting { moves[move.set] = move }
         return moves
@@ -98,7 +98,7 @@ extension MasterCore {
         let members = state.record.configuration.members
         if members.count < goal { return SetTask(kind: .repair) }
         if hasSurplus(state.record.configuration) { return nil }
-        if let from = members.first(where: namespace.cluster.isDraining) {
+        if let from = members.first(where: metadata.cluster.isDraining) {
             return SetTask(kind: .drain, from: from)
         }
         if members.count == 1, state.avoided.relocates(members[0], now: time.now) {
@@ -145,7 +145,7 @@ extension MasterCore {
         }
     }
     private func isResting(_ disk: DiskID) -> Bool {
-        namespace.resting.contains { $0.server == namespace.cluster.disk(disk)?.server }
+        metadata.resting.contains { $0.server == metadata.cluster.disk(disk)?.server }
     }
 
     /// The learner that the primary of the present epoch reports.
@@ -191,7 +191,7 @@ extension MasterCore {
                 set.waits = nil
             }
             report("set \(state.id): \(name(of: choice)) is to become a member")
-            if let server = namespace.cluster.disk(current.primary)?.server { lead?.owe(server) }
+            if let server = metadata.cluster.disk(current.primary)?.server { lead?.owe(server) }
         }
     }
 
@@ -229,7 +229,7 @@ extension MasterCore {
         }
         let name = name(of: target)
         report("set \(state.id): abandoned the copy to \(name): \(reason)")
-        guard state.watch.lastFailure?.target != target, let disk = namespace.cluster.disk(target)
+        guard state.watch.lastFailure?.target != target, let disk = metadata.cluster.disk(target)
         else {
             return
         }
@@ -263,7 +263,7 @@ extension MasterCore {
         }
         var stay = current.members.filter { $0 != state.task?.from }
         // The next primary must be a current member (C2), so a sole member leaves one epoch later.
-        if stay.isEmpty, namespace.settings.enforcedGoal != nil { stay = current.members }
+        if stay.isEmpty, metadata.settings.enforcedGoal != nil { stay = current.members }
         propose((stay + [learner.disk]).sorted(), for: state.record)
     }
 
@@ -273,7 +273,7 @@ extension MasterCore {
     }
 
     func isUsable(_ disk: DiskID) -> Bool {
-        namespace.cluster.disk(disk).map { isUp($0) } ?? false
+        metadata.cluster.disk(disk).map { isUp($0) } ?? false
     }
 
     /// No disk is filled now; without a reason the next round tries again.
@@ -333,7 +333,7 @@ extension MasterCore {
     private func returnedDisks(of state: SetState, _ view: ClusterView) -> [DiskID] {
         let current = state.record.configuration
         let isEmpty = replica(state.id, current.primary)?.prepared == RecordNumber.none
-        return namespace.cluster.diskRecords.filter { disk in
+        return metadata.cluster.diskRecords.filter { disk in
             guard !current.members.contains(disk.id), let copy = replica(state.id, disk.id),
                 isUp(disk), !isUnseen(copy)
             else { return false }
@@ -366,7 +366,7 @@ extension MasterCore {
         let stay = current.members.filter { $0 != task.from }
         let bytes = replica(state.id, current.primary)?.stored ?? 0
         let isRelocation =
-            task.kind == .drain && task.from.map(namespace.cluster.isDraining) == false
+            task.kind == .drain && task.from.map(metadata.cluster.isDraining) == false
         let allowed = Set(
             view.disks.map(\.id).filter { disk in
                 guard !current.members.contains(disk), canJoin(disk, state, view),
@@ -393,7 +393,7 @@ extension MasterCore {
         guard isFree(disk) else {
             return .failure(NoChoice(reason: .busy(disk)))
         }
-        guard let plan = namespace.rebalancer.plan, mayBegin(plan) else {
+        guard let plan = metadata.rebalancer.plan, mayBegin(plan) else {
             return .failure(NoChoice(reason: .planRate))
         }
         return .success(disk)
@@ -443,10 +443,10 @@ extension MasterCore {
         for state in lead?.sets.states ?? [] where orders.count < Limits.reportedSets {
             let current = state.record.configuration
             guard let fill = state.fill, !state.isFrozen, !state.isChanging,
-                namespace.cluster.disk(current.primary)?.server == server,
+                metadata.cluster.disk(current.primary)?.server == server,
                 replica(state.id, current.primary)?.learner?.disk != fill,
-                let disk = namespace.cluster.disk(fill),
-                let home = namespace.cluster.server(disk.server)
+                let disk = metadata.cluster.disk(fill),
+                let home = metadata.cluster.server(disk.server)
             else { continue }
             let location = DiskLocation(
                 disk: fill, server: disk.server, address: home.address, isUp: isUp(disk))
@@ -490,8 +490,8 @@ extension MasterCore {
     /// plan took it from, it moved: the one in its place has all of it.
     private func keepsTrash(_ state: SetState, on disk: DiskID) -> Bool {
         let hasMoved =
-            namespace.cluster.isDraining(disk)
-            || namespace.rebalancer.plan?.moves.contains {
+            metadata.cluster.isDraining(disk)
+            || metadata.rebalancer.plan?.moves.contains {
                 $0.set == state.id && $0.from == disk && $0.state == .done
             } ?? false
         return !hasMoved && keepsTrash(state)

@@ -18,18 +18,18 @@ extension MasterCore {
     /// The fewest members with which the set's next epoch accepts writes.
     func requiredMembers(of set: SetConfiguration) -> Int {
         Int(
-            namespace.settings.enforcedGoal == nil
+            metadata.settings.enforcedGoal == nil
                 ? set.minMembers : min(set.minMembers, minMembers))
     }
 
     /// The `minMembers` of a set's next epoch. It rises only once the set has enough members, so
     /// raising the goal never blocks writes.
     func nextMinMembers(of set: SetConfiguration, count: Int) -> UInt8 {
-        namespace.settings.enforcedGoal != nil && count >= minMembers ? minMembers : set.minMembers
+        metadata.settings.enforcedGoal != nil && count >= minMembers ? minMembers : set.minMembers
     }
 
     func hasSurplus(_ set: SetConfiguration) -> Bool {
-        namespace.settings.enforcedGoal != nil && set.members.count > goal
+        metadata.settings.enforcedGoal != nil && set.members.count > goal
     }
 
     /// Removes surplus replicas and brings `minMembers` in line with the goal.
@@ -67,7 +67,7 @@ extension MasterCore {
         while kept.count > goal {
             let leaving =
                 kept.first {
-                    $0 == source || namespace.cluster.isDraining($0)
+                    $0 == source || metadata.cluster.isDraining($0)
                         || state.avoided.relocates($0, now: time.now)
                 }
                 ?? kept.first { view.disk($0).map { view.isIsolated($0.server) } ?? false }

@@ -21,7 +21,7 @@ extension MasterCore {
     /// Holds a set, or adopts it if it may be; false if it is no held one.
     mutating func hold(at index: Int) -> Bool {
         guard let state = lead?.sets.states[index] else { return false }
-        guard namespace.restore.isHeld(state.id) else {
+        guard metadata.restore.isHeld(state.id) else {
             if state.held != nil {
                 lead?.sets.update(at: index) { set in
                     set.held = nil
@@ -53,15 +53,15 @@ extension MasterCore {
     private func adoption(
         of record: SetRecord
     ) throws(Obstacle) -> (SetConfiguration, base: Epoch, [Incarnation]) {
-        let order = namespace.restore.adoption
+        let order = metadata.restore.adoption
         guard order != .notOrdered else { throw Obstacle(reason: .notOrdered) }
         let old = record.configuration
         let isLax = order == .withoutMissing
-        let missing = namespace.cluster.diskRecords.first {
+        let missing = metadata.cluster.diskRecords.first {
             !isUp($0) || !hasReportedAll($0.server)
         }
         if !isLax, let missing { throw Obstacle(reason: .notReported(missing.id)) }
-        let copies = namespace.cluster.diskRecords.compactMap { disk in
+        let copies = metadata.cluster.diskRecords.compactMap { disk in
             isUp(disk) ? replica(old.set, disk.id) : nil
         }
         let best = copies.max { $0.epoch < $1.epoch }
@@ -73,7 +73,7 @@ extension MasterCore {
             isNew ? isUsable(member) : copies.contains { $0.disk == member }
         }
         if !isLax, let absent = members.first(where: { !present.contains($0) }) {
-            let isKnown = namespace.cluster.disk(absent) != nil
+            let isKnown = metadata.cluster.disk(absent) != nil
             throw Obstacle(reason: isKnown ? .hasNoCopy(absent) : .isUnknown(absent))
         }
         let candidates = copies.filter { present.contains($0.disk) && !$0.hasRot }
@@ -85,7 +85,7 @@ extension MasterCore {
         next.epoch = Epoch(rawValue: base.rawValue + Limits.loadedEpochs)
         next.members = present
         next.primary = primary
-        return (next, base, present.compactMap { namespace.cluster.disk($0)?.incarnation })
+        return (next, base, present.compactMap { metadata.cluster.disk($0)?.incarnation })
     }
 
     /// Whether a server has told of all its sets since this leader began.
@@ -95,7 +95,7 @@ extension MasterCore {
 
     /// Whether a copy of a set may have what the masters never knew, or says so (S6, C10).
     func isUnseen(_ copy: SetReport) -> Bool {
-        namespace.restore.isUnseen(copy.epoch, of: copy.set)
+        metadata.restore.isUnseen(copy.epoch, of: copy.set)
             && (copy.stored > 0 || copy.prepared > .none)
     }
 

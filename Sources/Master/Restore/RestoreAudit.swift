@@ -49,25 +49,25 @@ package struct RestoreAudit: Sendable {
 
     /// Returns the requests to send. `versions` has the protocol versions of connected peers.
     package mutating func step(
-        _ namespace: MasterState, versions: [Peer: UInt16], now: Instant
+        _ metadata: MasterState, versions: [Peer: UInt16], now: Instant
     ) -> [(Peer, Frame)] {
-        guard namespace.tree.firstTruncation > 0, inFlight.isEmpty || now - sentAt >= Self.timeout
+        guard metadata.tree.firstTruncation > 0, inFlight.isEmpty || now - sentAt >= Self.timeout
         else { return [] }
         inFlight = []
         if unsent.isEmpty {
-            finishBatch(namespace)
-            let isScanning = uncheckedCount(namespace) > 0
+            finishBatch(metadata)
+            let isScanning = uncheckedCount(metadata) > 0
             let awaitsOperator =
-                namespace.restore.heldCount > 0 && namespace.restore.adoption == .notOrdered
+                metadata.restore.heldCount > 0 && metadata.restore.adoption == .notOrdered
             guard !awaitsOperator, now - sentAt >= (isScanning ? Self.scanPause : Self.recheckPause)
             else { return [] }
-            if unvisited?.isEmpty == true { recheck(namespace) } else { scan(namespace) }
+            if unvisited?.isEmpty == true { recheck(metadata) } else { scan(metadata) }
         }
         sentAt = now
         var requests: [ServerID: [ChunkProbe]] = [:]
-        for probe in unsent.prefix(AuditRequest.limit) where !namespace.restore.isHeld(probe.set) {
-            guard let primary = namespace.cluster.set(probe.set)?.configuration.primary,
-                let server = namespace.cluster.disk(primary)?.server,
+        for probe in unsent.prefix(AuditRequest.limit) where !metadata.restore.isHeld(probe.set) {
+            guard let primary = metadata.cluster.set(probe.set)?.configuration.primary,
+                let server = metadata.cluster.disk(primary)?.server,
                 versions[.server(server), default: 0] >= Hello.withDiagnostics
             else { continue }
             requests[server, default: []].append(probe)
@@ -94,18 +94,18 @@ package struct RestoreAudit: Sendable {
 
     // MARK: Choosing files
 
-    private mutating func scan(_ namespace: MasterState) {
-        var slots = unvisited ?? namespace.tree.inodeSlots
+    private mutating func scan(_ metadata: MasterState) {
+        var slots = unvisited ?? metadata.tree.inodeSlots
         for _ in 0..<Self.stride {
             guard unsent.count < AuditRequest.limit, let slot = slots.popFirst() else { break }
-            if let file = namespace.tree.restoredFile(at: slot) {
-                add(file, finding: nil, namespace)
+            if let file = metadata.tree.restoredFile(at: slot) {
+                add(file, finding: nil, metadata)
             }
         }
         unvisited = slots
     }
 
-    private mutating func recheck(_ namespace: MasterState) {
+    private mutating func recheck(_ metadata: MasterState) {
         if recheckCursor == findings.count {
             if counts.removeValue(forKey: .intact) != nil {
                 findings.removeAll { $0.verdict == .intact }
@@ -115,9 +115,9 @@ package struct RestoreAudit: Sendable {
         var work = 0
         while work < Self.stride, recheckCursor < findings.count {
             let finding = findings[recheckCursor]
-            let file = namespace.tree.restoredFile(at: finding.slot)
+            let file = metadata.tree.restoredFile(at: finding.slot)
             if let file, finding.verdict == .unchecked || file.changed != finding.changed {
-                add(file, finding: recheckCursor, namespace)
+                add(file, finding: recheckCursor, metadata)
             } else if file == nil {
                 record(Finding(slot: finding.slot, verdict: .intact), at: recheckCursor)
             }
@@ -126,11 +126,11 @@ package struct RestoreAudit: Sendable {
         }
     }
 
-    private mutating func add(_ file: RestoredFile, finding: Int?, _ namespace: MasterState) {
+    private mutating func add(_ file: RestoredFile, finding: Int?, _ metadata: MasterState) {
         batch.append((file, finding))
         // A truncation that the dump knew can explain a hole only in a sparse file.
         let known = file.isDense ? 0 : file.truncation &- Limits.loadedTruncations
-        let end = namespace.tree.firstTruncation
+        let end = metadata.tree.firstTruncation
         unsent += file.chunks.map { place in
             ChunkProbe(
                 set: place.set, chunk: place.chunk, length: file.length(of: place.chunk),
@@ -140,13 +140,13 @@ package struct RestoreAudit: Sendable {
 
     // MARK: Verdicts
 
-    private mutating func finishBatch(_ namespace: MasterState) {
+    private mutating func finishBatch(_ metadata: MasterState) {
         guard !batch.isEmpty else { return }
         for (file, index) in batch {
             var finding = judge(file)
             // A truncation may have overtaken the probes.
             if finding.verdict != .intact,
-                namespace.tree.restoredFile(at: finding.slot)?.truncation != file.truncation
+                metadata.tree.restoredFile(at: finding.slot)?.truncation != file.truncation
             {
                 finding.verdict = .unchecked
             }
@@ -198,8 +198,8 @@ package struct RestoreAudit: Sendable {
 
     // MARK: Result
 
-    private func uncheckedCount(_ namespace: MasterState) -> Int {
-        (unvisited ?? namespace.tree.inodeSlots).count + counts[.unchecked, default: 0]
+    private func uncheckedCount(_ metadata: MasterState) -> Int {
+        (unvisited ?? metadata.tree.inodeSlots).count + counts[.unchecked, default: 0]
             + batch.count { $0.finding == nil }
     }
 
@@ -222,16 +222,16 @@ package struct RestoreAudit: Sendable {
     }
 
     /// One page of affected files. The first page has the cursor 0.
-    package func losses(after cursor: UInt64, in namespace: MasterState) -> RestoreLosses {
-        guard namespace.tree.firstTruncation > 0 else { return RestoreLosses() }
+    package func losses(after cursor: UInt64, in metadata: MasterState) -> RestoreLosses {
+        guard metadata.tree.firstTruncation > 0 else { return RestoreLosses() }
         var page = RestoreLosses(
-            lost: UInt64(counts[.lost, default: 0]), unchecked: UInt64(uncheckedCount(namespace)))
+            lost: UInt64(counts[.lost, default: 0]), unchecked: UInt64(uncheckedCount(metadata)))
         for index in (firstFinding(after: cursor)..<findings.count).prefix(16 * Self.stride) {
             guard page.files.count < RestoreLosses.page else { break }
             let finding = findings[index]
             page.next = index + 1 < findings.count ? UInt64(finding.slot) : nil
             guard finding.verdict == .lost || finding.verdict == .suspect,
-                let file = namespace.tree.restoredFile(at: finding.slot),
+                let file = metadata.tree.restoredFile(at: finding.slot),
                 let place = file.chunks.first(where: { $0.chunk.index == finding.chunk })
             else { continue }
             page.files.append(
@@ -240,7 +240,7 @@ package struct RestoreAudit: Sendable {
                     offset: UInt64(finding.chunk) * UInt64(Limits.chunk),
                     length: file.length(of: place.chunk), isCertain: finding.verdict == .lost))
         }
-        let paths = namespace.tree.paths(of: page.files.map(\.inode), limit: RestoreLoss.pathLimit)
+        let paths = metadata.tree.paths(of: page.files.map(\.inode), limit: RestoreLoss.pathLimit)
         for (index, path) in paths.enumerated() { page.files[index].path = path }
         return page
     }

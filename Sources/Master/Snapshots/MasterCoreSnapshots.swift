@@ -1,4 +1,4 @@
-// Snapshots of the namespace (M15, M16): taken where the log says so, a little in each turn from a
+// Snapshots of the metadata (M15, M16): taken where the log says so, a little in each turn from a
 // value copy; loaded at the start. MasterCoreTransfer.swift gets those of other masters.
 //
 //   state      event                        next
@@ -116,7 +116,7 @@ extension MasterCore {
         let decoder = snapshot.decoder
         snapshot.decoder = SnapshotDecoder()
         do throws(DecodeError) {
-            namespace = try decoder.finish()
+            metadata = try decoder.finish()
         } catch { return reject() }
         guard let manifest = snapshot.files.manifests.first else { return }
         carryOut(log.replay(from: manifest.start))
@@ -151,7 +151,7 @@ extension MasterCore {
         guard !snapshot.files.isWriting, snapshot.fetch == nil, paxos?.hasRot == false,
             masters.membership != .none
         else { return }
-        snapshot.due = (slot, namespace, masters)
+        snapshot.due = (slot, metadata, masters)
     }
 
     /// Goes on with what is being written: at most `Limits.snapshotItems` items in a turn.

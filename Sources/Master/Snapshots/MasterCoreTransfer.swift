@@ -227,7 +227,7 @@ extension MasterCore {
         self.masters = masters
         snapshot.entries = 0
         snapshot.bytes = 0
-        namespace = state
+        metadata = state
         let plan = manifest.plan
         let effects =
             paxos?.install(

@@ -6,8 +6,9 @@ package import Base
 package import FileTree
 
 extension FileTree {
-    /// Each of several files has an answer of its own: those without these rights become none.
-    package func hiding(
+    /// Replaces each file to which the key lacks the `wanted` access with inode 0, so that only
+    /// that file of the batch fails.
+    package func masking(
         _ files: [FileEnd], without wanted: Rights, with key: ClientKey, by session: SessionID
     ) -> [FileEnd] {
         files.map { file in
@@ -19,8 +20,8 @@ extension FileTree {
         }
     }
 
-    /// What is executed of a change: as it is, unless it is a guest's. Errors: stale (as of an
-    /// inode that is not there), accessDenied, notPermitted, readOnly.
+    /// The change as it is executed under a key. Throws stale for an inode out of scope, as if it
+    /// did not exist; also accessDenied, notPermitted and readOnly.
     func permitted(_ change: Change, with key: ClientKey, by session: SessionID) throws(FileError)
         -> Change
     {
@@ -32,14 +33,16 @@ extension FileTree {
         case .reserve(let count): return .reserve(writes ? count : 0)
         case .access(let accesses):
             let own = accesses.filter { writes && reaches($0.inode, with: key, by: session) }
-            // Reading is no error because its time is not kept.
+            // A read must not fail because its access time cannot be stored.
             return own.isEmpty ? .unlock([]) : .access(own)
-        case .lock(let wish, _) where wish.flavour == .posix || wish.flavour == .flock: break
+        case .lock(let request, _) where request.flavour == .posix || request.flavour == .flock:
+            break
         case _ where !writes: throw .readOnly
         case .extend(let files, let numbers):
-            return .extend(hiding(files, without: .write, with: key, by: session), numbers: numbers)
-        case .lock(let wish, _): touched = [wish.inode]
-        // The entries of a journal come here one by one.
+            return .extend(
+                masking(files, without: .write, with: key, by: session), numbers: numbers)
+        case .lock(let request, _): touched = [request.inode]
+        // The entries of a journal are checked one by one.
         case .journal, .create, .link, .unlink, .removeDirectory, .rename, .setAttributes,
             .truncate, .allocate, .setExtendedAttribute, .removeExtendedAttribute:
             break

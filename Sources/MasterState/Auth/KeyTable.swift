@@ -7,16 +7,16 @@
 //   token    its session ends          (none)
 //
 // Invariants:
-//  1. `guests` contains exactly the live sessions that were opened with a key of this table.
+//  1. `restricted` contains exactly the live sessions that were opened with a key of this table.
 //  2. An expired key is not in `keys`, so it grants nothing until an operator renews it.
 
 package import Base
 import FileTree
 
-/// A session that was opened with a client's own key.
-struct Guest: Keyed, Sendable {
+/// A session that was opened with a client key.
+struct RestrictedSession: Keyed, Sendable {
     var session: SessionID
-    /// The number of that key.
+    /// The number of the key.
     var grant: UInt64
     var key: SessionID { session }
 
@@ -32,7 +32,7 @@ extension ClientKey: Keyed {
 
 package struct KeyTable: Sendable {
     private(set) var keys = OrderedTable<ClientKey>()
-    private(set) var guests = OrderedTable<Guest>()
+    private(set) var restricted = OrderedTable<RestrictedSession>()
     /// Client keys that an operator can still renew, oldest first.
     package private(set) var expiredKeys: [ClientKey] = []
 
@@ -44,27 +44,27 @@ package struct KeyTable: Sendable {
 
     // MARK: Sessions
 
-    /// With which key a session was opened; 0: with the cell's.
-    package func grant(of session: SessionID) -> UInt64 { guests[session]?.grant ?? 0 }
+    /// The number of the key that opened a session; 0 for the cell key.
+    package func grant(of session: SessionID) -> UInt64 { restricted[session]?.grant ?? 0 }
 
-    /// The key of a guest's session.
+    /// The key of a restricted session.
     package func key(of session: SessionID) -> ClientKey? {
-        guests.isEmpty ? nil : guests[session].flatMap { keys[$0.grant] }
+        restricted.isEmpty ? nil : restricted[session].flatMap { keys[$0.grant] }
     }
 
     func sessions(of key: ClientKey) -> [SessionID] {
-        guests.filter { $0.grant == key.id }.map(\.session)
+        restricted.filter { $0.grant == key.id }.map(\.session)
     }
 
     mutating func bind(_ session: SessionID, to key: ClientKey, _ events: inout EventLog) {
-        guests.insert(Guest(session: session, grant: key.id))
+        restricted.insert(RestrictedSession(session: session, grant: key.id))
         guard key.isToken else { return }
         keys.update(key.id) { $0.user = session }
         events.note(.joined, 0, key.name)
     }
     mutating func unbind(_ session: SessionID) {
-        guard let guest = guests.remove(session) else { return }
-        if keys[guest.grant]?.user == session { keys.remove(guest.grant) }
+        guard let restrictedSession = restricted.remove(session) else { return }
+        if keys[restrictedSession.grant]?.user == session { keys.remove(restrictedSession.grant) }
     }
 
     // MARK: Keys
@@ -140,12 +140,16 @@ package struct KeyTable: Sendable {
         let key = try ClientKey(from: &reader)
         guard keys.append(key) else { throw .invalid(field: "order of keys", value: key.id) }
     }
-    mutating func readGuest(_ reader: inout ByteReader, _ sessions: SessionTable)
+    mutating func readRestrictedSession(_ reader: inout ByteReader, _ sessions: SessionTable)
         throws(DecodeError)
     {
-        let guest = Guest(session: try reader.read(), grant: try reader.read())
-        guard sessions.contains(guest.session), keys.contains(guest.grant), guests.append(guest)
-        else { throw .invalid(field: "session of a key", value: guest.session.rawValue) }
+        let restrictedSession = RestrictedSession(
+            session: try reader.read(), grant: try reader.read())
+        guard sessions.contains(restrictedSession.session), keys.contains(restrictedSession.grant),
+            restricted.append(restrictedSession)
+        else {
+            throw .invalid(field: "session of a key", value: restrictedSession.session.rawValue)
+        }
     }
     mutating func readExpiredKey(_ reader: inout ByteReader) throws(DecodeError) {
         guard expiredKeys.count < ClientKey.bound else {

@@ -23,7 +23,7 @@ package struct ClusterMap: Sendable {
 
     // MARK: Queries
 
-    /// Copies of the tables, each in ascending order of ids.
+    /// Copies of the tables, in ascending order of identifiers.
     package var serverRecords: [ServerRecord] { Array(servers) }
 
     package var diskRecords: [DiskRecord] { Array(disks) }
@@ -32,19 +32,18 @@ package struct ClusterMap: Sendable {
 
     package var openSets: [SetRecord] { setTable.filter { !$0.isFull } }
 
-    /// One record, or nil.
     package func server(_ id: ServerID) -> ServerRecord? { servers[id] }
 
     package func disk(_ id: DiskID) -> DiskRecord? { disks[id] }
 
     package func set(_ id: SetID) -> SetRecord? { setTable[id] }
 
-    /// All sets with a member there, in ascending order; looks at every set.
+    /// All sets with a member on the disk, in ascending order. Scans every set.
     package func sets(on disk: DiskID) -> [SetRecord] {
         setTable.filter { $0.configuration.members.contains(disk) }
     }
 
-    /// A layout with the views of all sets it names, in ascending order.
+    /// Adds the views of the sets that a layout names, in ascending order.
     package func resolve(_ layout: Layout, isUp: (DiskRecord) -> Bool) -> Layout {
         var resolved = layout
         resolved.sets = Set(layout.chunks.map(\.set)).sorted().compactMap {
@@ -53,8 +52,8 @@ package struct ClusterMap: Sendable {
         return resolved
     }
 
-    /// A set with the places of its members; `isUp` is the leader's soft state. Nil if there is
-    /// no such set.
+    /// A set with the addresses of its members, or nil if the set does not exist. `isUp` supplies
+    /// the leader's soft state.
     package func setView(_ id: SetID, isUp: (DiskRecord) -> Bool) -> SetView? {
         guard let record = setTable[id] else { return nil }
         let locations = record.configuration.members.map { member in
@@ -68,12 +67,12 @@ package struct ClusterMap: Sendable {
             configuration: record.configuration, locations: locations, number: record.number)
     }
 
-    /// Whether copies on the disk are to go elsewhere.
+    /// Whether the disk's server is being drained.
     package func isDraining(_ disk: DiskID) -> Bool {
         disks[disk].map { draining.contains($0.server) } ?? false
     }
 
-    /// Whether an operator removed the server: it must not come back (S8).
+    /// Whether an operator removed the server, which must then not register again (S8).
     package func hasRemoved(_ server: ServerID) -> Bool { removed.contains(server) }
 
     /// Whether a set has a member on the disk.
@@ -81,13 +80,13 @@ package struct ClusterMap: Sendable {
         setTable.contains { $0.configuration.members.contains(disk) }
     }
 
-    /// Whether its copies have a place elsewhere.
+    /// Whether the other servers have enough disks for the server's replicas.
     package func mayDrain(_ server: ServerID) -> Bool {
         let needed = disksNeeded(without: server)
         return needed.left >= needed.copies
     }
 
-    /// How many disks would be left without a server, and how many its sets need.
+    /// The number of disks without a server, and the number that its largest set needs.
     private func disksNeeded(without server: ServerID) -> (left: Int, copies: Int) {
         let left = disks.count { $0.server != server && !draining.contains($0.server) }
         let copies = setTable.lazy.filter { [disks] set in
@@ -118,7 +117,7 @@ package struct ClusterMap: Sendable {
             !removed.contains(server.id)
         else { return .conflict }
         guard reported.count <= diskBound, Set(reported.map(\.id)).count == reported.count,
-            reported.allSatisfy({ $0.server == server.id && isNews($0) })
+            reported.allSatisfy({ $0.server == server.id && isConsistent($0) })
         else { return .conflict }
         let isNew = !servers.contains(server.id)
         let isStarted = reported.contains { disks[$0.id]?.incarnation != $0.incarnation }
@@ -132,10 +131,9 @@ package struct ClusterMap: Sendable {
         return .done
     }
 
-    /// Whether a report of a disk may follow what is known of it: a run that does not follow the
-    /// known one is one of a disk that was rolled back, the same one on another server is a copy of
-    /// a disk (S8).
-    private func isNews(_ disk: DiskRecord) -> Bool {
+    /// Whether a disk report is consistent with the record. An incarnation that does not follow the
+    /// recorded one means a rolled-back disk. The same one on another server means a clone (S8).
+    private func isConsistent(_ disk: DiskRecord) -> Bool {
         guard let known = disks[disk.id] else { return true }
         return disk.incarnation.follows(known.incarnation)
             || disk.incarnation == known.incarnation && disk.server == known.server
@@ -216,11 +214,11 @@ package struct ClusterMap: Sendable {
         let members = configuration.members
         guard configuration.mayFollow(old), isMemberList(members),
             incarnations.count == members.count,
-            // Nobody began it for a run that is over, or that the log does not know yet.
+            // Every incarnation must be the one that the log has: neither ended nor unknown.
             zip(members, incarnations).allSatisfy({ disks[$0]?.incarnation == $1 })
         else { return .conflict }
-        // A copy that was moved has nothing that the one in its place lacks.
-        // A surplus replica is not kept in the trash either (C24).
+        // A replica that was moved holds nothing that its replacement lacks. A surplus replica is
+        // not retained either (C24).
         let meetsGoal = members.count >= enforcedGoal ?? .max && !configuration.acceptsLoss
         if members.count < old.members.count { record.memberLeft = meetsGoal ? .zero : time }
         record.configuration = configuration
@@ -254,7 +252,7 @@ package struct ClusterMap: Sendable {
         else { return false }
         record.configuration = configuration
         record.incarnations = incarnations
-        // Copies elsewhere may be needed, should these turn out to be bad (C14).
+        // Stray replicas may be needed if these members turn out to be damaged (C14).
         record.memberLeft = time
         setTable.insert(record)
         return true
@@ -264,7 +262,7 @@ package struct ClusterMap: Sendable {
         setTable.update(set) { $0.isFull = true } == nil ? .conflict : .done
     }
 
-    /// No set remembers that a member left it by a failure: what that one has is in the way.
+    /// Clears `memberLeft` in every set, so that stray replicas may be deleted.
     mutating func emptyTrash(_ events: inout EventLog) {
         for set in setTable.filter({ $0.memberLeft > .zero }) {
             setTable.update(set.key) { $0.memberLeft = .zero }

@@ -3,15 +3,14 @@
 package import Base
 import FileTree
 
-/// A chunk server as the log knows it.
+/// The replicated record of a chunk server.
 package struct ServerRecord: Hashable, Sendable, Keyed {
     package var id: ServerID
-    /// The folder name or host that it calls itself by.
+    /// The folder name or host name that the server reports.
     package var name: String
     package var rack: String
     package var address: PeerAddress
 
-    /// All fields at once.
     package init(id: ServerID, name: String, rack: String, address: PeerAddress) {
         self.id = id
         self.name = name
@@ -21,15 +20,14 @@ package struct ServerRecord: Hashable, Sendable, Keyed {
     package var key: ServerID { id }
 }
 
-/// A disk as the log knows it; its load and whether it is up are the leader's soft state.
+/// The replicated record of a disk. Its load and liveness are soft state of the leader.
 package struct DiskRecord: Hashable, Sendable, Keyed {
     package var id: DiskID
     package var server: ServerID
     package var incarnation: Incarnation
-    /// Bytes.
+    /// In bytes.
     package var capacity: UInt64
 
-    /// All fields at once.
     package init(id: DiskID, server: ServerID, incarnation: Incarnation, capacity: UInt64) {
         self.id = id
         self.server = server
@@ -39,19 +37,18 @@ package struct DiskRecord: Hashable, Sendable, Keyed {
     package var key: DiskID { id }
 }
 
-/// A replica set as the log knows it.
+/// The replicated record of a replica set.
 package struct SetRecord: Hashable, Sendable, Keyed {
     package var configuration: SetConfiguration
-    /// Of the members, in their order, when this epoch began (C10).
+    /// The incarnation of each member when this epoch began, in member order (C10).
     package var incarnations: [Incarnation]
-    /// It takes no new chunks.
+    /// The set takes no new chunks.
     package var isFull: Bool
-    /// Chunks that are placed here or not yet dropped.
+    /// The number of chunks that are allocated in the set or await deletion.
     package var chunks: UInt32
-    /// The highest record that a file's size was announced with; see `SetView`.
+    /// The highest record number that a client announced with a file size; see `SetView`.
     package var number = RecordNumber.none
-    /// When a member last left without another in its place: what it has may be needed (C14).
-    /// Zero: none ever did.
+    /// When a member last left without a replacement, or zero. Its replica may be needed (C14).
     package var memberLeft = Timestamp.zero
 
     package var key: SetID { configuration.set }
@@ -67,9 +64,9 @@ package struct SetRecord: Hashable, Sendable, Keyed {
 }
 
 extension SetConfiguration {
-    /// Whether it may come after `old`, whatever the disks are (C1, C2). Too few members for
-    /// writing may stay only where one is left, which is filled up again at once; where none is,
-    /// and an operator accepts the loss, a disk that was a member before goes on (decision 0020).
+    /// Whether this configuration may succeed `old`, regardless of the disks (C1, C2). It may have
+    /// too few members for writing only if a single one is left, which then seeds the backfill. If
+    /// none is left and an operator accepts the loss, a former member resumes (decision 0020).
     package func mayFollow(_ old: SetConfiguration) -> Bool {
         epoch.rawValue > 0 && epoch.rawValue - 1 == old.epoch.rawValue && set == old.set
             && minMembers == old.minMembers

@@ -22,7 +22,7 @@ package struct EventLog: Sendable {
         (self.time, self.format) = (time, format)
     }
 
-    /// The events after one, the first of them.
+    /// The first page of the events after a number.
     package func page(after number: UInt64) -> [CellEvent] {
         guard let first = all.first, let last = all.last, number < last.number else {
             return []
@@ -38,7 +38,7 @@ package struct EventLog: Sendable {
         guard format >= kind.format else { return }
         let bytes = Array(name.utf8)
         let isLong = bytes.count > CellEvent.nameLength
-        // A character that was cut takes up to three bytes more.
+        // A split character takes up to three more bytes.
         let name =
             isLong
             ? String(decoding: bytes.prefix(CellEvent.nameLength - 3), as: UTF8.self) : name
@@ -54,7 +54,7 @@ package struct EventLog: Sendable {
             CellEvent(
                 number: (all.last?.number ?? 0) + 1, time: time, kind: kind, subject: subject,
                 name: name))
-        // Many at a time: the others move.
+        // Removes a batch, because each removal moves the remaining events.
         if all.count > CellEvent.kept { all.removeFirst(CellEvent.kept / 16) }
     }
 

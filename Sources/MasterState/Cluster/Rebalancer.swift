@@ -56,8 +56,8 @@ package struct Rebalancer: Sendable {
         if openPlan != nil { plan?.state = .cancelled }
     }
 
-    /// A set has a new epoch: a move is over when its copy is not where it was any more, or
-    /// when there is one already where it should go.
+    /// Ends the move of a set that has a new epoch, if the source has left or the target has
+    /// joined.
     mutating func endMoves(of configuration: SetConfiguration, _ events: inout EventLog) {
         let members = configuration.members
         endMoves(&events) { move in

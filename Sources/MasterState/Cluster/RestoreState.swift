@@ -1,23 +1,23 @@
-// A state that was loaded from a dump (docs/decisions/0014): the cell may have gone on after it was
-// taken, so disks may know more than it says.
+// The state of a metadata restore (decision 0014). The cell may have kept running after the dump
+// was taken, so the disks may hold data that the restored state does not know.
 //
-//   a set of it     event                             next
-//   held            `adoptSet`, by an order            adopted: far above every epoch that is known
-//   adopted         other changes of it                adopted
+//   a restored set   event                           next
+//   held             `adoptSet`, after an order      adopted, in an epoch far above all known ones
+//   adopted          any other change                adopted
 //
 // Invariants:
-//  1. Ids go on far above all that the cell can have given since the dump (S8). A chunk's version
-//     does too, so that no new chunk is one that a disk has.
-//  2. Nothing is ordered of a held set, and no chunk of it is placed: S6, C10.
+//  1. Identifiers resume far above all that the cell can have issued since the dump (S8). So do
+//     chunk versions, so that no new chunk collides with one on a disk.
+//  2. A held set receives no orders and no new chunks (S6, C10).
 
 package import Base
 import FileTree
 
-/// That a state was loaded from a dump.
-struct Load: Hashable, Sendable {
-    /// How often it, and those that it comes from, were.
+/// The record of a restore.
+struct RestoreRecord: Hashable, Sendable {
+    /// The number of restores in the history of this state.
     var count: UInt32
-    /// 0: nobody ordered that sets are adopted; 1: they are to be; 2: what is missing is lost.
+    /// The raw value of `Adoption`.
     var order: UInt8 = 0
 
     init(count: UInt32) { self.count = count }
@@ -37,7 +37,7 @@ struct Load: Hashable, Sendable {
 /// A set that was in the dump.
 struct LoadedSet: Hashable, Keyed, Sendable {
     var set: SetID
-    /// The highest epoch that any disk knew when it was adopted; none: it is held.
+    /// The highest epoch on any disk when the set was adopted; none while the set is held.
     var base = Epoch.none
     var key: SetID { self.set }
 
@@ -52,17 +52,17 @@ struct LoadedSet: Hashable, Keyed, Sendable {
     }
 }
 
-/// What may be done with the sets of a loaded state.
+/// The operator's order for the held sets.
 package enum Adoption: UInt8, Sendable {
     case notOrdered = 0
     case ordered = 1
-    /// What has not reported is lost.
+    /// Replicas that have not reported count as lost.
     case withoutMissing = 2
 }
 
 package struct RestoreState: Sendable {
     /// Nil unless the state descends from a dump.
-    private(set) var load: Load?
+    private(set) var load: RestoreRecord?
     private(set) var loadedSets = OrderedTable<LoadedSet>()
     /// The number of sets that have not been adopted yet.
     package private(set) var heldCount = 0
@@ -71,21 +71,21 @@ package struct RestoreState: Sendable {
 
     /// The state after the `count`th restore, in which all sets are held.
     init(count: UInt32, sets: [SetID]) {
-        load = Load(count: count)
+        load = RestoreRecord(count: count)
         for set in sets { loadedSets.insert(LoadedSet(set: set)) }
         heldCount = loadedSets.count
     }
 
-    /// Whether nothing may be ordered of the set yet.
+    /// Whether the set awaits adoption, and so must receive no orders.
     package func isHeld(_ set: SetID) -> Bool { loadedSets[set]?.base == Epoch.none }
 
-    /// What an operator ordered for them.
+    /// The operator's order for the held sets.
     package var adoption: Adoption {
         load.flatMap { Adoption(rawValue: $0.order) } ?? .notOrdered
     }
 
-    /// Whether a copy may have what the masters never knew: its epoch is above all that were known
-    /// when the set was adopted. Such a copy is kept (S6).
+    /// Whether a replica may hold data that the masters never knew: its epoch is above all that
+    /// were known when the set was adopted. Such a replica is kept (S6).
     package func isUnseen(_ epoch: Epoch, of set: SetID) -> Bool {
         guard let loaded = loadedSets[set], loaded.base != .none else { return false }
         return epoch > loaded.base
@@ -106,7 +106,7 @@ package struct RestoreState: Sendable {
 
     mutating func readLoad(_ reader: inout ByteReader) throws(DecodeError) {
         guard load == nil else { throw .invalid(field: "load", value: 0) }
-        load = try Load(from: &reader)
+        load = try RestoreRecord(from: &reader)
     }
     mutating func readSet(_ reader: inout ByteReader, of cluster: ClusterMap) throws(DecodeError) {
         let loaded = try LoadedSet(from: &reader)
@@ -133,7 +133,7 @@ extension MasterState {
         // A token may have been used after the dump.
         keys.removeTokens()
         // Held sets accept no writes, and receive the fences before they resume.
-        for session in tree.locks.owing { tree.freeLocks(of: session, at: time) }
+        for session in tree.locks.awaitingFence { tree.freeLocks(of: session, at: time) }
         sessions.skipIdentifiers(fencing: ended)
         cluster.skipIdentifiers()
         scrubs.skipIdentifiers()

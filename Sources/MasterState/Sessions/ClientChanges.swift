@@ -150,7 +150,8 @@ extension MasterState {
 
     /// Frees the locks of the sessions that every set now fences, up to a version of the list.
     mutating func confirmFences(through version: UInt64) {
-        for session in tree.locks.owing where sessions.fenceVersion(of: session) <= version {
+        for session in tree.locks.awaitingFence where sessions.fenceVersion(of: session) <= version
+        {
             tree.freeLocks(of: session, at: time)
         }
     }
@@ -159,7 +160,7 @@ extension MasterState {
 
     /// The lowest version of the fence list that a lock waits for.
     package var owedFence: UInt64? {
-        tree.locks.owing.filter { tree.hasLocksToFree(of: $0) }.map {
+        tree.locks.awaitingFence.filter { tree.hasLocksToFree(of: $0) }.map {
             sessions.fenceVersion(of: $0)
         }.min()
     }
@@ -170,7 +171,8 @@ extension MasterState {
         through version: UInt64, limit: Int, where isWanted: (SetRecord) -> Bool
     ) -> [CutOrder] {
         var found: [CutOrder] = []
-        for session in tree.locks.owing where sessions.fenceVersion(of: session) <= version {
+        for session in tree.locks.awaitingFence where sessions.fenceVersion(of: session) <= version
+        {
             let ends = tree.unconfirmedEnds(of: session, limit: limit - found.count) {
                 cluster.set($0).map(isWanted) ?? false
             }

@@ -26,11 +26,11 @@ struct Session: Keyed, Sendable {
     var id: SessionID
     var nonce: UInt64
     var label: String
-    /// It expires at the first tick at or after this time.
+    /// The session expires at the first tick at or after this time.
     var deadline: Timestamp
-    /// Changes below this number are answered and forgotten.
+    /// The client has the replies to all requests below this number.
     var firstIncomplete = RequestNumber(rawValue: 0)
-    /// By number; at most `Limits.repliesPerSession`.
+    /// Ordered by number; at most `Limits.repliesPerSession`.
     var replies: [Reply] = []
     var key: SessionID { id }
 
@@ -43,9 +43,9 @@ struct Session: Keyed, Sendable {
         writer.write(firstIncomplete)
     }
 
-    /// Where the number's reply is or would be.
+    /// The index of a request's reply, or the index at which to insert it.
     func position(_ number: RequestNumber) -> Int {
-        // New replies come at the end.
+        // New replies are usually appended, so the search starts at the end.
         var index = replies.count
         while index > 0, !(replies[index - 1].number < number) { index -= 1 }
         return index
@@ -56,7 +56,7 @@ struct Session: Keyed, Sendable {
 package struct SessionView: Hashable, Sendable {
     package var id: SessionID
     package var label: String
-    /// It expires at the first tick at or after this time of the log.
+    /// The session expires at the first tick at or after this log time.
     package var deadline: Timestamp
 }
 
@@ -160,7 +160,7 @@ package struct SessionTable: Sendable {
         }
     }
 
-    /// Whether a change would not be executed any more: it was, or its session is over.
+    /// Whether a request can no longer be executed: it already was, or its session has ended.
     package func isSettled(_ id: SessionID, _ number: RequestNumber) -> Bool {
         guard let session = records[id], number >= session.firstIncomplete else { return true }
         let index = session.position(number)

@@ -1,10 +1,9 @@
-// The blocks of a snapshot as a state again. It takes no block on trust: whatever the bytes are, it
-// throws or gives a state to which commands can be applied.
+// Rebuilds the state from the blocks of a snapshot. The input is untrusted: for any bytes, the
+// decoder either throws or returns a state to which commands can be applied.
 //
 // Invariants:
-//  1. What is derived (name hashes, nonces, orphans, drops by set, cuts in the queue, bytes of all
-//     files) is made anew and never read.
-//  2. Keys ascend strictly, so equal states are equal bytes in both directions.
+//  1. Derived data, such as the index of nonces, is recomputed and never read.
+//  2. Keys ascend strictly, so equal states and equal bytes imply each other.
 
 package import Base
 import FileTree
@@ -41,7 +40,7 @@ package struct SnapshotDecoder: Sendable {
         (self.state, self.tree) = (state, tree)
     }
 
-    /// Whether the item may come now.
+    /// Whether the item may follow the previous one.
     private func follows(_ item: SnapshotItem, _ hasHead: Bool) -> Bool {
         switch item {
         case .head: !hasHead
@@ -76,7 +75,7 @@ package struct SnapshotDecoder: Sendable {
     ) throws(DecodeError) {
         switch item {
         case .head: break
-        case .inode, .directory, .name, .target, .attributes, .place, .cuts, .holding, .loose,
+        case .inode, .directory, .name, .target, .attributes, .place, .cuts, .holding, .released,
             .drop, .lock, .reservation, .settings:
             try tree.read(item, &reader)
         case .session:
@@ -96,7 +95,7 @@ package struct SnapshotDecoder: Sendable {
         case .facts: try state.settings.readFacts(&reader)
         case .event: try state.events.read(&reader)
         case .key: try state.keys.readKey(&reader)
-        case .guest: try state.keys.readGuest(&reader, state.sessions)
+        case .restrictedSession: try state.keys.readRestrictedSession(&reader, state.sessions)
         case .policy: try state.settings.readPolicy(&reader)
         case .expiredKey: try state.keys.readExpiredKey(&reader)
         }

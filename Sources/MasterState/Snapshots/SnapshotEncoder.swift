@@ -1,15 +1,15 @@
-// The state as the blocks of a snapshot (M15, docs/FORMATS.md): everything that is not derived, in
-// one order, so that equal states give equal bytes. It is made from a value copy, a few items at a
-// time: the copy shares its memory with the living state until that changes.
+// Encodes the state as the blocks of a snapshot (M15, docs/FORMATS.md). A snapshot contains all
+// data that is not derived, in a fixed order, so equal states give equal bytes. The encoder works a
+// few items at a time on a copy, which shares memory with the live state until that changes.
 //
 // Invariants:
-//  1. An item lies within one block; a block ends before the item that does not fit.
-//  2. Where blocks end depends on the items only, not on how many were asked for at a time.
+//  1. An item lies within one block. A block ends before the item that does not fit.
+//  2. Block boundaries depend only on the items, not on how many are encoded per call.
 
 import Base
 import FileTree
 
-/// What a snapshot says first.
+/// The master state's fields of the first item. `TreeDecoder` reads the rest of that item.
 struct SnapshotHead: Hashable, Sendable {
     var time: Timestamp
     var applied: Slot
@@ -23,13 +23,13 @@ struct SnapshotHead: Hashable, Sendable {
 
 /// Encodes a state as blocks.
 package struct SnapshotEncoder: Sendable {
-    /// What a call gave.
+    /// The result of `advance`.
     package enum Output: Sendable {
-        /// Nothing yet.
+        /// The current block is not full yet.
         case more
         /// The next block.
         case block([UInt8])
-        /// There are no more.
+        /// All blocks have been returned.
         case end
     }
 
@@ -45,7 +45,7 @@ package struct SnapshotEncoder: Sendable {
         tree = TreeEncoder(state.tree)
     }
 
-    /// Encodes at most so many items, and at most to the end of a block.
+    /// Encodes at most `items` items, and stops at the end of a block.
     package mutating func advance(items: Int) -> Output {
         for _ in 0..<items {
             guard writer.stage != nil else {
@@ -72,7 +72,7 @@ package struct SnapshotEncoder: Sendable {
                 $0.write($1.scrubs.lastRun)
                 tree.encodeHead(into: &$0)
             }
-        case .inode, .directory, .name, .target, .attributes, .place, .cuts, .holding, .loose,
+        case .inode, .directory, .name, .target, .attributes, .place, .cuts, .holding, .released,
             .drop, .lock, .reservation, .settings:
             tree.encodeNext(into: &writer)
         case .session, .reply: encodeSession()
@@ -93,7 +93,7 @@ package struct SnapshotEncoder: Sendable {
             writer.writeOnce(facts == CellFacts() ? nil : facts) { $1.encode(into: &$0) }
         case .event: writer.walk(state.events.all) { $1.encode(into: &$0) }
         case .key: writer.walk(state.keys.keys) { $1.encode(into: &$0) }
-        case .guest: writer.walk(state.keys.guests) { $1.encode(into: &$0) }
+        case .restrictedSession: writer.walk(state.keys.restricted) { $1.encode(into: &$0) }
         case .policy:
             writer.writeOnce(state.policy.isSeeded ? state.policy : nil) { $1.encode(into: &$0) }
         case .expiredKey: writer.walk(state.keys.expiredKeys) { $1.encode(into: &$0) }

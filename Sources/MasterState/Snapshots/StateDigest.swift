@@ -21,7 +21,7 @@ extension MasterState {
         if settings.facts != CellFacts() { sum.add(settings.facts.encode) }
         for event in events.all { sum.add(event.encode) }
         for key in keys.keys { sum.add(key.encode) }
-        for guest in keys.guests { sum.add(guest.encode) }
+        for restrictedSession in keys.restricted { sum.add(restrictedSession.encode) }
         if policy.isSeeded { sum.add(policy.encode) }
         for key in keys.expiredKeys { sum.add(key.encode) }
         for server in cluster.servers { sum.add(server.encode) }
