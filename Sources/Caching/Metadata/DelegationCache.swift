@@ -9,10 +9,8 @@
 //   any           the session ends                                 (none): unsent changes are lost
 //
 // Invariants:
-//  1. The journal is sent in order, one batch at a time, so the masters have a prefix of the
-//     changes of a client that died.
-//  2. The partial tree applies the masters' rules, so the masters reach the same results.
-//  3. A call that waits for a returning directory waits only for the masters: no call waits while
+//  1. The partial tree applies the masters' rules, so the masters reach the same results.
+//  2. A call that waits for a returning directory waits only for the masters: no call waits while
 //     it pins the directory (`enter`).
 
 package import Base
@@ -88,24 +86,7 @@ package struct DelegationCache: Sendable {
     /// The cell requires every change to be durable before the reply.
     package private(set) var isOff = false
     private var isReserving = false
-    /// The masters refused the last batch because their disks were full.
-    package private(set) var isRefused = false
-
-    private var journal: [JournalEntry] = []
-    /// The number of each inode's last unconfirmed change, and the inodes of each entry.
-    var changes: [InodeID: UInt64] = [:]
-    private var subjects: [[InodeID]] = []
-    /// For each entry, the inode whose owner would notice if the entry were lost.
-    private var affected: [InodeID?] = []
-    /// The number of the unconfirmed change that created each file or allocated its first chunk.
-    private var births: [InodeID: UInt64] = [:]
-    /// The number of entries at the head of the journal that are in flight.
-    private var inFlight = 0
-    /// The number of changes ever journalled, and of those that the masters have confirmed.
-    package private(set) var made: UInt64 = 0
-    package private(set) var told: UInt64 = 0
-    /// A caller waits for the changes up to this number.
-    private var awaited: UInt64 = 0
+    private var journal = ChangeJournal()
     /// The time of the last change. No change is older than the inodes that it changes.
     private(set) var lastTime = Timestamp.zero
 
@@ -118,7 +99,7 @@ package struct DelegationCache: Sendable {
         self = DelegationCache()
         self.session = session
         tree = FileTree.partial
-        (made, told) = (numbers, numbers)
+        journal = ChangeJournal(after: numbers)
     }
 
     // MARK: Delegations
@@ -130,9 +111,9 @@ package struct DelegationCache: Sendable {
         return !returning.contains(home)
     }
     /// The number of the inode's last unconfirmed change, or 0.
-    package func lastChange(of inode: InodeID) -> UInt64 { changes[inode] ?? 0 }
+    package func lastChange(of inode: InodeID) -> UInt64 { journal.changes[inode] ?? 0 }
     /// The number of the unconfirmed change that makes a file known to the masters, or 0.
-    package func birth(of inode: InodeID) -> UInt64 { births[inode] ?? 0 }
+    package func birth(of inode: InodeID) -> UInt64 { journal.births[inode] ?? 0 }
     package func knows(_ inode: InodeID) -> Bool { tree.knows(inode) }
     /// Whether a file may be newer than the masters know; with `isLonger`, also longer.
     package func isEndOpen(of inode: InodeID, isLonger: Bool) -> Bool {
@@ -272,7 +253,7 @@ package struct DelegationCache: Sendable {
                 returning.insert(directory)
             }
         }
-        return directories.filter { delegations[$0] == nil && changes[$0] == nil }
+        return directories.filter { delegations[$0] == nil && journal.changes[$0] == nil }
     }
     /// Starts to return the directories unused since `time`; all of them if the cache is over
     /// `count` inodes.
@@ -401,45 +382,41 @@ package struct DelegationCache: Sendable {
     ) -> Outcome {
         lastTime = max(lastTime + Interval(nanoseconds: 1), time)
         let entry = JournalEntry(time: lastTime, change: change)
-        var touched = tree.touched(by: change)
+        let touched = tree.touched(by: change)
         let outcome = tree.execute(entry, by: session)
         guard outcome.isSuccess else { return outcome }
         for gone in touched where delegations[gone] != nil && !tree.knows(gone) {
             delegations[gone] = nil
             returning.remove(gone)
         }
-        journal.append(entry)
-        made += 1
-        if case .created(let attributes, _) = outcome {
-            touched.append(attributes.inode)
-            births[attributes.inode] = made
-        }
-        if case .allocate(let inode, _, _) = change { births[inode] = made }
-        for inode in touched { changes[inode] = made }
-        subjects.append(touched)
-        affected.append(isRecoverable ? nil : change.affected(of: touched))
+        journal.append(entry, touched, outcome, isRecoverable: isRecoverable)
         return outcome
     }
 
     // MARK: Sending the journal
 
+    /// The number of changes ever journalled, and of those that the masters have confirmed.
+    package var made: UInt64 { journal.made }
+    package var told: UInt64 { journal.confirmed }
+    /// Whether the masters refused the last batch because their disks were full.
+    package var isRefused: Bool { journal.isRefused }
     /// Notes that a caller waits for all changes so far.
-    package mutating func hurry() { awaited = made }
+    package mutating func hurry() { journal.hurry() }
     /// Whether a caller waits for an unconfirmed change, or a batch is full.
-    package var isUrgent: Bool { awaited > told || journal.count >= Limits.journalBatch }
+    package var isUrgent: Bool { journal.isUrgent }
     /// The number of changes that the masters have not confirmed.
-    package var untold: Int { Int(made - told) }
+    package var untold: Int { journal.count }
     /// The inodes that would lose a change if the session ended now. A file that was created and
     /// removed again loses nothing.
     package var unconfirmed: [InodeID] {
-        Set(affected.compactMap(\.self)).filter { inode in
+        journal.affectedInodes.filter { inode in
             let isRemoved = ((try? tree.attributes(of: inode))?.links ?? 0) == 0
-            return !isRemoved || births[inode] == nil
+            return !isRemoved || journal.births[inode] == nil
         }.sorted()
     }
     /// Whether `nextRequest` would return a request.
     package var hasRequest: Bool {
-        session != .none && (inFlight == 0 && !journal.isEmpty || needsInodes)
+        session != .none && (journal.hasBatch || needsInodes)
     }
     private var needsInodes: Bool {
         !isOff && !isReserving && tree.delegations.reservations.count < Self.fewInodes
@@ -452,14 +429,7 @@ package struct DelegationCache: Sendable {
             isReserving = true
             return .reserve(UInt32(Limits.reservedInodes - tree.delegations.reservations.count))
         }
-        guard inFlight == 0, !journal.isEmpty else { return nil }
-        var bytes = 0
-        for entry in journal.prefix(Limits.journalBatch) {
-            bytes += entry.change.weight
-            if inFlight > 0, bytes > Limits.journalBytes { break }
-            inFlight += 1
-        }
-        return .journal(Array(journal.prefix(inFlight)))
+        return journal.hasBatch ? .journal(journal.takeBatch()) : nil
     }
 
     /// Applies the outcome of a request. Returns false if the session has ended.
@@ -472,23 +442,9 @@ package struct DelegationCache: Sendable {
             // Later sets come with the space grants, which account for the servers this client can
             // reach.
             if !isPlacedByGrants { sets = reservation.sets.map(\.configuration.set) }
-        case (.journal, .done):
-            for inode in subjects.prefix(inFlight).joined() {
-                let through = told + UInt64(inFlight)
-                if let last = changes[inode], last <= through { changes[inode] = nil }
-                if let birth = births[inode], birth <= through { births[inode] = nil }
-            }
-            subjects.removeFirst(inFlight)
-            affected.removeFirst(inFlight)
-            journal.removeFirst(inFlight)
-            told += UInt64(inFlight)
-            inFlight = 0
-            isRefused = false
+        case (.journal, .done): journal.confirmBatch()
         case (.reserve, .failed): isReserving = false
-        case (.journal, .failed(let error)):
-            // The batch is sent again. While their disks are full, the masters refuse new changes.
-            inFlight = 0
-            isRefused = error == .noSpace
+        case (.journal, .failed(let error)): journal.failBatch(error)
         default: return false
         }
         return true
@@ -503,28 +459,6 @@ extension Change {
         case .unlink(let parent, _, _), .removeDirectory(let parent, _): parent
         case .rename(let parent, _, let newParent, _, _, _, _) where parent == newParent: parent
         default: nil
-        }
-    }
-    /// The inode that the change is about, given the inodes that it touched or created; nil for
-    /// changes that leave no trace after the session.
-    fileprivate func affected(of touched: [InodeID]) -> InodeID? {
-        switch self {
-        case .lock, .unlock, .allocate, .releaseOrphans: nil
-        case .link: touched.first
-        case .rename: touched.dropFirst(2).first
-        default: touched.last
-        }
-    }
-
-    /// The approximate size of the change in the log, in bytes.
-    fileprivate var weight: Int {
-        switch self {
-        case .create(let creation): 100 + creation.name.count + creation.target.count
-        case .setExtendedAttribute(_, _, let value, _): 400 + value.count
-        case .lock, .unlock: 100
-        case .extend(let files, let numbers): 32 + 28 * files.count + 16 * numbers.count
-        case .releaseOrphans(let inodes): 32 + 8 * inodes.count
-        default: 600
         }
     }
 }

@@ -74,7 +74,7 @@ extension DelegationCache: KnownNames {
     /// must query again once the masters have those changes.
     package func amended(_ said: Attributes) -> Attributes? {
         if serves(said.inode), let own = try? tree.attributes(of: said.inode) { return own }
-        return changes[said.inode] == nil ? said : nil
+        return lastChange(of: said.inode) == 0 ? said : nil
     }
 
     /// Whether another local owner holds a conflicting lock.

@@ -1,0 +1,110 @@
+// The changes that a client made under its delegations and the masters have not yet confirmed.
+//
+// Invariant: the journal is sent in order, one batch at a time, so the masters have a prefix of
+// the changes of a client that died.
+
+import Base
+
+/// Changes are numbered from 1. The numbers continue across sessions.
+struct ChangeJournal: Sendable {
+    private var entries: [JournalEntry] = []
+    /// For each entry, the inodes that it touched or created.
+    private var subjects: [[InodeID]] = []
+    /// For each entry, the inode whose owner would notice if the entry were lost.
+    private var affected: [InodeID?] = []
+    /// The number of each inode's last unconfirmed change.
+    private(set) var changes: [InodeID: UInt64] = [:]
+    /// The number of the unconfirmed change that created each file or allocated its first chunk.
+    private(set) var births: [InodeID: UInt64] = [:]
+    /// The number of the last change that the masters have confirmed.
+    private(set) var confirmed: UInt64
+    /// The number of entries in the batch that is in flight.
+    private var inFlight = 0
+    /// A caller waits for the changes up to this number.
+    private var awaited: UInt64 = 0
+    /// The masters refused the last batch because their disks were full.
+    private(set) var isRefused = false
+
+    init(after number: UInt64 = 0) { confirmed = number }
+
+    var count: Int { entries.count }
+    /// The number of the last change.
+    var made: UInt64 { confirmed + UInt64(entries.count) }
+    var affectedInodes: Set<InodeID> { Set(affected.compactMap(\.self)) }
+    var isUrgent: Bool { awaited > confirmed || entries.count >= Limits.journalBatch }
+    var hasBatch: Bool { inFlight == 0 && !entries.isEmpty }
+
+    mutating func hurry() { awaited = made }
+
+    mutating func append(
+        _ entry: JournalEntry, _ touched: consuming [InodeID], _ outcome: Outcome,
+        isRecoverable: Bool
+    ) {
+        entries.append(entry)
+        let number = made
+        var inodes = consume touched
+        if case .created(let attributes, _) = outcome {
+            inodes.append(attributes.inode)
+            births[attributes.inode] = number
+        }
+        if case .allocate(let inode, _, _) = entry.change { births[inode] = number }
+        for inode in inodes { changes[inode] = number }
+        subjects.append(inodes)
+        affected.append(isRecoverable ? nil : entry.change.affected(of: inodes))
+    }
+
+    /// Puts the next batch in flight. Requires `hasBatch`.
+    mutating func takeBatch() -> [JournalEntry] {
+        var bytes = 0
+        for entry in entries.prefix(Limits.journalBatch) {
+            bytes += entry.change.weight
+            if inFlight > 0, bytes > Limits.journalBytes { break }
+            inFlight += 1
+        }
+        return Array(entries.prefix(inFlight))
+    }
+
+    mutating func confirmBatch() {
+        confirmed += UInt64(inFlight)
+        for inode in subjects.prefix(inFlight).joined() {
+            if let last = changes[inode], last <= confirmed { changes[inode] = nil }
+            if let birth = births[inode], birth <= confirmed { births[inode] = nil }
+        }
+        subjects.removeFirst(inFlight)
+        affected.removeFirst(inFlight)
+        entries.removeFirst(inFlight)
+        inFlight = 0
+        isRefused = false
+    }
+
+    /// Keeps the batch for another attempt.
+    mutating func failBatch(_ error: FileError) {
+        inFlight = 0
+        isRefused = error == .noSpace
+    }
+}
+
+extension Change {
+    /// The inode that the change is about, given the inodes that it touched or created; nil for
+    /// changes that leave no trace after the session.
+    fileprivate func affected(of touched: [InodeID]) -> InodeID? {
+        switch self {
+        case .lock, .unlock, .allocate, .releaseOrphans: nil
+        case .link: touched.first
+        case .rename: touched.dropFirst(2).first
+        default: touched.last
+        }
+    }
+
+    /// The approximate size of the change in the log, in bytes.
+    fileprivate var weight: Int {
+        switch self {
+        case .create(let creation): 100 + creation.name.count + creation.target.count
+        case .setExtendedAttribute(_, _, let value, _): 400 + value.count
+        case .lock, .unlock: 100
+        case .extend(let files, let numbers): 32 + 28 * files.count + 16 * numbers.count
+        case .releaseOrphans(let inodes): 32 + 8 * inodes.count
+        default: 600
+        }
+    }
+}
