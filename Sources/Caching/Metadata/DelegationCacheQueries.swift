@@ -1,0 +1,163 @@
+// The queries that a client answers from its delegated directories, and its open files in them.
+//
+// Invariant: an answer reflects all local changes, confirmed or not, even if part of it came from
+// the masters.
+
+package import Base
+package import FileTree
+
+/// A cache that knows all entries of some directories: delegated ones, or read-only copies.
+package protocol KnownNames {
+    /// Whether the cache is authoritative for an inode.
+    func serves(_ inode: InodeID) -> Bool
+    /// Answers a query about an inode, or returns nil if the masters must.
+    mutating func ask<Value>(
+        about inode: InodeID, now: Instant, _ body: (FileTree) throws(FileError) -> Value
+    ) -> Result<Value, FileError>?
+}
+
+extension KnownNames {
+    /// Looks up a name. Returns nil for a subdirectory whose attributes only the masters know.
+    package mutating func lookup(
+        _ parent: InodeID, _ name: [UInt8], now: Instant
+    ) -> Result<Attributes, FileError>? {
+        guard name != [0x2E, 0x2E] else { return nil }
+        let found = ask(about: parent, now: now) { (tree) throws(FileError) in
+            try tree.lookup(parent, name)
+        }
+        guard case .success(let attributes)? = found else { return found }
+        return serves(attributes.inode) ? found : nil
+    }
+
+    /// Lists a directory, without the attributes that only the masters know.
+    package mutating func readDirectory(
+        _ inode: InodeID, after cookie: UInt64, limit: UInt32, withAttributes: Bool, now: Instant
+    ) -> Result<(entries: [DirectoryEntry], atEnd: Bool), FileError>? {
+        let page = ask(about: inode, now: now) { (tree) throws(FileError) in
+            try tree.readDirectory(
+                inode, after: cookie, limit: limit, withAttributes: withAttributes)
+        }
+        guard withAttributes, case .success(var found)? = page else { return page }
+        for index in found.entries.indices where !serves(found.entries[index].inode) {
+            found.entries[index].attributes = nil
+        }
+        return .success(found)
+    }
+
+    /// The attributes of a file and the location of its first chunk, which `open` needs.
+    package mutating func place(
+        of inode: InodeID, now: Instant
+    ) -> Result<(Attributes, Layout), FileError>? {
+        ask(about: inode, now: now) { (tree) throws(FileError) in
+            (try tree.attributes(of: inode), try tree.layout(inode, first: 0, count: 1))
+        }
+    }
+}
+
+extension DelegationCache: KnownNames {
+    mutating func use(_ inode: InodeID, _ now: Instant) -> Bool {
+        guard serves(inode) else { return false }
+        let home = delegationUnit(over: inode)
+        guard !closed.contains(home) else { return false }
+        delegations[home]?.used = now
+        return true
+    }
+
+    package mutating func ask<Value>(
+        about inode: InodeID, now: Instant, _ body: (FileTree) throws(FileError) -> Value
+    ) -> Result<Value, FileError>? {
+        guard use(inode, now) else { return nil }
+        do throws(FileError) { return .success(try body(tree)) } catch { return .failure(error) }
+    }
+
+    /// Merges unconfirmed local changes into attributes from the masters. Returns nil if the caller
+    /// must query again once the masters have those changes.
+    package func amended(_ said: Attributes) -> Attributes? {
+        if serves(said.inode), let own = try? tree.attributes(of: said.inode) { return own }
+        return lastChange(of: said.inode) == 0 ? said : nil
+    }
+
+    /// Whether another local owner holds a conflicting lock.
+    package func isHeld(_ wish: FileLock) -> Bool { tree.obstacle(to: wish, of: session) != nil }
+
+    /// Whether waiting for the lock would deadlock with the local waiters.
+    package func closesCycle(_ wish: FileLock, waiting: [FileLock]) -> Bool {
+        tree.locks.closesCycle(wish, of: session, waiting: waiting.map { (session, $0) })
+    }
+
+    // MARK: Open files
+
+    /// Opens a delegated file. Returns its attributes and the location of its first chunk.
+    package mutating func openFile(
+        _ inode: InodeID, now: Instant
+    ) -> Result<(Attributes, Layout), FileError>? {
+        let found = place(of: inode, now: now)
+        if case .success? = found { opens[inode, default: 0] += 1 }
+        return found
+    }
+    /// Closes one local open of a file. Returns true if that freed an unlinked file. `isRetained`:
+    /// the kernel still refers to the file.
+    package mutating func closeFile(_ inode: InodeID, isRetained: Bool = false) -> Bool {
+        guard let count = opens[inode] else { return false }
+        opens[inode] = count > 1 ? count - 1 : nil
+        guard !isRetained, isUnusedOrphan(inode) else { return false }
+        write(.releaseOrphans([inode]), at: lastTime)
+        return true
+    }
+
+    /// Whether the file was removed here and is not open.
+    package func isUnusedOrphan(_ inode: InodeID) -> Bool {
+        opens[inode] == nil && (try? tree.attributes(of: inode))?.links == 0
+    }
+
+    /// Releases removed files. Returns those that only the masters can release.
+    package mutating func releaseOrphans(_ inodes: [InodeID]) -> [InodeID] {
+        let unknown = inodes.filter { !knows($0) }
+        let unused = inodes.filter(isUnusedOrphan)
+        if !unused.isEmpty { write(.releaseOrphans(unused), at: lastTime) }
+        return unknown
+    }
+    package func isOpen(_ inode: InodeID) -> Bool { opens[inode] != nil }
+    /// The open files of a directory that the masters do not know to be open.
+    package func openFiles(in directory: InodeID) -> [InodeID] {
+        opens.keys.filter { tree.home(of: $0) == directory }.sorted()
+    }
+    /// The same for the files that a change touches.
+    package func openFiles(touchedBy change: Change) -> [InodeID] {
+        opens.isEmpty ? [] : tree.touched(by: change).filter(isOpen)
+    }
+    /// The files whose data must be durable before a change: it moves them out of the delegation
+    /// whose return would flush them, or it gives them the name of an older file.
+    package func needingContent(for change: Change) -> [InodeID] {
+        switch change {
+        case .link(let inode, let parent, _): return tree.home(of: inode) == parent ? [] : [inode]
+        case .rename(let parent, let name, let newParent, let newName, let flags, _, _):
+            let moved = tree.child(parent, name)
+            let replaced = tree.child(newParent, newName)
+            if flags.contains(.exchange) { return [moved, replaced].compactMap(\.self) }
+            // No delegation covers a file with links in two directories.
+            let links = moved.flatMap { try? tree.attributes(of: $0).links } ?? 1
+            let stays = parent == newParent || serves(newParent) && links == 1
+            return stays && replaced == nil ? [] : [moved].compactMap(\.self)
+        default: return []
+        }
+    }
+    package func hasEnd(of file: InodeID) -> Bool { tree.isEndOpen(file, by: session) }
+    /// Until `moved`, a sync of these files must not rely on the delegation that covers them.
+    package mutating func move(_ files: [InodeID]) {
+        for file in files { moving[file, default: 0] += 1 }
+    }
+    package mutating func moved(_ files: [InodeID]) {
+        for file in files { moving[file] = moving[file].flatMap { $0 > 1 ? $0 - 1 : nil } }
+    }
+    /// Records access times that the masters already have.
+    package mutating func note(_ accesses: [Access]) { tree.note(accesses) }
+    /// Forgets an open file that the masters now track, because other clients may soon see it.
+    package mutating func handOver(_ inode: InodeID) {
+        opens[inode] = nil
+        if tree.home(of: inode) == nil { tree.forget(nameless: inode, of: session) }
+    }
+
+    /// The change under root squash, or nil if the masters would refuse it.
+    package func withoutRoot(_ change: Change) -> Change? { try? tree.withoutRoot(change) }
+}

@@ -1,0 +1,95 @@
+// Root squash: changes made with a key that maps root to nobody (S12). A client applies the same
+// rules in its delegated directories.
+//
+// Invariants:
+//  1. The rules read only the inodes that a change touches, because a partial tree has no others.
+//  2. Squashing is idempotent.
+
+package import Base
+
+extension FileTree {
+    /// The change with root replaced by nobody. Throws notPermitted or accessDenied if the change
+    /// requires root.
+    package func withoutRoot(_ change: Change) throws(FileError) -> Change {
+        if isPrivileged(change) { throw .notPermitted }
+        guard isAllowedByModes(change) else { throw .accessDenied }
+        func squash(_ id: UInt32) -> UInt32 { id == 0 ? ClientKey.nobody : id }
+        switch change {
+        case .create(var creation):
+            (creation.user, creation.group) = (squash(creation.user), squash(creation.group))
+            // A set-gid directory could otherwise yield a set-gid program of root's group.
+            if let parent = found(creation.parent), parent.group == 0, parent.mode & 0o2000 != 0 {
+                creation.mode &= ~0o2000
+            }
+            return .create(creation)
+        case .setAttributes(let inode, var changes):
+            (changes.user, changes.group) = (changes.user.map(squash), changes.group.map(squash))
+            if changes.group == nil, let old = found(inode), old.group == 0, old.kind == .file {
+                changes.mode = changes.mode.map { $0 & ~0o2000 }
+            }
+            return .setAttributes(inode, changes)
+        case .rename(let from, let name, let to, let newName, let flags, let holders, var left?):
+            (left.user, left.group) = (squash(left.user), squash(left.group))
+            return .rename(
+                parent: from, name: name, newParent: to, newName: newName, flags: flags,
+                holders: holders, whiteout: left)
+        default: return change
+        }
+    }
+
+    private func found(_ inode: InodeID) -> Attributes? { try? attributes(of: inode) }
+    private func isOfRoot(_ inode: InodeID) -> Bool { found(inode)?.user == 0 }
+    private func allows(_ wanted: Rights, _ inode: InodeID) -> Bool {
+        found(inode)?.rightsWithoutRoot.contains(wanted) ?? true
+    }
+
+    /// Whether the change requires a capability, or ownership of an inode that root owns.
+    private func isPrivileged(_ change: Change) -> Bool {
+        func isSticky(_ directory: InodeID, _ name: [UInt8]) -> Bool {
+            guard let parent = found(directory), parent.user == 0, parent.mode & 0o1000 != 0 else {
+                return false
+            }
+            return child(directory, name).map(isOfRoot) ?? false
+        }
+        switch change {
+        case .create(let creation):
+            // Creating a whiteout needs no privilege.
+            return creation.kind == .blockDevice
+                || creation.kind == .characterDevice && creation.device != 0
+        case .link(let inode, _, _): return !allows([.read, .write], inode)
+        case .unlink(let parent, let name, _), .removeDirectory(let parent, let name):
+            return isSticky(parent, name)
+        case .rename(let parent, let name, let newParent, let newName, _, _, _):
+            return isSticky(parent, name) || isSticky(newParent, newName)
+        case .setAttributes(let inode, let changes):
+            let flags = found(inode)?.flags.intersection(.settable)
+            return changes.flags != nil && changes.flags != flags
+                || !changes.isTouch && isOfRoot(inode)
+        // Any write to a program removes its file capabilities.
+        case .removeExtendedAttribute(_, Array("security.capability".utf8)): return false
+        case .setExtendedAttribute(let inode, let name, _, _),
+            .removeExtendedAttribute(let inode, let name):
+            if isAccessList(name) { return isOfRoot(inode) }
+            return ["trusted.", "security."].contains { name.starts(with: $0.utf8) }
+        // Other clients would wait for a delegation that this client cannot use.
+        case .lock(let request, _): return request.flavour == .names && !allows(.all, request.inode)
+        default: return false
+        }
+    }
+
+    private func isAllowedByModes(_ change: Change) -> Bool {
+        let names: Rights = [.write, .search]
+        return switch change {
+        case .create(let creation): allows(names, creation.parent)
+        case .link(_, let parent, _), .unlink(let parent, _, _), .removeDirectory(let parent, _):
+            allows(names, parent)
+        case .rename(let parent, _, let newParent, _, _, _, _):
+            allows(names, parent) && allows(names, newParent)
+        case .lock(let request, _) where request.flavour == .posix || request.flavour == .flock:
+            allows(.read, request.inode) || allows(.write, request.inode)
+        case .setAttributes(_, let changes) where !changes.isTouch: true
+        case .unlock: true
+        default: touched(by: change).allSatisfy { allows(.write, $0) }
+        }
+    }
+}

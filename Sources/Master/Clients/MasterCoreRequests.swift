@@ -1,0 +1,487 @@
+// Clients' requests: questions wait for a read index, changes for their turn in the log.
+//
+// Invariants:
+//  1. Who opens a file counts as its holder from the moment the request came, so every removal
+//     that is proposed later knows (K13); a removal that was proposed earlier is applied first.
+//  2. Where the leader can't know what a name will stand for, or who has files open since before
+//     its time, it names more holders, never fewer.
+
+import Base
+import Consensus
+import FileTree
+import MasterState
+import Node
+import Placement
+import Wire
+
+extension MasterCore {
+    /// Changes that wait for their batch, and entries that are undecided at a time (S10, M7).
+    static let queueBound = 8_192
+    private static let batchesInFlight = 8
+    /// A change fits behind a batch that is nearly full, with the head of its command.
+    private static let changeBytes = EntryBody.bound - Limits.entry - 64
+
+    mutating func reply(_ outcome: Outcome, to address: ReplyAddress) {
+        reply(.outcome(outcome), to: address)
+    }
+    mutating func reply(_ reply: MetadataReply, to address: ReplyAddress) {
+        var frame = reply.frame(request: address.request)
+        if frame.head.count > Limits.frameHead {
+            frame = MetadataReply.outcome(.failed(.invalid)).frame(request: address.request)
+        }
+        send(address.peer, frame)
+    }
+
+    mutating func receiveRequest(_ frame: Frame, from peer: Peer) {
+        var address = ReplyAddress(peer: peer, request: frame.request)
+        if case .client(let connection) = peer { address.grant = guests[connection] ?? 0 }
+        var request: MetadataRequest
+        do throws(DecodeError) {
+            request = try MetadataRequest(frame)
+        } catch {
+            report("bad request from \(peer): \(error)")
+            return reply(.failed(.invalid), to: address)
+        }
+        clientUse.add(request.session)
+        if request.body == .query(.masters) { return reply(.masters(mastersView), to: address) }
+        guard lead != nil else {
+            let hint = paxos?.leaderHint(now: time.now)
+            return reply(.notLeader(hint, located), to: address)
+        }
+        if address.grant != 0, turnsAway(&request, address) { return }
+        switch request.body {
+        case .query(.order(let order)): receiveOrder(order, from: address)
+        case .query(.snapshot(let slot)): answerSnapshot(since: slot, to: address)
+        case .query(.part(let mark, let part, let offset)):
+            serve(mark, part, offset, to: .client(address))
+        case .query(.awaitLock(let lock, let interval)):
+            awaitLock(lock, atMost: interval, request.session, address)
+        case .query(let query): receiveQuery(query, request.session, address)
+        case .change(let change):
+            guard frame.head.count <= Self.changeBytes else {
+                return reply(.failed(.listTooLong), to: address)
+            }
+            if let refusal = refusal(of: request, change) ?? caution(against: change)
+                ?? turn(before: request)
+            {
+                // The data of a refused size update stays beyond the end of its file.
+                if case .extend(let files, _) = change {
+                    for file in files { lead?.writers.suspectTail(file.inode) }
+                }
+                return reply(refusal, to: address)
+            }
+            if (lead?.changes.count ?? 0) + (lead?.early.count ?? 0) >= Self.queueBound {
+                return reply(.failed(.busy), to: address)
+            }
+            queue(QueuedChange(address: address, request: request, change: change))
+        }
+    }
+
+    private mutating func receiveQuery(
+        _ query: MetadataQuery, _ session: SessionID, _ address: ReplyAddress
+    ) {
+        guard (lead?.queries.count ?? 0) < Self.queueBound else {
+            return reply(.failed(.busy), to: address)
+        }
+        var barrier = PaxosTag(rawValue: 0)
+        switch query {
+        case .close(let inode):
+            close(inode, by: session)
+            return reply(.done, to: address)
+        case .report(let report): return receive(report, session, address)
+        case .writing(let inodes):
+            guard metadata.sessions.contains(session) else {
+                return reply(.sessionDead, to: address)
+            }
+            for inode in inodes where metadata.tree.knows(inode) { addWriter(session, to: inode) }
+            return reply(.done, to: address)
+        case .flushed(let inodes):
+            lead?.writers.confirm(inodes, by: session)
+            return reply(.done, to: address)
+        case .lookup(let parent, let name):
+            let place = NamePlace(parent: parent, name: name)
+            lead?.lookups.record(.name(place), by: session, now: time.now)
+            // A removal that is already proposed does not list this session as a holder.
+            if lead?.names[place] != nil { barrier = lead?.removalTag ?? barrier }
+        case .opened(let inodes, let isAll):
+            lead?.files.take(inodes, isAll: isAll, of: session)
+            return reply(.done, to: address)
+        case .unshare(let directories, let number):
+            lead?.shared.remove(directories, through: number, of: session)
+            return reply(.done, to: address)
+        case .open(let inode), .openForWriting(let inode):
+            guard metadata.sessions.contains(session) else {
+                return reply(.sessionDead, to: address)
+            }
+            lead?.files.open(inode, by: session)
+            barrier = lead?.removalTag ?? barrier
+        case .wanted(_, let leader):
+            guard metadata.sessions.contains(session) else {
+                return reply(.sessionDead, to: address)
+            }
+            lead?.shared.heard(session, follows: leader, now: time.now)
+        case .share(let inode, let number, let leader):
+            let isShared =
+                leader == lead?.shared.leader
+                && lead?.shared.add(inode, number: number, of: session, now: time.now) ?? false
+            guard isShared else { return reply(.held(.none, .names(of: inode)), to: address) }
+            // What was proposed before does not wait for it.
+            barrier = lead?.batches.last?.tag ?? barrier
+        default: break
+        }
+        lead?.queries.append(
+            QueuedQuery(address: address, session: session, query: query, barrier: barrier))
+    }
+
+    private mutating func close(_ inode: InodeID?, by session: SessionID) {
+        guard let inode else { return }
+        lead?.files.close(inode, by: session)
+        if lead?.files.holders(of: inode).contains(session) == false {
+            lead?.writers.remove(session, from: inode)
+        }
+    }
+
+    private mutating func receive(
+        _ report: ClientReport, _ session: SessionID, _ address: ReplyAddress
+    ) {
+        // Only the log may declare a session dead; this master may have lost its leadership.
+        guard metadata.sessions.contains(session), let disks = lead?.view.disks else {
+            return reply(.grant(SpaceGrant()), to: address)
+        }
+        var report = report
+        report.unreachable.removeAll { lead?.server($0)?.isUp != true }
+        lead?.reports.record(report, of: session)
+        let unreachable = Set(report.unreachable)
+        for set in report.blockedSets { movePrimary(of: set, awayFrom: unreachable) }
+        var grant = SpaceGrant()
+        if knowsSpace, !space.isShort {
+            grant =
+                lead?.reports.grant(
+                    to: session, on: disks, headroom: configuration.spaceHeadroom, now: time.now)
+                ?? grant
+        }
+        if report.wantsSets { grant.sets = reservedSets(avoiding: unreachable) }
+        reply(.grant(grant), to: address)
+    }
+
+    // MARK: Reads
+
+    /// Attaches the questions of this turn to one probe, and answers those that are ready.
+    mutating func startReads() {
+        if let queries = lead?.queries, !queries.isEmpty {
+            let tag = newTag()
+            lead?.queries = []
+            lead?.reads.append(Leadership.Reads(tag: tag, queries: queries))
+            carryOut(.readIndex(tag))
+        }
+        answerReads()
+    }
+
+    mutating func failReads(_ tag: PaxosTag) {
+        guard let index = lead?.reads.firstIndex(where: { $0.tag == tag }),
+            let reads = lead?.reads.remove(at: index)
+        else { return }
+        for query in reads.queries { refuse(query) }
+    }
+    private mutating func refuse(_ query: QueuedQuery) {
+        close(query.query.openedFile, by: query.session)
+        reply(.retry, to: query.address)
+    }
+
+    private mutating func answerReads() {
+        guard let lead, lead.reads.contains(where: \.isReady) else { return }
+        var left: [Leadership.Reads] = []
+        for var reads in lead.reads {
+            if reads.isReady {
+                for query in reads.queries where query.barrier <= lead.appliedTag { answer(query) }
+                reads.queries.removeAll { $0.barrier <= lead.appliedTag }
+            }
+            if !reads.queries.isEmpty { left.append(reads) }
+        }
+        self.lead?.reads = left
+    }
+
+    private mutating func answer(_ query: QueuedQuery) {
+        var query = query
+        let (session, address) = (query.session, query.address)
+        if address.grant != 0, let answer = answer(guest: &query) {
+            close(query.query.openedFile, by: session)
+            reply(answer, to: address)
+        } else if case .wanted(let backlog, _) = query.query {
+            watch(session, backlog, address)
+        } else if isForeign(query.query, for: session) {
+            guard let entry = delegatedEntry(query) else { return refuse(query) }
+            reply(.delegated(entry), to: address)
+        } else if case .openForWriting(let inode) = query.query,
+            awaitsWriters(of: inode, for: session, timeout: Limits.shareTerm)
+        {
+            refuse(query)
+        } else {
+            var answer = answer(query.query, by: session)
+            if case .events(let events) = answer, let version = versions[address.peer] {
+                answer = .events(events.filter { Hello.version(ofFormat: $0.format) <= version })
+            }
+            reply(withPermits(answer, session, address), to: address)
+        }
+    }
+
+    private mutating func answer(
+        _ query: MetadataQuery, by session: SessionID
+    ) -> MetadataReply {
+        do throws(FileError) {
+            if case .obstacle(let wish) = query {
+                let found = metadata.tree.obstacle(to: wish, of: session)
+                return .outcome(found.map { .held($0.session, $0.lock) } ?? .done)
+            }
+            // What it changed there by itself may be still to come.
+            if case .share(let inode, _, _) = query, metadata.tree.isHeld(inode, by: session) {
+                return .outcome(.held(session, .names(of: inode)))
+            }
+            if let inode = query.openedFile, metadata.tree.isForeignOrphan(inode, for: session) {
+                throw FileError.stale
+            }
+            let result = try result(of: query, by: session)
+            if case .openForWriting(let inode) = query { addWriter(session, to: inode) }
+            if case .lookup = query, case .outcome(.entry(let found)) = result,
+                found.kind != .directory
+            {
+                lead?.lookups.record(.inode(found.inode), by: session, now: time.now)
+            }
+            return withoutForeign(result, session)
+        } catch {
+            close(query.openedFile, by: session)
+            return .outcome(.failed(error))
+        }
+    }
+
+    private func look(_ file: FileEnd, by session: SessionID) -> FileEndOutcome {
+        let outcome = metadata.tree.look(file)
+        if file.end > 0, case .done(let attributes) = outcome,
+            lead?.audit.hasLostData(attributes) == true
+        {
+            return .failed(.io)
+        }
+        guard case .done(let attributes) = outcome, file.modified != .zero,
+            lead?.writes.isWritten(attributes, after: file.modified, notBy: session) == true,
+            let layout = try? metadata.tree.layout(file.inode, first: 0, count: 0)
+        else { return outcome }
+        return .outdated(attributes, layout)
+    }
+
+    private func result(of query: MetadataQuery, by session: SessionID) throws(FileError)
+        -> MetadataReply
+    {
+        switch query {
+        case .lookup(let parent, let name):
+            return .outcome(.entry(try metadata.tree.lookup(parent, name)))
+        case .attributes(let inode):
+            return .outcome(.entry(try metadata.tree.attributes(of: inode)))
+        case .readLink(let inode): return .bytes(try metadata.tree.readLink(inode))
+        case .readDirectory(let inode, let cookie, let limit, let withAttributes):
+            let page = try metadata.tree.readDirectory(
+                inode, after: cookie, limit: limit, withAttributes: withAttributes)
+            return .directory(page.entries, atEnd: page.atEnd)
+        case .extendedAttribute(let inode, let name):
+            return .bytes(try metadata.tree.extendedAttribute(inode, name))
+        case .extendedAttributes(let inode):
+            return .names(try metadata.tree.extendedAttributes(inode))
+        case .layout(let inode, let first, let count):
+            let layout = try metadata.tree.layout(inode, first: first, count: count)
+            return .outcome(.layout(resolve(layout)))
+        case .content(let inode, let cookie):
+            return .content(try metadata.tree.content(of: inode, after: cookie))
+        case .share(let inode, _, _):
+            return .outcome(.entry(try metadata.tree.attributes(ofShared: inode)))
+        case .look(let files): return .outcome(.extended(files.map { look($0, by: session) }))
+        case .open(let inode), .openForWriting(let inode):
+            let count = UInt32(Limits.chunksPerAllocation)
+            let layout = try metadata.tree.layout(inode, first: 0, count: count)
+            return .outcome(.opened(try metadata.tree.attributes(of: inode), resolve(layout)))
+        case .close, .opened: return .outcome(.done)
+        case .sets(let sets):
+            return .sets(sets.compactMap { metadata.cluster.setView($0, isUp: isUp) })
+        case .statistics: return knowsSpace ? .statistics(statistics) : .outcome(.retry)
+        case .status: return .status(status)
+        case .map(let after): return .map(map(after: after))
+        case .operations: return .operations(operations)
+        case .clients(let last):
+            var clients = metadata.clients(after: last)
+            for watch in lead?.locks.watches ?? [] {
+                let index = clients.firstIndex { $0.session == watch.session }
+                if let index { clients[index].backlog = watch.backlog }
+            }
+            return .clients(clients)
+        case .masters: return .masters(mastersView)
+        case .facts: return .facts(metadata.cellFacts)
+        case .keys: return .keys(metadata.keys.all)
+        case .permits: return .permits([])
+        case .events(let last): return .events(metadata.events.page(after: last))
+        case .cell(let query): return .cell(answer(query))
+        case .order, .snapshot, .part, .awaitLock, .wanted, .obstacle, .unshare, .report, .writing,
+            .flushed:
+            preconditionFailure("handled elsewhere")
+        }
+    }
+    func resolve(_ layout: Layout) -> Layout { metadata.cluster.resolve(layout, isUp: isUp) }
+
+    // MARK: Changes
+
+    /// Turns queued changes and the leader's own commands into entries (M7).
+    mutating func propose() {
+        while lead != nil, paxos?.isOpen == true,
+            (paxos?.undecided ?? 0) < Self.batchesInFlight, hasWork
+        {
+            let tag = newTag()
+            var body = ByteWriter(capacity: 1_024)
+            body.write(0 as UInt32)
+            var submitted: [Submitted] = []
+            while body.count < Limits.entry, let next = nextCommand() {
+                Command(
+                    time: time(of: next.action), action: next.action, grant: next.purpose.grant
+                ).encode(into: &body)
+                let names = next.action.madeNames
+                for name in names { lead?.names[name, default: 0] += 1 }
+                if next.action.isRemoval { lead?.removalTag = tag }
+                submitted.append(Submitted(purpose: next.purpose, names: names))
+            }
+            lead?.dropTaken()
+            guard !submitted.isEmpty else { return }
+            body.patch(UInt32(submitted.count), at: 0)
+            lead?.batches.append(Leadership.Batch(tag: tag, commands: submitted))
+            carryOut(.propose(tag, body.bytes))
+        }
+    }
+    var logTime: Timestamp { lead?.clock.time ?? time.wall }
+
+    /// A writer whose clock is a little ahead has shown its time of writing already: the log's goes
+    /// on to it, so that no time of a file goes back. The leader's clock does not follow (M14).
+    private func time(of action: Command.Action) -> Timestamp {
+        let times: [Timestamp]
+        switch action {
+        case .client(_, _, _, .extend(let files, _)): times = files.map(\.modified)
+        case .client(_, _, _, .journal(let entries)): times = entries.map(\.time)
+        default: return logTime
+        }
+        let bound = logTime + Limits.writerAhead
+        return times.filter { $0 <= bound }.reduce(logTime, max)
+    }
+
+    private var hasWork: Bool {
+        guard let lead else { return false }
+        return !lead.commands.isEmpty || !lead.changes.isEmpty
+    }
+
+    /// The leader's own commands go first: they are few, and others wait for them.
+    private mutating func nextCommand() -> (action: Command.Action, purpose: Purpose)? {
+        if lead?.commands.isEmpty == false { return lead?.commands.removeFirst() }
+        while let change = lead?.takeChange() {
+            if let refusal = use(against: change.request) ?? earlyOutcome(of: change) {
+                reply(refusal, to: change.address)
+                continue
+            }
+            if let action = prepare(change) {
+                var opener: SessionID?
+                if case .create(let creation) = change.change, creation.kind == .file,
+                    creation.isOpen
+                {
+                    opener = change.request.session
+                }
+                return (action, .client(change.address, opener: opener))
+            }
+            reply(.retry, to: change.address)
+        }
+        return nil
+    }
+
+    /// Adds to a change what only the leader can choose (M13); nil: it can't be done now.
+    private mutating func prepare(_ queued: QueuedChange) -> Command.Action? {
+        var change = queued.change
+        if queued.address.grant != 0, !isBelievable(change) { return nil }
+        let session = queued.request.session
+        if isForeign(change, for: session) { return nil }
+        let unreachable = lead?.reports.unreachable(from: session) ?? []
+        switch change {
+        case .openSession(let nonce, let label): return .openSession(nonce: nonce, label: label)
+        case .create(var creation):
+            creation.set = creation.kind == .file ? chooseSet(avoiding: unreachable) : nil
+            creation.isOpen = false
+            change = .create(creation)
+        case .unlink(let parent, let name, let own):
+            let holders = holders(parent, name, removedBy: session, isRetained: !own.isEmpty)
+            change = .unlink(parent: parent, name: name, holders: holders)
+        case .rename(
+            let parent, let name, let newParent, let newName, let flags, let own, let left):
+            let holders = holders(newParent, newName, removedBy: session, isRetained: !own.isEmpty)
+            change = .rename(
+                parent: parent, name: name, newParent: newParent, newName: newName,
+                flags: flags, holders: holders, whiteout: left)
+        case .allocate(let inode, let first, let wanted):
+            let count = min(wanted.count, Limits.chunksPerAllocation)
+            guard let sets = chooseSets(count, avoiding: unreachable) else { return nil }
+            change = .allocate(inode, first: first, sets: sets)
+        default: break
+        }
+        return .client(
+            queued.request.session, number: queued.request.number,
+            firstIncomplete: queued.request.firstIncomplete, change)
+    }
+
+    /// The sessions that may have the named file open, or may be about to open it (K13).
+    /// `isRetained`: the kernel of the removing session still refers to the file.
+    private mutating func holders(
+        _ parent: InodeID, _ name: [UInt8], removedBy session: SessionID, isRetained: Bool
+    ) -> [SessionID] {
+        let place = NamePlace(parent: parent, name: name)
+        let inode = metadata.tree.child(parent, name)
+        var found = Set(lead?.lookups.sessions(.name(place), now: time.now) ?? [])
+        if let inode { found.formUnion(lead?.lookups.sessions(.inode(inode), now: time.now) ?? []) }
+        if isRetained { found.insert(session) } else { found.remove(session) }
+        found.formUnion(lead?.files.unknown(now: time.now) ?? [])
+        if lead?.names[place] != nil {
+            found.formUnion(lead?.files.sessions ?? [])
+        } else if let inode {
+            found.formUnion(lead?.files.holders(of: inode) ?? [])
+        }
+        return found.filter(metadata.sessions.contains).sorted()
+    }
+}
+
+extension Leadership {
+    fileprivate mutating func takeChange() -> QueuedChange? {
+        guard taken < changes.count else { return nil }
+        taken += 1
+        return changes[taken - 1]
+    }
+    /// Removes what was taken, all at once: the queue may be long.
+    fileprivate mutating func dropTaken() {
+        changes.removeFirst(taken)
+        taken = 0
+    }
+}
+
+extension Command.Action {
+    /// The names that it makes, unlinks, or gives to another inode.
+    fileprivate var madeNames: [NamePlace] {
+        guard case .client(_, _, _, let change) = self else { return [] }
+        switch change {
+        case .create(let creation):
+            return [NamePlace(parent: creation.parent, name: creation.name)]
+        case .link(_, let parent, let name), .unlink(let parent, let name, _):
+            return [NamePlace(parent: parent, name: name)]
+        case .rename(let parent, let name, let newParent, let newName, let flags, _, _):
+            let new = NamePlace(parent: newParent, name: newName)
+            return flags.contains(.exchange)
+                ? [new, NamePlace(parent: parent, name: name)] : [new]
+        default: return []
+        }
+    }
+    /// Whoever opens a file after it has to see what it did.
+    fileprivate var isRemoval: Bool {
+        guard case .client(_, _, _, let change) = self else { return false }
+        switch change {
+        case .unlink, .rename: return true
+        case .lock(let wish, _): return wish.flavour == .names
+        default: return false
+        }
+    }
+}

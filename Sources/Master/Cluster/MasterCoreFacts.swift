@@ -1,0 +1,122 @@
+// What the leader does about the cell as a whole: the format of the log rises when every master
+// understands it, servers in maintenance are waited for, and disks are made equally full.
+//
+//   the cell                                              the leader
+//   all masters said that they speak a newer version      raises the format
+//   a set lacks a member on a server in maintenance       makes no other copy until that is over,
+//   that is down                                          unless nothing can be written
+//   disks differ by more than is set, all sets are        plans some moves, and looks again when
+//   whole, and no plan is open                            they are done
+//
+// Invariant: an operator who cancelled such a plan gets no other until he sets `balance` again.
+
+import Base
+import Consensus
+import MasterState
+import Node
+import Placement
+import Wire
+
+extension MasterCore {
+    /// A master that does not understand a format, as far as this one knows.
+    private func master(before format: UInt16) -> MasterID? {
+        let version = Hello.version(ofFormat: format)
+        return located.members.map(\.id).first { master in
+            let unknown = master == configuration.id ? version : Hello.versions.lowerBound
+            return versions[.master(master), default: unknown] < version
+        }
+    }
+
+    mutating func watchFormat() {
+        guard metadata.format < CellFacts.newestFormat, lead?.isOperating == false else { return }
+        let newer = metadata.format + 1...CellFacts.newestFormat
+        guard let format = newer.last(where: { master(before: $0) == nil }) else { return }
+        lead?.isOperating = true
+        submit(.raise(format: format), for: .operate)
+    }
+    /// Why an operation can't be in the log yet; nil: it can.
+    func refusal(ofFormat operation: Operation) -> Outcome? {
+        guard operation.format > metadata.format else { return nil }
+        let subject = master(before: operation.format) ?? configuration.id
+        return .refused(Refusal(.olderMaster, UInt64(subject.rawValue)))
+    }
+
+    /// A set that lost a member gets another one after this.
+    var repairDelay: Interval {
+        metadata.settings.values.repairDelay.map { .seconds(Int64($0)) } ?? initialRepairDelay
+    }
+
+    /// For how long a set waits for a member in maintenance: one that left its sets when this one
+    /// lost a member.
+    func rest(of state: SetState) -> Interval {
+        let members = state.record.configuration.members
+        let waits = metadata.resting.filter { rest in
+            guard lead?.server(rest.server)?.isUp == false else { return false }
+            return metadata.cluster.diskRecords.contains { disk in
+                guard disk.server == rest.server, !members.contains(disk.id),
+                    let left = departures.time(of: disk.id)
+                else { return false }
+                let lost = state.record.memberLeft
+                return max(left, lost) - min(left, lost) < Self.leaving
+            }
+        }
+        return waits.map { $0.until - logTime }.max() ?? .zero
+    }
+    /// How long a writable set waits for servers in maintenance that could complete it; nil if they
+    /// could not. This includes sets that were created without those servers.
+    func maintenanceWait(of set: SetConfiguration) -> Interval? {
+        let homes = Set(set.members.compactMap { metadata.cluster.disk($0)?.server.unit })
+        let away = metadata.resting.filter { rest in
+            rest.until > logTime && lead?.server(rest.server)?.isUp == false
+                && !homes.contains(rest.server.unit)
+        }
+        guard set.members.count >= Int(set.minMembers),
+            set.members.count + Set(away.map(\.server.unit)).count >= goal
+        else { return nil }
+        return away.map { $0.until - logTime }.max()
+    }
+    /// All sets of a server that is down are without it within this.
+    private static let leaving = Interval.seconds(5)
+
+    mutating func balance() {
+        let percent = metadata.settings.values.balance ?? Limits.balancePercent
+        guard let lead, time.now >= lead.nextBalance else { return }
+        self.lead?.nextBalance = time.now + configuration.balancePause
+        let last = metadata.rebalancer.plan
+        guard percent > 0, metadata.format >= 1, !lead.isOperating, metadata.settings.mayBalance
+        else {
+            return
+        }
+        if let last, last.state.isOpen {
+            guard last.id == metadata.settings.ownPlan, isStuck(last) else { return }
+            report("plan \(last.id) of moves is given up: its places can't be used")
+            self.lead?.isOperating = true
+            return submit(.balance(nil), for: .operate)
+        }
+        guard metadata.cluster.draining.isEmpty, metadata.resting.isEmpty,
+            lead.sets.states.allSatisfy({ $0.task == nil && !$0.isWaiting && $0.held == nil })
+        else { return }
+        let sets = lead.sets.states.map { state in
+            let current = state.record.configuration
+            return MovableSet(
+                set: state.id, epoch: current.epoch, members: current.members,
+                bytes: replica(state.id, current.primary)?.stored ?? 0)
+        }
+        let balance = AutomaticBalance(
+            view: lead.view, sets: sets, percent: percent, minimum: configuration.balanceBytes)
+        guard case .plan(let moves) = balance else { return }
+        report("disks differ by more than \(percent) %: \(moves.count) copies move")
+        self.lead?.isOperating = true
+        let plan = Rebalance(
+            id: random.next() | 1, bytesPerSecond: Limits.balanceRate, moves: moves)
+        submit(.balance(plan), for: .operate)
+    }
+
+    /// Whether nothing of a plan goes on, and nothing will by itself.
+    private func isStuck(_ plan: Rebalance) -> Bool {
+        plan.state == .running
+            && plan.moves.filter { $0.state == .waiting }.allSatisfy { move in
+                lead?.sets[move.set]?.waits?.isBlocked ?? false
+            }
+    }
+}

@@ -1,0 +1,229 @@
+// The view of the cell that placement decides by, and new sets made ahead of time.
+//
+// Invariants:
+//  1. Chunks go to sets with most members first, of these to such as serve already.
+//  2. A set with members on fewer servers than the goal is made only when servers had time to
+//     register.
+
+import Base
+import Consensus
+import MasterState
+import Node
+import Placement
+import Wire
+
+extension SetTable {
+    /// Usable sets with room, all of whose members take chunks.
+    func open(in view: ClusterView) -> [SetState] {
+        states.filter { state in
+            let set = state.record.configuration
+            return state.isUsable && !state.record.isFull
+                && set.members.allSatisfy(view.takesChunks) && view.hasHub(set.members)
+        }
+    }
+    /// Where chunks may go.
+    func choices(in view: ClusterView) -> [SetState] {
+        let open = open(in: view)
+        let most = open.map(\.record.configuration.members.count).max() ?? 0
+        let best = open.filter { $0.record.configuration.members.count == most }
+        let serving = best.filter(\.isServing)
+        return serving.isEmpty ? best : serving
+    }
+}
+
+/// What is free on file systems that several disks share: each disk counts its part, so that all
+/// of them together count it once.
+struct FileSystemShares: Sendable {
+    private struct Place: Hashable, Sendable {
+        var machine: String
+        var fileSystem: UInt64
+    }
+    private struct Share: Sendable {
+        /// Of the report that said least; they are a heartbeat apart.
+        var free = UInt64.max
+        var disks: UInt64 = 0
+    }
+    private var shares: [Place: Share] = [:]
+
+    init(_ servers: [ServerState] = []) {
+        for server in servers where server.isUp {
+            for disk in server.present where !disk.hasFailed {
+                guard let place = Self.place(disk, server.record?.address.machine ?? "") else {
+                    continue
+                }
+                shares[place, default: Share()].free =
+                    min(shares[place]?.free ?? .max, disk.space.free)
+                shares[place]?.disks += 1
+            }
+        }
+    }
+    private static func place(_ disk: DiskReport, _ machine: String) -> Place? {
+        disk.space.fileSystem == 0 || machine.isEmpty
+            ? nil : Place(machine: machine, fileSystem: disk.space.fileSystem)
+    }
+
+    /// Bytes that the disk may use, with what it uses: what it has taken and its part of the rest.
+    func capacity(of disk: DiskReport, on machine: String) -> UInt64 {
+        guard let place = Self.place(disk, machine), let share = shares[place] else {
+            return disk.capacity
+        }
+        // What is free there has to hold the reserves of all of them too (C20).
+        let free = share.free / max(1, share.disks) / 100 * UInt64(100 - Limits.reservePercent)
+        return min(disk.capacity, disk.used + disk.space.spare + free)
+    }
+}
+
+extension MasterCore {
+    /// How long servers have to register before sets are made without them.
+    private static let registrationTime = Interval.seconds(2)
+    /// New sets of one round, and draws for them.
+    private static let setsPerRound = 64
+    private static let drawsPerRound = 256
+
+    /// Looks at the cell: once a round, for all choices until the next.
+    mutating func refreshView() {
+        guard let lead else { return }
+        self.lead?.shares = FileSystemShares(lead.servers)
+        let draining = metadata.cluster.draining
+        let presumed = time.now - lead.since < Limits.serverSilence
+        let servers = metadata.cluster.serverRecords.map { record in
+            let machine = record.address.machine
+            let state = lead.server(record.id)
+            return ClusterView.Server(
+                id: record.id, host: machine.isEmpty ? "server \(record.id)" : machine,
+                rack: record.rack,
+                isUp: state?.isUp ?? false || presumed && state?.heard == nil,
+                isDraining: draining.contains(record.id))
+        }
+        let disks = metadata.cluster.diskRecords.map { record in
+            let report = diskReport(record.id)
+            return ClusterView.Disk(
+                id: record.id, server: record.server,
+                capacity: report?.capacity ?? record.capacity, used: report?.used ?? 0,
+                recentBytes: report?.recentBytes ?? 0, queue: report?.queue ?? 0,
+                flushTime: report?.flushTime ?? 0, isGray: isGray(record.id),
+                hasFailed: !isUp(record))
+        }
+        let resting = metadata.resting.map(\.server)
+        var view = ClusterView(servers: servers, disks: disks, sets: [])
+        view.links = lead.sets.links.map
+        view.rest(resting, goal: goal)
+        let places = disks.count { view.obstacle($0.id) == nil }
+        let takesFull = places < PlacementPolicy.minimum(goal: goal)
+        view.takesFull = takesFull
+        let sets = lead.sets.choices(in: view).map { openSet($0.record.configuration) }
+        view = ClusterView(servers: servers, disks: disks, sets: sets)
+        view.links = lead.sets.links.map
+        view.takesFull = takesFull
+        view.rest(resting, goal: goal)
+        self.lead?.view = view
+    }
+
+    private func openSet(_ configuration: SetConfiguration) -> ClusterView.OpenSet {
+        let report = replica(configuration.set, configuration.primary)
+        return ClusterView.OpenSet(
+            set: configuration.set, members: configuration.members,
+            primary: configuration.primary, stored: report?.stored ?? 0,
+            recentBytes: diskReport(configuration.primary)?.recentBytes ?? 0)
+    }
+
+    /// The last report of a disk, with its share of the file system.
+    private func diskReport(_ id: DiskID) -> DiskReport? {
+        guard let disk = metadata.cluster.disk(id), let state = lead?.server(disk.server),
+            let report = state.disks.first(where: { $0.disk == id })
+        else { return nil }
+        return counted(report, state)
+    }
+
+    /// The disks that a server had when it was last heard, each with its share.
+    func counted(_ state: ServerState) -> [DiskReport] {
+        state.present.map { counted($0, state) }
+    }
+
+    private func counted(_ report: DiskReport, _ state: ServerState) -> DiskReport {
+        var report = report
+        let machine = state.record?.address.machine ?? ""
+        report.capacity = lead?.shares.capacity(of: report, on: machine) ?? report.capacity
+        return report
+    }
+
+    // MARK: The place of a chunk
+
+    /// The set of a new file's first chunk; nil while there is none. If all open sets have their
+    /// primary on servers in `avoiding`, the primary of the chosen set is moved.
+    mutating func chooseSet(avoiding: Set<ServerID> = []) -> SetID? {
+        guard let view = lead?.view,
+            let choice = PlacementPolicy.chooseSet(
+                for: goal, in: view, avoiding: avoiding, random: &random)
+        else { return nil }
+        if !avoiding.isEmpty { movePrimary(of: choice.set, awayFrom: avoiding) }
+        return choice.set
+    }
+
+    /// Sets for so many chunks of one file; nil while there is none.
+    mutating func chooseSets(_ count: Int, avoiding: Set<ServerID> = []) -> [SetID]? {
+        var sets: [SetID] = []
+        for _ in 0..<count {
+            guard let set = chooseSet(avoiding: avoiding) else { return nil }
+            sets.append(set)
+        }
+        return sets
+    }
+
+    /// With fewer members a set takes no writes (C5).
+    var minMembers: UInt8 { UInt8(min(2, goal)) }
+
+    // MARK: New sets
+
+    /// How many servers have the members.
+    private func units(_ members: [DiskID], _ view: ClusterView) -> Int {
+        Set(members.compactMap { view.disk($0)?.server.unit }).count
+    }
+
+    /// Keeps `Limits.openSetsPerDisk` usable sets on every disk that is up.
+    mutating func createSets() {
+        guard let lead, lead.sets.creating == 0 else { return }
+        let isPatient =
+            time.now - max(lead.since, lead.lastRegistration) >= Self.registrationTime
+        var view = lead.view
+        // Disks of servers that were not heard yet are not counted on.
+        let disks = view.disks.filter { disk in
+            view.obstacle(disk.id) == nil && lead.server(disk.server)?.heard != nil
+        }.preferring { !view.isIsolated($0.server) }.preferring { !awaitsProbe($0.server) }
+        view = ClusterView(servers: view.servers, disks: disks, sets: view.sets)
+        view.links = lead.view.links
+        let present = lead.sets.open(in: view)
+        var counts = disks.map { disk in
+            present.count { $0.record.configuration.members.contains(disk.id) }
+        }
+        var planned: [ClusterView.OpenSet] = []
+        for _ in 0..<Self.drawsPerRound where planned.count < Self.setsPerRound {
+            guard counts.contains(where: { $0 < Limits.openSetsPerDisk }),
+                let choice = PlacementPolicy.chooseMembers(
+                    goal: goal, in: view, random: &random),
+                units(choice.members, view) == goal || isPatient
+            else { return }
+            let isWanted = disks.indices.contains { index in
+                counts[index] < Limits.openSetsPerDisk
+                    && choice.members.contains(disks[index].id)
+            }
+            guard isWanted else { continue }
+            for index in disks.indices where choice.members.contains(disks[index].id) {
+                counts[index] += 1
+            }
+            planned.append(
+                ClusterView.OpenSet(
+                    set: SetID(rawValue: .max - UInt64(planned.count)), members: choice.members,
+                    primary: choice.primary, stored: 0, recentBytes: 0))
+            view = ClusterView(
+                servers: view.servers, disks: disks, sets: lead.view.sets + planned)
+            view.links = lead.view.links
+            self.lead?.sets.creating += 1
+            report("proposes a set: \(choice.reason.text { name(of: $0) })")
+            submit(
+                .createSet(
+                    members: choice.members, primary: choice.primary, minMembers: minMembers),
+                for: .createSet)
+        }
+    }
+}

@@ -1,0 +1,160 @@
+// Chosen entries: every master applies them; the leader that proposed one answers who waits.
+
+import Base
+import Consensus
+import MasterState
+import Node
+import Wire
+
+extension MasterCore {
+    mutating func apply(_ entry: ChosenEntry) {
+        switch entry.body {
+        case .begin(let wall):
+            timeBeforeElection = metadata.time
+            let action = Command.Action.begin(
+                round: entry.ballot.round, leader: entry.ballot.node)
+            _ = metadata.apply(Command(time: wall, action: action), slot: entry.slot)
+            noteApplied(entry.slot, bytes: 0, isSnapshot: false)
+        case .members(let next):
+            follow(next, at: entry)
+            noteApplied(entry.slot, bytes: 0, isSnapshot: false)
+        case .commands(let bytes):
+            var submitted: [Submitted] = []
+            if let tag = entry.tag, lead?.batches.first?.tag == tag {
+                submitted = lead?.batches.removeFirst().commands ?? []
+                lead?.appliedTag = tag
+            }
+            var reader = ByteReader(bytes)
+            var isSnapshot = false
+            do throws(DecodeError) {
+                let count = try reader.read(UInt32.self)
+                for index in 0..<Int(count) {
+                    let command = try Command(from: &reader)
+                    departures.note(command, metadata)
+                    let outcome = metadata.apply(command, slot: entry.slot)
+                    if case .postponeDeadlines(let jump) = command.action {
+                        witness.account(for: jump)
+                    }
+                    if command.action == .snapshot { isSnapshot = true }
+                    if index < submitted.count {
+                        finish(submitted[index], command.action, outcome)
+                    }
+                }
+                try reader.finish()
+            } catch {
+                // Another release wrote it: going on would make this master differ.
+                halt("slot \(entry.slot) can't be read: \(error)")
+            }
+            if circle.lastLed != nil { witness.observe(metadata.time, now: time.now) }
+            noteApplied(entry.slot, bytes: bytes.count, isSnapshot: isSnapshot)
+        }
+    }
+
+    /// A batch was not chosen as far as this leader knows: its clients ask again (S7, M12).
+    mutating func failBatch(_ tag: PaxosTag) {
+        guard let index = lead?.batches.firstIndex(where: { $0.tag == tag }),
+            let batch = lead?.batches.remove(at: index)
+        else { return }
+        for command in batch.commands {
+            release(command)
+            if case .client(let address, _) = command.purpose { reply(.retry, to: address) }
+        }
+        lead?.isDirty = true
+    }
+
+    private mutating func release(_ command: Submitted) {
+        for name in command.names {
+            let count = lead?.names[name] ?? 0
+            lead?.names[name] = count > 1 ? count - 1 : nil
+        }
+        switch command.purpose {
+        case .register(let server): lead?.update(server) { $0.isRegistering = false }
+        case .changeEpoch(let set), .fillSet(let set):
+            lead?.sets.update(set) { $0.isChanging = false }
+        case .createSet: lead?.sets.creating -= 1
+        case .snapshot: lead?.isCallingSnapshot = false
+        case .operate: lead?.isOperating = false
+        case .fence: lead?.isFencing = false
+        case .confirm:
+            lead?.confirmingDrops = [:]
+            lead?.confirmingCuts = [:]
+        case .seed: lead?.isSeeding = false
+        case .client, .tick, .event: break
+        }
+    }
+
+    private mutating func finish(
+        _ command: Submitted, _ action: Command.Action, _ outcome: Outcome
+    ) {
+        release(command)
+        switch command.purpose {
+        case .client(let address, let opener):
+            if case .created(let attributes, _) = outcome, let opener {
+                lead?.files.open(attributes.inode, by: opener)
+            }
+            trackWriters(action, outcome, from: address.peer)
+            switch action {
+            case .openSession:
+                if case .session(let session, _) = outcome { noteHost(of: session, address) }
+            case .client(let session, _, _, .renewSession): noteHost(of: session, address)
+            case .client(let session, _, _, .closeSession): lead?.end(session)
+            case .client(let session, _, _, .lock(let wish, _)):
+                var isHeld = false
+                if case .held = outcome { isHeld = true }
+                endTurn(of: wish, session, isGranted: !isHeld)
+            case .client(let session, _, _, .truncate(let inode, _)):
+                truncated(inode, by: session, outcome)
+            case .client(_, _, _, .operate(.allow)), .client(_, _, _, .operate(.revoke)),
+                .client(_, _, _, .operate(.renewKey)):
+                for server in lead?.servers ?? [] where server.isUp { lead?.owe(server.id) }
+            default: break
+            }
+            if case .set(let configuration) = outcome {
+                setChanged(.changeEpoch(configuration.set), outcome)
+                lead?.isDirty = true
+            }
+            oweFences()
+            let answer = told(outcome)
+            guard address.grant == 0 else { return reply(answer, of: action, toGuest: address) }
+            reply(answer, to: address)
+        case .register(let server):
+            lead?.lastRegistration = time.now
+            if outcome == .conflict {
+                report(
+                    "the disks of \(name(of: server)) are older than the log knows them, or copies",
+                    isAlarm: true)
+                lead?.update(server) { $0.isRefused = true }
+            }
+        case .createSet, .changeEpoch, .fillSet: setChanged(command.purpose, outcome)
+        case .tick:
+            let known = lead?.trackedSessions ?? []
+            for session in known where !metadata.sessions.contains(session) { lead?.end(session) }
+            oweFences()
+        // After a conflict the next regular round tries again.
+        case .seed, .event: return
+        case .confirm, .snapshot, .operate, .fence: break
+        }
+        if case .client = command.purpose { return }
+        lead?.isDirty = true
+    }
+
+    /// What a client hears of an outcome: where sets are now, and nothing of how they change.
+    private mutating func told(_ outcome: Outcome) -> Outcome {
+        switch outcome {
+        case .conflict: return .retry
+        case .set: return .done
+        case .created(let attributes, let layout): return .created(attributes, resolve(layout))
+        case .opened(let attributes, let layout): return .opened(attributes, resolve(layout))
+        case .layout(let layout): return .layout(resolve(layout))
+        case .reserved(var reservation):
+            reservation.sets = reservedSets()
+            return .reserved(reservation)
+        default: return outcome
+        }
+    }
+
+    /// Queues a command of the leader's own.
+    mutating func submit(_ action: Command.Action, for purpose: Purpose) {
+        lead?.commands.append((action, purpose))
+    }
+}

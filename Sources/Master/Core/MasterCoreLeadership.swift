@@ -1,0 +1,322 @@
+// What a leader knows beyond the metadata: who waits for an answer, who has which file open, how
+// the chunk servers are. All of it is lost with the leadership and comes back by itself.
+//
+// Invariants:
+//  1. Commands, reads and servers are in arrays with bounds (S10); dictionaries are for look-ups.
+//  2. A batch's waiters are in the order of its commands.
+
+import Base
+import Consensus
+import MasterState
+import Node
+import Placement
+import Wire
+
+/// Where a reply goes.
+struct ReplyAddress: Hashable, Sendable {
+    var peer: Peer
+    /// The frame's request id.
+    var request: UInt64
+    /// The number of the client's own key; 0: it has the cell's.
+    var grant: UInt64 = 0
+}
+
+/// Why a command was proposed.
+enum Purpose: Hashable, Sendable {
+    /// `opener`: the session that has the created file open.
+    case client(ReplyAddress, opener: SessionID?)
+    case register(ServerID)
+    case createSet
+    case changeEpoch(SetID)
+    case fillSet(SetID)
+    case confirm
+    case tick
+    case snapshot
+    case operate
+    case fence
+    case seed
+    case event
+}
+
+/// A name in a directory.
+struct NamePlace: Hashable, Sendable {
+    var parent: InodeID
+    var name: [UInt8]
+}
+
+/// A change that was not proposed yet.
+struct QueuedChange: Sendable {
+    var address: ReplyAddress
+    var request: MetadataRequest
+    var change: Change
+}
+
+/// A command that was proposed.
+struct Submitted: Hashable, Sendable {
+    var purpose: Purpose
+    /// Names that it makes: until it is applied nobody knows what they will stand for.
+    var names: [NamePlace]
+}
+
+/// A question that waits for its read index.
+struct QueuedQuery: Sendable {
+    var address: ReplyAddress
+    var session: SessionID
+    var query: MetadataQuery
+    /// To be answered after this batch was applied.
+    var barrier: PaxosTag
+    /// It stands for a request with a key that this leader did not know: only that is answered.
+    var isOfStranger = false
+}
+
+/// The log's time as its leader has it (M14): it goes on with CLOCK_BOOTTIME, from where it was
+/// when this leader began, and nears a wall clock that is ahead by an eighth of that. So no jump of
+/// a wall clock ends a session.
+struct LeaderClock: Sendable {
+    private(set) var time: Timestamp
+    private var at: Instant
+
+    init(time: Timestamp, at: Instant) {
+        self.time = time
+        self.at = at
+    }
+    mutating func advance(to node: NodeTime) {
+        let passed = node.now - at
+        at = node.now
+        time = time + passed
+        if node.wall > time { time = time + min(node.wall - time, passed / 8) }
+    }
+}
+
+/// The state of a leadership.
+struct Leadership: Sendable {
+    struct Batch: Sendable {
+        var tag: PaxosTag
+        var commands: [Submitted]
+    }
+    struct Reads: Sendable {
+        var tag: PaxosTag
+        var queries: [QueuedQuery]
+        var isReady = false
+    }
+
+    let since: Instant
+    var clock: LeaderClock
+    var nextRound: Instant
+    /// Something changed that a round should look at.
+    var isDirty = true
+
+    /// A `snapshot` command is on its way (M15).
+    var isCallingSnapshot = false
+    /// An `operate` command is on its way.
+    var isOperating = false
+    /// A `confirmFences` command is on its way.
+    var isFencing = false
+    /// A command that seeds the policy is in flight.
+    var isSeeding = false
+    /// The lowest goal that keeps all replicas of existing data; see `inferGoal`.
+    var inferredGoal = 1
+    var transitions = TransitionWatch()
+
+    // Clients
+    var changes: [QueuedChange] = []
+    /// Those that wait until it is known who has copies of directories.
+    var early: [QueuedChange] = []
+    /// How many of them the batch in the making has taken.
+    var taken = 0
+    var commands: [(action: Command.Action, purpose: Purpose)] = []
+    var batches: [Batch] = []
+    var appliedTag = PaxosTag(rawValue: 0)
+    /// The last batch with an unlink or rename.
+    var removalTag = PaxosTag(rawValue: 0)
+    var queries: [QueuedQuery] = []
+    var reads: [Reads] = []
+    var files: OpenFiles
+    /// The remote host of each session that was opened or renewed under this leader.
+    var sessionHosts: [SessionID: String] = [:]
+    var locks = LockQueue()
+    var reports = ClientReports()
+    var writers = FileWriters()
+    var lookups = RecentLookups()
+    var writes: RecentWrites
+    var uses = DirectoryUses()
+    var shared: SharedDirectories
+    /// How many commands are on their way that make a name.
+    var names: [NamePlace: Int] = [:]
+    var lastTick: Instant
+    /// When it looks next whether disks are equally full.
+    var nextBalance: Instant
+
+    // Chunk servers
+    var servers: [ServerState]
+    var replicas: [ReplicaKey: ReplicaState] = [:]
+    var lastRegistration: Instant
+    var sets: SetTable
+    /// Disks that are down, and since when.
+    var downSince: [DiskID: Instant] = [:]
+    var gray: [GrayDisk] = []
+    var pace = CopyPace()
+    var audit = RestoreAudit()
+    /// As of the last round.
+    var shares = FileSystemShares()
+    /// As of the last round.
+    var view = ClusterView(servers: [], disks: [], sets: [])
+    /// What permits are made with.
+    var secret: [UInt8] = []
+    var ordersDue: [ServerID] = []
+    /// Orders and cuts whose confirmation is on its way.
+    var confirmingDrops: [UInt64: Bool] = [:]
+    var confirmingCuts: [CutKey: Bool] = [:]
+
+    init(
+        now: Instant, time: Timestamp, sessions: [SessionID], shared: SharedDirectories,
+        servers: [ServerRecord], sets: [SetRecord]
+    ) {
+        since = now
+        clock = LeaderClock(time: time, at: now)
+        files = OpenFiles(older: sessions, now: now)
+        self.shared = shared
+        writes = RecentWrites(since: time)
+        nextRound = now
+        lastTick = now
+        nextBalance = now
+        lastRegistration = now
+        self.servers = servers.map { ServerState(id: $0.id) }
+        self.sets = SetTable(records: sets)
+    }
+
+    /// Everyone who waits for an answer.
+    var allWaiters: [ReplyAddress] {
+        let inBatches = batches.flatMap(\.commands).map(\.purpose) + commands.map(\.purpose)
+        return (changes + early).map(\.address) + queries.map(\.address)
+            + reads.flatMap(\.queries).map(\.address) + locks.waiters
+            + inBatches.compactMap { purpose in
+                if case .client(let address, _) = purpose { address } else { nil }
+            }
+    }
+
+    /// Drops what was not proposed yet of a connection that is gone: its client asks again.
+    mutating func forget(_ connection: ConnectionID) {
+        changes.removeAll { $0.address.peer == .client(connection) }
+        early.removeAll { $0.address.peer == .client(connection) }
+        queries.removeAll { $0.address.peer == .client(connection) }
+        locks.forget(connection)
+    }
+
+    /// Sessions for which the leader keeps soft state; may contain duplicates.
+    var trackedSessions: [SessionID] {
+        let lists = [files.sessions, shared.sessions, reports.sessions, writers.sessions]
+        return Array(lists.joined()) + sessionHosts.keys.sorted()
+    }
+
+    /// The session ended.
+    mutating func end(_ session: SessionID) {
+        files.end(session)
+        shared.end(session)
+        reports.remove(session)
+        writers.end(session)
+        sessionHosts[session] = nil
+    }
+
+    /// A server whose connection broke counts as down until it reports again, so that no new file
+    /// is placed on a server that was just killed.
+    mutating func lose(_ server: ServerID, at now: Instant) {
+        guard self.server(server)?.heard != nil else { return }
+        let silent = now.nanoseconds - Limits.serverSilence.nanoseconds
+        update(server) { $0.heard = Instant(nanoseconds: silent) }
+        isDirty = true
+    }
+
+    mutating func readsReady(_ tag: PaxosTag) {
+        guard let index = reads.firstIndex(where: { $0.tag == tag }) else { return }
+        reads[index].isReady = true
+    }
+}
+
+/// Which sessions have which files open (K13). Counts, for a session may open a file often.
+///
+/// What only the leader before knew each session has to tell. Before a term is over, all older
+/// sessions count as having any file open: an answer of that leader may still be on its way.
+struct OpenFiles: Sendable {
+    private struct Holder: Sendable {
+        var session: SessionID
+        var count: Int
+    }
+    /// Holders in ascending order.
+    private var holders: [InodeID: [Holder]] = [:]
+    private var files: [SessionID: Set<InodeID>] = [:]
+    /// Sessions with open files, in ascending order.
+    private(set) var sessions: [SessionID] = []
+    /// Those that are older than the leadership, ascending, and those that told all.
+    private var older: [SessionID]
+    private var told: Set<SessionID> = []
+    private let since: Instant
+
+    init(older: [SessionID], now: Instant) {
+        self.older = older
+        since = now
+    }
+    /// Sessions that may have any file open.
+    mutating func unknown(now: Instant) -> [SessionID] {
+        if !told.isEmpty, now - since >= Limits.sessionTerm {
+            older.removeAll(where: told.contains)
+            told = []
+        }
+        return older
+    }
+    /// A session had these open before; `isAll`: and no others.
+    mutating func take(_ inodes: [InodeID], isAll: Bool, of session: SessionID) {
+        guard older.contains(session) else { return }
+        // Those that it opened since are known.
+        for inode in inodes where files[session]?.contains(inode) != true {
+            open(inode, by: session)
+        }
+        if isAll { told.insert(session) }
+    }
+
+    mutating func open(_ inode: InodeID, by session: SessionID) {
+        var list = holders[inode] ?? []
+        let index = list.firstIndex { $0.session >= session } ?? list.count
+        if index < list.count, list[index].session == session {
+            list[index].count += 1
+        } else {
+            list.insert(Holder(session: session, count: 1), at: index)
+            files[session, default: []].insert(inode)
+            if !sessions.contains(session) {
+                sessions.insert(
+                    session, at: sessions.firstIndex { $0 > session } ?? sessions.count)
+            }
+        }
+        holders[inode] = list
+    }
+    mutating func close(_ inode: InodeID, by session: SessionID) {
+        guard var list = holders[inode],
+            let index = list.firstIndex(where: { $0.session == session })
+        else { return }
+        list[index].count -= 1
+        if list[index].count > 0 {
+            holders[inode] = list
+            return
+        }
+        forget(inode, session)
+        files[session]?.remove(inode)
+        if files[session]?.isEmpty ?? true { drop(session) }
+    }
+    /// The session ended.
+    mutating func end(_ session: SessionID) {
+        for inode in (files[session] ?? []).sorted() { forget(inode, session) }
+        drop(session)
+        older.removeAll { $0 == session }
+    }
+    /// Sessions that have the file open, in ascending order.
+    func holders(of inode: InodeID) -> [SessionID] { holders[inode]?.map(\.session) ?? [] }
+
+    private mutating func forget(_ inode: InodeID, _ session: SessionID) {
+        holders[inode]?.removeAll { $0.session == session }
+        if holders[inode]?.isEmpty ?? true { holders[inode] = nil }
+    }
+    private mutating func drop(_ session: SessionID) {
+        files[session] = nil
+        sessions.removeAll { $0 == session }
+    }
+}

@@ -1,0 +1,54 @@
+// Authorization of the changes of a restricted client, which has a key of its own (S12). A change
+// is checked when it is applied and a query when the leader answers it, so each check sees the
+// state that the request acts on.
+
+package import Base
+package import FileTree
+
+extension FileTree {
+    /// Replaces each file to which the key lacks the `wanted` access with inode 0, so that only
+    /// that file of the batch fails.
+    package func masking(
+        _ files: [FileEnd], without wanted: Rights, with key: ClientKey, by session: SessionID
+    ) -> [FileEnd] {
+        files.map { file in
+            var file = file
+            if rights(on: file.inode, with: key, by: session)?.contains(wanted) != true {
+                file.inode = InodeID(rawValue: 0)
+            }
+            return file
+        }
+    }
+
+    /// The change as it is executed under a key. Throws stale for an inode out of scope, as if it
+    /// did not exist; also accessDenied, notPermitted and readOnly.
+    func permitted(_ change: Change, with key: ClientKey, by session: SessionID) throws(FileError)
+        -> Change
+    {
+        let writes = !key.isReadOnly && !key.isToken
+        var touched = touched(by: change)
+        switch change {
+        case .openSession, .renewSession, .closeSession, .releaseOrphans, .unlock: return change
+        case .operate: throw .notPermitted
+        case .reserve(let count): return .reserve(writes ? count : 0)
+        case .access(let accesses):
+            let own = accesses.filter { writes && reaches($0.inode, with: key, by: session) }
+            // A read must not fail because its access time cannot be stored.
+            return own.isEmpty ? .unlock([]) : .access(own)
+        case .lock(let request, _) where request.flavour == .posix || request.flavour == .flock:
+            break
+        case _ where !writes: throw .readOnly
+        case .extend(let files, let numbers):
+            return .extend(
+                masking(files, without: .write, with: key, by: session), numbers: numbers)
+        case .lock(let request, _): touched = [request.inode]
+        // The entries of a journal are checked one by one.
+        case .journal, .create, .link, .unlink, .removeDirectory, .rename, .setAttributes,
+            .truncate, .allocate, .setExtendedAttribute, .removeExtendedAttribute:
+            break
+        }
+        guard touched.allSatisfy({ reaches($0, with: key, by: session) }) else { throw .stale }
+        return key.squashesRoot ? try withoutRoot(change) : change
+    }
+
+}

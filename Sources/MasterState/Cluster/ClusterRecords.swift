@@ -1,0 +1,79 @@
+// The log's records of chunk servers, disks and replica sets.
+
+package import Base
+import FileTree
+
+/// The replicated record of a chunk server.
+package struct ServerRecord: Hashable, Sendable, Keyed {
+    package var id: ServerID
+    /// The folder name or host name that the server reports.
+    package var name: String
+    package var rack: String
+    package var address: PeerAddress
+
+    package init(id: ServerID, name: String, rack: String, address: PeerAddress) {
+        self.id = id
+        self.name = name
+        self.rack = rack
+        self.address = address
+    }
+    package var key: ServerID { id }
+}
+
+/// The replicated record of a disk. Its load and liveness are soft state of the leader.
+package struct DiskRecord: Hashable, Sendable, Keyed {
+    package var id: DiskID
+    package var server: ServerID
+    package var incarnation: Incarnation
+    /// In bytes.
+    package var capacity: UInt64
+
+    package init(id: DiskID, server: ServerID, incarnation: Incarnation, capacity: UInt64) {
+        self.id = id
+        self.server = server
+        self.incarnation = incarnation
+        self.capacity = capacity
+    }
+    package var key: DiskID { id }
+}
+
+/// The replicated record of a replica set.
+package struct SetRecord: Hashable, Sendable, Keyed {
+    package var configuration: SetConfiguration
+    /// The incarnation of each member when this epoch began, in member order (C10).
+    package var incarnations: [Incarnation]
+    /// The set takes no new chunks.
+    package var isFull: Bool
+    /// The number of chunks that are allocated in the set or await deletion.
+    package var chunks: UInt32
+    /// The highest record number that a client announced with a file size; see `SetView`.
+    package var number = RecordNumber.none
+    /// When a member last left without a replacement, or zero. Its replica may be needed (C14).
+    package var memberLeft = Timestamp.zero
+
+    package var key: SetID { configuration.set }
+
+    func encode(into writer: inout ByteWriter) {
+        configuration.encode(into: &writer)
+        writer.writeList(incarnations) { $0.write($1) }
+        writer.write(isFull)
+        writer.write(chunks)
+        writer.write(number)
+        writer.write(memberLeft)
+    }
+}
+
+extension SetConfiguration {
+    /// Whether this configuration may succeed `old`, regardless of the disks (C1, C2). It may have
+    /// too few members for writing only if a single one is left, which then seeds the backfill. If
+    /// none is left and an operator accepts the loss, a former member resumes (decision 0020).
+    package func mayFollow(_ old: SetConfiguration) -> Bool {
+        epoch.rawValue > 0 && epoch.rawValue - 1 == old.epoch.rawValue && set == old.set
+            && minMembers == old.minMembers
+            && members.contains(primary)
+            && (old.members.contains(primary) || acceptsLoss && members == [primary])
+            && (members.count >= min(Int(old.minMembers), old.members.count)
+                || members == [primary])
+            && members.count(where: { !old.members.contains($0) }) <= 1
+    }
+}

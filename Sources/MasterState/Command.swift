@@ -1,0 +1,81 @@
+// The commands of the masters' log. A command carries all that its leader chose (time, replica
+// sets, holders), so applying it needs only the state (M13).
+//
+// Invariants:
+//  1. Apply checks every command again, because the state may have changed since the proposal.
+//  2. Identifiers that no one needs in advance (inodes, sessions, sets, deletion orders) come from
+//     counters in the state when the command is applied. They cannot collide between pipelined
+//     commands or between leaders, and are never reused (S8).
+
+package import Base
+
+/// One command of a log entry.
+package struct Command: Hashable, Sendable {
+    /// The leader's wall clock at the proposal. It never moves the log time backwards (M14).
+    package var time: Timestamp
+    package var action: Action
+    /// The number of the client's key; 0 for the cell key.
+    package var grant: UInt64
+
+    package init(time: Timestamp, action: Action, grant: UInt64 = 0) {
+        self.time = time
+        self.action = action
+        self.grant = grant
+    }
+
+    /// The kinds of command. Each comment ends with the possible outcomes.
+    package enum Action: Hashable, Sendable {
+        /// A client's numbered change with the leader's additions, executed at most once (M12). ->
+        /// see `Change`
+        case client(
+            SessionID, number: RequestNumber, firstIncomplete: RequestNumber, Change)
+        /// Opens a session. A nonce yields the same session while that lives. -> session
+        case openSession(nonce: UInt64, label: String)
+        /// Advances time. Sessions expire only here (S3), and chunks released since the last tick
+        /// become deletion orders. -> done
+        case tick
+        /// A new leader's first command: every session gets a full term (M14). -> done
+        case begin(round: UInt64, leader: MasterID)
+        /// Records the current state of a chunk server and its disks. -> done or conflict
+        case registerServer(ServerRecord, disks: [DiskRecord])
+        /// A new set in epoch 1 on these disks. -> set or conflict
+        case createSet(members: [DiskID], primary: DiskID, minMembers: UInt8 = 1)
+        /// Compare-and-set (C1). Takes effect if the epoch follows the current one, the primary is
+        /// a current member (C2), and at most one member is new: a learner that has caught up (C9).
+        /// `incarnations` is in member order (C10). -> set or conflict
+        case changeEpoch(SetConfiguration, incarnations: [Incarnation])
+        /// The set takes no new chunks. -> done or conflict
+        case setFull(SetID)
+        /// These deletions are committed on every member of their sets (S6). -> done
+        case confirmDrops([UInt64])
+        /// These truncations are committed on every member of their sets. -> done
+        case confirmCuts([CutOrder])
+        /// Resumes a restored set in an epoch far above `base`, the highest on any disk. Takes
+        /// effect only if the set is still held. -> set or conflict
+        case adoptSet(SetConfiguration, base: Epoch, incarnations: [Incarnation])
+        /// Every master takes a snapshot of the state after this slot (M15). -> done
+        case snapshot
+        /// Every set fences the expired sessions up to this version of the fence list, so their
+        /// locks are released (K8). -> done
+        case confirmFences(UInt64)
+        /// The ends that the replica sets found for the files of lost clients. -> done
+        case confirmEnds([CutOrder])
+        /// An operator command that the leader issues itself. -> done or refused
+        case operate(Operation)
+        /// Raises the log format, once every master supports the new one. -> done
+        case raise(format: UInt16)
+        /// Starts an automatic rebalance plan if no plan is open. With nil, cancels the open
+        /// automatic plan. -> done or refused
+        case balance(Rebalance?)
+        /// Seeds the goal and the times of the policy, or raises its goal. -> done or conflict
+        case seedPolicy(CellPolicy)
+        /// Sets the root's owner once, if its ctime is still `changed`. -> done or conflict
+        case recordRootOwner(user: UInt32, group: UInt32, changed: Timestamp)
+        /// Postpones the expiry of keys, maintenance and mutes after a clock jump. -> done
+        case postponeDeadlines(Interval)
+        /// Appends an event that the leader observed. -> done
+        case record(CellEvent.Kind, subject: UInt64, name: String)
+        /// Abandons the set's move in the open plan. -> done
+        case skipMove(plan: UInt64, SetID)
+    }
+}

@@ -1,0 +1,303 @@
+// What a client does by itself, one step after the other; the simulator runs it with the masters.
+
+import Base
+import Caching
+import Testing
+
+extension DelegationCache {
+    /// With a directory of its own, and inodes for more.
+    fileprivate static func started(_ directory: InodeID) -> DelegationCache {
+        var core = DelegationCache()
+        core.begin(SessionID(rawValue: 7))
+        core.granted(Attributes(inode: directory, kind: .directory, mode: 0o755), now: .zero)
+        let inodes = (1...Limits.reservedInodes).map { InodeID(rawValue: 100 + UInt64($0)) }
+        core.tell(.reserved(Reservation(inodes: inodes, truncation: 0)))
+        return core
+    }
+    /// The masters answer what they are told next.
+    fileprivate mutating func tell(_ outcome: Outcome = .done) {
+        guard let request = nextRequest() else {
+            Issue.record("nothing is told")
+            return
+        }
+        let goesOn = answered(request, outcome)
+        #expect(goesOn)
+    }
+    /// Makes something that the masters do not hear of yet.
+    fileprivate mutating func create(
+        _ kind: FileKind, _ name: [UInt8], in directory: InodeID
+    ) throws -> Attributes {
+        let made = change(
+            .create(Creation(parent: directory, name: name, kind: kind, mode: 0o755)))
+        guard case .created(let attributes, _)? = made else { throw FileError.io }
+        return attributes
+    }
+    fileprivate mutating func change(_ change: Change) -> Outcome? {
+        guard case .done(let outcome) = make(change, at: .zero, now: .zero) else { return nil }
+        return outcome
+    }
+}
+
+@Suite struct DelegationCacheTests {
+    private let directory = InodeID(rawValue: 9)
+    private let name = Array("inner".utf8)
+
+    @Test("A directory that was removed is not given back before its removal was told")
+    func removed() throws {
+        var core = DelegationCache.started(directory)
+        let inner = try core.create(.directory, name, in: directory)
+        core.tell()
+        let removed = core.change(.removeDirectory(parent: directory, name: name))
+        #expect(removed == .done)
+        let untold = core.recall([inner.inode], now: .zero)
+        #expect(untold == [])
+        core.tell()
+        let told = core.recall([inner.inode], now: .zero)
+        #expect(told == [inner.inode])
+    }
+
+    @Test("What the masters say of an inode has what was done here and not told")
+    func amended() throws {
+        var core = DelegationCache.started(directory)
+        var said = Attributes(inode: directory, kind: .directory, mode: 0o755)
+        var changes = AttributeChanges()
+        changes.mode = 0o700
+        _ = core.change(.setAttributes(directory, changes))
+        #expect(core.amended(said)?.mode == 0o700)
+        // It goes back: the masters have to be told first.
+        _ = core.recall([directory], now: .zero)
+        #expect(core.amended(said) == nil)
+        core.tell()
+        said.mode = 0o700
+        #expect(core.amended(said) == said)
+    }
+
+    @Test("An open file without a name learns from the masters, and they of it before it has none")
+    func openFiles() throws {
+        var core = DelegationCache.started(directory)
+        let creation = Creation(
+            parent: directory, name: name, kind: .file, mode: 0o644, isOpen: true)
+        guard case .created(var file, _)? = core.change(.create(creation)) else {
+            Issue.record("not made here")
+            return
+        }
+        let move = Change.rename(
+            parent: .root, name: name, newParent: directory, newName: name, flags: [])
+        #expect(core.openFiles(touchedBy: move) == [file.inode])
+        _ = core.change(.unlink(parent: directory, name: name))
+        let closed = [core.close(file.inode), core.close(file.inode)]
+        #expect(closed == [true, nil])
+        file.links = 0
+        let layout = Layout(inode: file.inode, truncation: 3, cuts: [], chunks: [], sets: [])
+        core.open(file.inode, learning: file, layout)
+        let end = FileEnd(inode: file.inode, end: 5, truncation: 3, modified: .zero)
+        guard case .extended(let outcomes)? = core.change(.extend([end], numbers: [])),
+            case .done? = outcomes.first
+        else {
+            Issue.record("the truncation is not known here")
+            return
+        }
+        let isGone = core.closeFile(file.inode)
+        #expect(isGone)
+    }
+
+    @Test("Only of files that were made here may there be more than the masters are told")
+    func openEnds() throws {
+        var core = DelegationCache.started(directory)
+        let own = try core.create(.file, name, in: directory).inode
+        let old = Attributes(inode: InodeID(rawValue: 11), kind: .file, mode: 0o644)
+        let entry = DirectoryEntry(
+            cookie: 3, name: name, inode: old.inode, kind: .file, attributes: old)
+        core.granted(
+            Attributes(inode: InodeID(rawValue: 10), kind: .directory, mode: 0o755),
+            DirectoryContent(
+                names: [KnownName(entry: entry, layout: nil, target: [], extended: [])],
+                atEnd: true, nextCookie: 4, extended: []), now: .zero)
+        _ = core.change(.lock(.end(of: own)))
+        #expect(core.isEndOpen(of: own, isLonger: true) && core.lastChange(of: own) == core.made)
+        #expect(core.change(.lock(.end(of: old.inode))) == nil)
+        _ = core.change(.lock(.end(of: old.inode, isLonger: false)))
+        #expect(core.isEndOpen(of: old.inode, isLonger: false))
+        #expect(!core.isEndOpen(of: old.inode, isLonger: true))
+        // With a second name in another directory nobody will have it for himself.
+        let other = Array("other".utf8)
+        func move(to directory: InodeID) -> Change {
+            .rename(
+                parent: self.directory, name: name, newParent: directory, newName: other,
+                flags: [])
+        }
+        #expect(core.needingContent(for: move(to: InodeID(rawValue: 10))) == [])
+        _ = core.change(.link(own, parent: directory, name: Array("link".utf8)))
+        #expect(core.needingContent(for: move(to: directory)) == [])
+        #expect(core.needingContent(for: move(to: InodeID(rawValue: 10))) == [own])
+        core.move([own])
+        #expect(!core.isEndOpen(of: own, isLonger: false))
+        #expect(core.change(.lock(.end(of: own))) == nil)
+        core.moved([own])
+        #expect(core.isEndOpen(of: own, isLonger: true))
+        // Who tells the masters where it ends closes it.
+        let end = FileEnd(inode: own, end: 5, truncation: 0, modified: .zero)
+        _ = core.change(.extend([end], numbers: []))
+        #expect(!core.isEndOpen(of: own, isLonger: false))
+    }
+
+    @Test("What the masters moved stays here when the directory that it was in goes back")
+    func moved() throws {
+        var core = DelegationCache.started(directory)
+        let other = Attributes(inode: InodeID(rawValue: 10), kind: .directory, mode: 0o755)
+        var names: [KnownName] = []
+        for (index, kind) in [FileKind.file, .directory].enumerated() {
+            let name = Array("\(index)".utf8)
+            let made = try core.create(kind, name, in: directory)
+            let entry = DirectoryEntry(
+                cookie: UInt64(index + 3), name: name, inode: made.inode, kind: kind,
+                attributes: made)
+            names.append(KnownName(entry: entry, layout: nil, target: [], extended: []))
+        }
+        core.tell()
+        _ = core.recall([directory, names[1].entry.inode], now: .zero)
+        let content = DirectoryContent(names: names, atEnd: true, nextCookie: 5, extended: [])
+        core.granted(other, content, now: .zero)
+        core.gave([names[1].entry.inode, directory])
+        let found = names.map { core.lookup(other.inode, $0.entry.name, now: .zero) }
+        #expect(try found[0]?.get().inode == names[0].entry.inode)
+        // The directory is somebody else's by now, its name is not.
+        #expect(found[1] == nil)
+    }
+
+    @Test("A name may lead nowhere in a directory that leaves, as the masters moved its file")
+    func movedAway() throws {
+        var core = DelegationCache.started(directory)
+        let made = try core.create(.file, name, in: directory)
+        core.tell()
+        _ = core.recall([directory], now: .zero)
+        let other = Attributes(inode: InodeID(rawValue: 10), kind: .directory, mode: 0o755)
+        let entry = DirectoryEntry(
+            cookie: 3, name: name, inode: made.inode, kind: .file, attributes: made)
+        let moved = KnownName(entry: entry, layout: nil, target: [], extended: [])
+        core.granted(
+            other, DirectoryContent(names: [moved], atEnd: true, nextCookie: 4, extended: []),
+            now: .zero)
+        core.gave([other.inode])
+        let move = Change.rename(
+            parent: directory, name: name, newParent: .root, newName: name, flags: [])
+        #expect(core.needingContent(for: move) == [made.inode])
+        guard case .masters = core.make(move, at: .zero, now: .zero) else {
+            Issue.record("changed in a directory that leaves")
+            return
+        }
+    }
+
+    @Test("A directory is moved here only where it is known that it does not come below itself")
+    func moves() throws {
+        var core = DelegationCache.started(directory)
+        let other = Attributes(inode: InodeID(rawValue: 10), kind: .directory, mode: 0o755)
+        core.granted(other, now: .zero)
+        _ = try core.create(.directory, name, in: directory)
+        let near = try core.create(.directory, Array("near".utf8), in: directory)
+        func move(to parent: InodeID) -> Change {
+            .rename(parent: directory, name: name, newParent: parent, newName: name, flags: [])
+        }
+        // It may be below what is moved, as far as anybody here knows.
+        let far = core.change(move(to: other.inode))
+        #expect(far == nil)
+        let moved = core.change(move(to: near.inode))
+        #expect(moved == .done)
+    }
+
+    @Test("Who wants one directory gets all that are idle")
+    func idle() {
+        var core = DelegationCache.started(directory)
+        for name in [name, Array("used".utf8)] {
+            let creation = Creation(parent: directory, name: name, kind: .directory, mode: 0o755)
+            let made = core.change(.create(creation))
+            #expect(made != nil)
+        }
+        let later = Instant.zero + .seconds(2)
+        let found = core.lookup(directory, name, now: later)
+        #expect(found != nil)
+        guard case .success(let wanted)? = core.lookup(directory, Array("used".utf8), now: later)
+        else {
+            Issue.record("not here")
+            return
+        }
+        _ = core.recall([], now: later)
+        #expect(core.counts.leaving == 0)
+        _ = core.recall([wanted.inode], now: later)
+        // The other one is idle, their parent is not.
+        #expect(core.counts.leaving == 2)
+    }
+
+    @Test("Who wants a directory gets what is around it, but for where somebody is at work")
+    func around() throws {
+        let names = ["one", "two", "busy"].map { Array($0.utf8) }
+        func start() throws -> (DelegationCache, [InodeID]) {
+            var core = DelegationCache.started(directory)
+            let made = try names.map { name in
+                try core.create(.directory, name, in: directory).inode
+            }
+            return (core, made)
+        }
+        let later = Instant.zero + .milliseconds(150)
+        for wanted in [0, 1] {
+            var (core, made) = try start()
+            let found = core.readDirectory(
+                made[2], after: 0, limit: 9, withAttributes: false, now: later)
+            #expect(found != nil)
+            _ = core.recall([wanted == 0 ? directory : made[0]], now: later)
+            let leaving = core.leaving(now: later)
+            #expect(leaving.contains(made[0]) && leaving.contains(made[1]))
+            #expect(!leaving.contains(made[2]) && leaving.contains(directory) == (wanted == 0))
+        }
+    }
+
+    @Test("Everything goes back when a client knows too much")
+    func crowded() {
+        var core = DelegationCache.started(directory)
+        core.dismiss(unusedSince: .zero, atMost: 1)
+        #expect(core.counts.leaving == 0)
+        let creation = Creation(parent: directory, name: name, kind: .file, mode: 0o644)
+        let made = core.change(.create(creation))
+        #expect(made != nil)
+        core.dismiss(unusedSince: .zero, atMost: 1)
+        #expect(core.counts.leaving == 1)
+    }
+
+    @Test("A directory that was there already is asked for when it is used much, once")
+    func older() {
+        var core = DelegationCache.started(directory)
+        let other = Attributes(inode: InodeID(rawValue: 50), kind: .directory, mode: 0o755)
+        let asked = (0..<9).map { _ in core.isWorthHaving(other.inode, uses: 1, now: .zero) }
+        #expect(asked == (0..<9).map { $0 == 3 })
+        let file = Attributes(inode: InodeID(rawValue: 51), kind: .file, mode: 0o644, links: 1)
+        let entry = DirectoryEntry(
+            cookie: 7, name: name, inode: file.inode, kind: .file, attributes: file)
+        let known = KnownName(entry: entry, layout: nil, target: [], extended: [])
+        let content = DirectoryContent(names: [known], atEnd: true, nextCookie: 8, extended: [])
+        core.granted(other, content, now: .zero)
+        let found = core.lookup(other.inode, name, now: .zero)
+        #expect(found == .success(file))
+        // Others may have written to it before.
+        #expect(core.serves(file.inode) && !core.isAlone(file.inode))
+        let isWanted = core.isWorthHaving(other.inode, uses: 9, now: .zero + .seconds(60))
+        #expect(!isWanted)
+    }
+
+    @Test("A directory leaves when nobody relies on it, not even the kernel")
+    func leaving() {
+        var core = DelegationCache.started(directory)
+        let creation = Creation(parent: directory, name: name, kind: .file, mode: 0o644)
+        let made = core.change(.create(creation))
+        let home = core.enter(directory)
+        let unknown = core.recall([directory], now: .zero)
+        #expect(made != nil && home == directory && unknown == [] && !core.serves(directory))
+        let refused = core.change(.create(creation))
+        #expect(refused == nil)
+        let belief = core.belief(now: .zero)
+        let later = Instant.zero + belief * 2
+        #expect(core.leaving(now: later) == [])
+        core.leave(directory, now: .zero, belief: belief)
+        #expect(core.leaving(now: .zero) == [])
+        #expect(core.leaving(now: later) == [directory])
+    }
+}
