@@ -79,12 +79,13 @@ let package = Package(
         module("Base", "CISAL", "CCrypto"),
         module("Platform", "Base"),
         module("Consensus", "Base"),
-        module("Namespace", "Base"),
+        module("FileTree", "Base"),
+        module("MasterState", "Base", "FileTree"),
         module("Placement", "Base"),
         module("Replication", "Base", deque),
         module("Blocks", "Base", "CLZ4"),
         module("Store", "Base", "Blocks"),
-        module("Caching", "Base", "Namespace"),
+        module("Caching", "Base", "FileTree"),
         module("Wire", "Base"),
 
         // Doors: the disk and the sockets.
@@ -97,14 +98,15 @@ let package = Package(
 
         // Roles.
         module(
-            "Master", "Base", "Platform", "Consensus", "Namespace", "Placement", "Store", "Storage",
+            "Master", "Base", "Platform", "Consensus", "FileTree", "MasterState", "Placement",
+            "Store", "Storage",
             "Wire",
             "Transport", "Node", log),
         module(
             "ChunkServer", "Base", "Replication", "Store", "Storage", "Wire", "Transport", "Node",
             deque, log),
         module(
-            "Client", "Base", "Platform", "Namespace", "Caching", "Blocks", "Wire", "Transport", log
+            "Client", "Base", "Platform", "FileTree", "Caching", "Blocks", "Wire", "Transport", log
         ),
         module("Mount", "Base", "Platform", "Wire", "Transport", "Client", "CFuse", log),
         module("MartletKit", "Base", "Platform", "Wire", "Transport", "Client", log),
@@ -125,14 +127,15 @@ let package = Package(
             "NodeTests", "Base", "Store", "Storage", "Wire", "Transport", "Node", log, nio[0],
             nio[1]),
         module(
-            "Simulation", "Base", "Platform", "Store", "Consensus", "Namespace", "Replication",
+            "Simulation", "Base", "Platform", "Store", "Consensus", "FileTree", "MasterState",
+            "Replication",
             "Caching",
             "Wire", "Transport", "Node", "Master", "ChunkServer", "Client", path: "Tests/Simulation"
         ),
         tests("SimulationTests", "Base", "Store", "Node", "Wire", "Simulation"),
         program("simulate", "Base", "Simulation", log, path: "tools/simulate"),
         module(
-            "Exploration", "Base", "Consensus", "Namespace", "Replication",
+            "Exploration", "Base", "Consensus", "FileTree", "MasterState", "Replication",
             path: "Tests/Exploration"),
         tests("ExplorationTests", "Base", "Exploration"),
         program("explore", "Base", "Exploration", path: "tools/explore"),
@@ -140,21 +143,23 @@ let package = Package(
         program("reconnect", "MartletKit", path: "tools/reconnect"),
         program("lossyfs", "CFuse", path: "tools/lossyfs"),
         program(
-            "bench", "Base", "Platform", "Namespace", "Store", "Storage", "Transport", "Client",
+            "bench", "Base", "Platform", "FileTree", "MasterState", "Store", "Storage", "Transport",
+            "Client",
             "Wire", log,
             path: "tools/bench", scripts: ["compare-target", "network-target", "failover"]),
         tests("ReplicationTests", "Base", "Replication"),
-        tests("NamespaceTests", "Base", "Namespace"),
+        tests("MasterStateTests", "Base", "FileTree", "MasterState"),
         tests("PlacementTests", "Base", "Placement"),
         tests("ConsensusTests", "Base", "Consensus"),
         tests(
-            "MasterTests", "Base", "Consensus", "Namespace", "Placement", "Store", "Wire", "Node",
+            "MasterTests", "Base", "Consensus", "FileTree", "MasterState", "Placement", "Store",
+            "Wire", "Node",
             "Master"),
         tests("StoreTests", "Base", "Store"),
         tests("BaseTests", "Base"),
         tests("WireTests", "Base", "Wire"),
         tests("BlocksTests", "Base", "Blocks"),
-        tests("CachingTests", "Base", "Namespace", "Caching"),
+        tests("CachingTests", "Base", "FileTree", "Caching"),
         tests(
             "ClientTests", "Base", "Platform", "Blocks", "Client", "Transport", "Wire", nio[0],
             nio[1],

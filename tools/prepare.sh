@@ -46,7 +46,7 @@ is_stale() { # is_stale STAMP: something is newer than the last build
 }
 
 # What the larger modules take of a whole build, in percent.
-declare -A SHARES=([NIOCore]=9 [NIOPosix]=9 [Store]=9 [ArgumentParser]=8 [Master]=6 [Namespace]=5
+declare -A SHARES=([NIOCore]=9 [NIOPosix]=9 [Store]=9 [ArgumentParser]=8 [Master]=6 [FileTree]=3 [MasterState]=2
     [martlet]=5 [Client]=4 [Base]=3 [Placement]=3 [Consensus]=3 [ChunkServer]=2 [Replication]=2 [Wire]=2)
 
 follow_build() { # follow_build LOG: says every 20 s how far a first build is, and what it still takes

@@ -24,7 +24,7 @@
 // state is three cells, the masters and the messages, all by the number under which they are kept.
 
 import Base
-import Namespace
+import MasterState
 import Replication
 
 /// See the head of this file.

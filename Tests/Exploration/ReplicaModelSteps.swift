@@ -1,7 +1,7 @@
 // The other parts of `ReplicaModel`: what can happen next, and what must hold.
 
 import Base
-import Namespace
+import MasterState
 import Replication
 
 extension ReplicaModel {

@@ -3,7 +3,7 @@
 // over.
 
 import Base
-import Namespace
+import MasterState
 import Wire
 
 /// Who knows that it has which lock.
@@ -46,7 +46,7 @@ struct LockHolders {
 
     /// `state`: right after the change. Returns what is wrong.
     mutating func answer(
-        _ index: Int, _ operation: MetadataOperation, _ state: Namespace
+        _ index: Int, _ operation: MetadataOperation, _ state: MasterState
     ) -> String? {
         for lock in Self.locks(operation) {
             open[Owner(operation.session, lock)]?.removeAll { $0 == index }
@@ -59,7 +59,7 @@ struct LockHolders {
         }
         let owner = Owner(operation.session, lock)
         let others = holds.filter { other, held in
-            other != owner && held.excludes(lock) && state.hasSession(other.session)
+            other != owner && held.excludes(lock) && state.sessions.contains(other.session)
         }
         if let other = others.min(by: { $0.key.session < $1.key.session }) {
             return "session \(owner.session) got \(lock), which session \(other.key.session) has"

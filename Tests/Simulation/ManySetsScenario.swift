@@ -6,7 +6,7 @@
 import Base
 import Consensus
 import Master
-import Namespace
+import MasterState
 import Node
 import Store
 import Wire
@@ -50,8 +50,8 @@ final class ManySetsScenario: Scenario, WorldObserver {
         awaitService()
     }
 
-    private func state() -> Namespace {
-        var state = Namespace(rootMode: 0o755, rootUser: 0, rootGroup: 0)
+    private func state() -> MasterState {
+        var state = MasterState(rootMode: 0o755, rootUser: 0, rootGroup: 0)
         func apply(_ action: Command.Action) {
             _ = state.apply(Command(time: .zero, action: action), slot: Slot(rawValue: 1))
         }
@@ -71,7 +71,7 @@ final class ManySetsScenario: Scenario, WorldObserver {
         return state
     }
 
-    private func dump(of state: Namespace) throws(DumpFault) -> MetadataDump {
+    private func dump(of state: MasterState) throws(DumpFault) -> MetadataDump {
         let masters = ReplicasScenario.addresses(1)
         var head = ByteWriter(capacity: 0)
         Membership(founders: masters).encode(into: &head)

@@ -13,7 +13,7 @@ import Base
 import Client
 import Consensus
 import Master
-import Namespace
+import MasterState
 import Node
 import Store
 import Wire

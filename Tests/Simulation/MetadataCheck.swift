@@ -10,7 +10,8 @@
 
 import Base
 import Consensus
-import Namespace
+import FileTree
+import MasterState
 import Wire
 
 /// A slot of the chosen log, as it is on disk.
@@ -31,14 +32,14 @@ struct MetadataReplay {
         var outcome: Outcome
     }
     /// The state after each slot; the first is before any.
-    private var states: [Namespace] = []
+    private var states: [MasterState] = []
     private var changes: [Key: [Found]] = [:]
     private var sessions: [UInt64: [Found]] = [:]
     private(set) var fault: (check: String, detail: String)?
 
     /// Replays the bodies of slots 1, 2, 3 …
     init(_ bodies: [ChosenBody]) {
-        var namespace = Namespace()
+        var namespace = MasterState()
         states.append(namespace)
         for (index, body) in bodies.enumerated() {
             let slot = Slot(rawValue: UInt64(index + 1))
@@ -53,14 +54,14 @@ struct MetadataReplay {
     }
 
     /// The state after everything.
-    var last: Namespace { states[states.count - 1] }
+    var last: MasterState { states[states.count - 1] }
 
     private mutating func fail(_ check: String, _ detail: String) {
         if fault == nil { fault = (check, detail) }
     }
 
     private mutating func apply(
-        _ entry: ChosenBody, _ slot: Slot, _ namespace: inout Namespace
+        _ entry: ChosenBody, _ slot: Slot, _ namespace: inout MasterState
     ) throws {
         guard entry.body.first != 3 else { return }
         var reader = ByteReader(entry.body.dropFirst())
@@ -189,7 +190,7 @@ struct MetadataReplay {
                 Wrong(check: "durability", detail: "slot \(high) was chosen and is not there"))
         }
         for index in Int(low.rawValue)...Int(max(low, high).rawValue)
-        where states[index].answers(query, of: session, with: reply) {
+        where states[index].tree.answers(query, of: session, with: reply) {
             return .success(Slot(rawValue: UInt64(index)))
         }
         return .failure(
@@ -235,7 +236,7 @@ extension Layout {
     }
 }
 
-extension Namespace {
+extension FileTree {
     /// Whether this state gives this answer.
     fileprivate func answers(
         _ query: MetadataQuery, of session: SessionID, with reply: MetadataReply

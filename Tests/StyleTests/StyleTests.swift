@@ -4,7 +4,8 @@ import Testing
 
 /// Modules that do no I/O, and so need nothing of the system.
 private let pureModules: Set<String> = [
-    "Base", "Consensus", "Namespace", "Placement", "Replication", "Blocks", "Store", "Caching",
+    "Base", "Consensus", "FileTree", "MasterState", "Placement", "Replication", "Blocks", "Store",
+    "Caching",
     "Wire",
 ]
 /// Who may speak to the system directly.

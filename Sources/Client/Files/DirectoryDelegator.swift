@@ -6,8 +6,8 @@
 // none of its files open. The received content therefore stays current.
 
 import Base
+import FileTree
 import Logging
-import Namespace
 import Platform
 import Wire
 

@@ -1,7 +1,7 @@
 // Acquires and releases the locks of applications (K8) and the right to append (K7).
 
 package import Base
-import Namespace
+import FileTree
 import Platform
 import Wire
 

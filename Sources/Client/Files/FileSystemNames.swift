@@ -3,7 +3,7 @@
 
 package import Base
 import Caching
-import Namespace
+import FileTree
 import Platform
 import Wire
 
@@ -91,7 +91,7 @@ extension FileSystem {
 
     /// Answers from a delegated directory, which may be acquired first. Nil: query the masters.
     private func ask<Value>(
-        in directory: InodeID, _ body: (inout ClientCore, Instant) -> Result<Value, FileError>?
+        in directory: InodeID, _ body: (inout DelegatedTree, Instant) -> Result<Value, FileError>?
     ) throws(FileError) -> Value? {
         repeat {
             if let own = try delegations.ask(body) { return own }
@@ -112,7 +112,7 @@ extension FileSystem {
 
     /// Answers a query about an inode from a delegated or a cached directory.
     private func known<Value>(
-        about inode: InodeID, _ body: (Namespace) throws(FileError) -> Value
+        about inode: InodeID, _ body: (FileTree) throws(FileError) -> Value
     ) throws(FileError) -> Value? {
         if let own = try delegations.ask(about: inode, body) { return own }
         return try delegations.askCopies(about: inode, body)

@@ -2,7 +2,7 @@
 // that other clients are waiting for. The same thread retries unlocks that have failed.
 
 import Base
-import Namespace
+import FileTree
 import Platform
 import Wire
 

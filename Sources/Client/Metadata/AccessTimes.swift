@@ -4,7 +4,7 @@
 // Invariant: setting the atime explicitly discards the recorded access.
 
 import Base
-import Namespace
+import FileTree
 import Synchronization
 import Wire
 

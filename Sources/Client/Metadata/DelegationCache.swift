@@ -10,15 +10,15 @@
 
 import Base
 import Caching
+import FileTree
 import Logging
-import Namespace
 import Platform
 import Wire
 
 /// Answers queries and makes changes without a request to the masters.
 final class DelegationCache: Sendable {
     private struct State {
-        var core = ClientCore()
+        var core = DelegatedTree()
         var copies = DirectoryCopies(of: .none)
         /// The session that holds the delegations and the journal.
         var session: ClientSession?
@@ -55,7 +55,7 @@ final class DelegationCache: Sendable {
     }
 
     /// Runs `body` under the lock. Returns nil if there is no live session.
-    private func withCore<Value>(_ body: (inout ClientCore, Instant) -> Value?) -> Value? {
+    private func withCore<Value>(_ body: (inout DelegatedTree, Instant) -> Value?) -> Value? {
         guard isEnabled else { return nil }
         let now = BootClock.now()
         return state.withLock { state in
@@ -64,7 +64,7 @@ final class DelegationCache: Sendable {
     }
 
     /// Like `withCore`, but only while the delegations cannot have passed to another client.
-    private func withLeasedCore<Value>(_ body: (inout ClientCore, Instant) -> Value?) -> Value? {
+    private func withLeasedCore<Value>(_ body: (inout DelegatedTree, Instant) -> Value?) -> Value? {
         guard isEnabled else { return nil }
         let now = BootClock.now()
         return state.withLock { state in
@@ -81,13 +81,13 @@ final class DelegationCache: Sendable {
 
     /// Answers from a delegated directory. Nil: query the masters.
     func ask<Value>(
-        _ body: (inout ClientCore, Instant) -> Result<Value, FileError>?
+        _ body: (inout DelegatedTree, Instant) -> Result<Value, FileError>?
     ) throws(FileError) -> Value? {
         guard let result = withLeasedCore(body) else { return nil }
         return try result.get()
     }
     func ask<Value>(
-        about inode: InodeID, _ body: (Namespace) throws(FileError) -> Value
+        about inode: InodeID, _ body: (FileTree) throws(FileError) -> Value
     ) throws(FileError) -> Value? { try ask { $0.ask(about: inode, now: $1, body) } }
     /// Applies local changes to attributes that the masters have reported.
     func amended(_ reported: [Attributes?]) -> [Attributes?] {
@@ -338,7 +338,7 @@ final class DelegationCache: Sendable {
         }
     }
     private func confirm(
-        _ deadline: Deadline, _ mark: (borrowing ClientCore) -> UInt64
+        _ deadline: Deadline, _ mark: (borrowing DelegatedTree) -> UInt64
     ) throws(FileError) {
         let (last, session) = state.withLock { state in
             let last = mark(state.core)
@@ -532,7 +532,7 @@ extension DelegationCache {
     }
 
     func askCopies<Value>(
-        about inode: InodeID, _ body: (Namespace) throws(FileError) -> Value
+        about inode: InodeID, _ body: (FileTree) throws(FileError) -> Value
     ) throws(FileError) -> Value? { try askCopies { $0.ask(about: inode, now: $1, body) } }
 
     /// Opens a file of a cached directory, and notifies the leader asynchronously. Returns nil if

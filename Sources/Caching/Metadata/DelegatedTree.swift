@@ -26,7 +26,7 @@ package enum Local<Value: Sendable>: Sendable {
 }
 
 /// The delegations of one session. The cache is empty until `begin`.
-package struct DelegationCache: Sendable {
+package struct DelegatedTree: Sendable {
     /// The number of consecutive new files that begin in one set, so that their writes batch.
     private static let filesPerSet: UInt64 = 16
     /// More inodes are reserved when fewer than this are left.
@@ -68,7 +68,7 @@ package struct DelegationCache: Sendable {
         /// When the client last asked to cache the directory, and its number of entries.
         var copied: Instant?
         var names: UInt64 = 0
-        var isWorthNames: Bool { UInt64(uses * DelegationCache.entriesPerQuery) >= names }
+        var isWorthNames: Bool { UInt64(uses * DelegatedTree.entriesPerQuery) >= names }
     }
     private var interests: [InodeID: Interest] = [:]
     private static let worth = 4
@@ -96,7 +96,7 @@ package struct DelegationCache: Sendable {
     /// Starts a new session. Unconfirmed changes of the previous session are lost.
     package mutating func begin(_ session: SessionID) {
         let numbers = made
-        self = DelegationCache()
+        self = DelegatedTree()
         self.session = session
         tree = FileTree.partial
         journal = ChangeJournal(after: numbers)

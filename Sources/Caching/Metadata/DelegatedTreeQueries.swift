@@ -54,7 +54,7 @@ extension KnownNames {
     }
 }
 
-extension DelegationCache: KnownNames {
+extension DelegatedTree: KnownNames {
     mutating func use(_ inode: InodeID, _ now: Instant) -> Bool {
         guard serves(inode) else { return false }
         let home = delegationUnit(over: inode)

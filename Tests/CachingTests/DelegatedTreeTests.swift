@@ -4,10 +4,10 @@ import Base
 import Caching
 import Testing
 
-extension DelegationCache {
+extension DelegatedTree {
     /// With a directory of its own, and inodes for more.
-    fileprivate static func started(_ directory: InodeID) -> DelegationCache {
-        var core = DelegationCache()
+    fileprivate static func started(_ directory: InodeID) -> DelegatedTree {
+        var core = DelegatedTree()
         core.begin(SessionID(rawValue: 7))
         core.granted(Attributes(inode: directory, kind: .directory, mode: 0o755), now: .zero)
         let inodes = (1...Limits.reservedInodes).map { InodeID(rawValue: 100 + UInt64($0)) }
@@ -38,13 +38,13 @@ extension DelegationCache {
     }
 }
 
-@Suite struct DelegationCacheTests {
+@Suite struct DelegatedTreeTests {
     private let directory = InodeID(rawValue: 9)
     private let name = Array("inner".utf8)
 
     @Test("A directory that was removed is not given back before its removal was told")
     func removed() throws {
-        var core = DelegationCache.started(directory)
+        var core = DelegatedTree.started(directory)
         let inner = try core.create(.directory, name, in: directory)
         core.tell()
         let removed = core.change(.removeDirectory(parent: directory, name: name))
@@ -58,7 +58,7 @@ extension DelegationCache {
 
     @Test("What the masters say of an inode has what was done here and not told")
     func amended() throws {
-        var core = DelegationCache.started(directory)
+        var core = DelegatedTree.started(directory)
         var said = Attributes(inode: directory, kind: .directory, mode: 0o755)
         var changes = AttributeChanges()
         changes.mode = 0o700
@@ -74,7 +74,7 @@ extension DelegationCache {
 
     @Test("An open file without a name learns from the masters, and they of it before it has none")
     func openFiles() throws {
-        var core = DelegationCache.started(directory)
+        var core = DelegatedTree.started(directory)
         let creation = Creation(
             parent: directory, name: name, kind: .file, mode: 0o644, isOpen: true)
         guard case .created(var file, _)? = core.change(.create(creation)) else {
@@ -103,7 +103,7 @@ extension DelegationCache {
 
     @Test("Only of files that were made here may there be more than the masters are told")
     func openEnds() throws {
-        var core = DelegationCache.started(directory)
+        var core = DelegatedTree.started(directory)
         let own = try core.create(.file, name, in: directory).inode
         let old = Attributes(inode: InodeID(rawValue: 11), kind: .file, mode: 0o644)
         let entry = DirectoryEntry(
@@ -143,7 +143,7 @@ extension DelegationCache {
 
     @Test("What the masters moved stays here when the directory that it was in goes back")
     func moved() throws {
-        var core = DelegationCache.started(directory)
+        var core = DelegatedTree.started(directory)
         let other = Attributes(inode: InodeID(rawValue: 10), kind: .directory, mode: 0o755)
         var names: [KnownName] = []
         for (index, kind) in [FileKind.file, .directory].enumerated() {
@@ -167,7 +167,7 @@ extension DelegationCache {
 
     @Test("A name may lead nowhere in a directory that leaves, as the masters moved its file")
     func movedAway() throws {
-        var core = DelegationCache.started(directory)
+        var core = DelegatedTree.started(directory)
         let made = try core.create(.file, name, in: directory)
         core.tell()
         _ = core.recall([directory], now: .zero)
@@ -190,7 +190,7 @@ extension DelegationCache {
 
     @Test("A directory is moved here only where it is known that it does not come below itself")
     func moves() throws {
-        var core = DelegationCache.started(directory)
+        var core = DelegatedTree.started(directory)
         let other = Attributes(inode: InodeID(rawValue: 10), kind: .directory, mode: 0o755)
         core.granted(other, now: .zero)
         _ = try core.create(.directory, name, in: directory)
@@ -207,7 +207,7 @@ extension DelegationCache {
 
     @Test("Who wants one directory gets all that are idle")
     func idle() {
-        var core = DelegationCache.started(directory)
+        var core = DelegatedTree.started(directory)
         for name in [name, Array("used".utf8)] {
             let creation = Creation(parent: directory, name: name, kind: .directory, mode: 0o755)
             let made = core.change(.create(creation))
@@ -231,8 +231,8 @@ extension DelegationCache {
     @Test("Who wants a directory gets what is around it, but for where somebody is at work")
     func around() throws {
         let names = ["one", "two", "busy"].map { Array($0.utf8) }
-        func start() throws -> (DelegationCache, [InodeID]) {
-            var core = DelegationCache.started(directory)
+        func start() throws -> (DelegatedTree, [InodeID]) {
+            var core = DelegatedTree.started(directory)
             let made = try names.map { name in
                 try core.create(.directory, name, in: directory).inode
             }
@@ -253,7 +253,7 @@ extension DelegationCache {
 
     @Test("Everything goes back when a client knows too much")
     func crowded() {
-        var core = DelegationCache.started(directory)
+        var core = DelegatedTree.started(directory)
         core.dismiss(unusedSince: .zero, atMost: 1)
         #expect(core.counts.leaving == 0)
         let creation = Creation(parent: directory, name: name, kind: .file, mode: 0o644)
@@ -265,7 +265,7 @@ extension DelegationCache {
 
     @Test("A directory that was there already is asked for when it is used much, once")
     func older() {
-        var core = DelegationCache.started(directory)
+        var core = DelegatedTree.started(directory)
         let other = Attributes(inode: InodeID(rawValue: 50), kind: .directory, mode: 0o755)
         let asked = (0..<9).map { _ in core.isWorthHaving(other.inode, uses: 1, now: .zero) }
         #expect(asked == (0..<9).map { $0 == 3 })
@@ -285,7 +285,7 @@ extension DelegationCache {
 
     @Test("A directory leaves when nobody relies on it, not even the kernel")
     func leaving() {
-        var core = DelegationCache.started(directory)
+        var core = DelegatedTree.started(directory)
         let creation = Creation(parent: directory, name: name, kind: .file, mode: 0o644)
         let made = core.change(.create(creation))
         let home = core.enter(directory)
