@@ -34,7 +34,7 @@ struct MetadataBench: Sendable {
 
     static func target(keyFile: String, masters: String) -> CellTarget {
         let words = firstLine(keyFile).split(separator: " ")
-        guard words.count == 2, let key = CellKey(hexadecimal: words[0]),
+        guard words.count >= 2, let key = CellKey(hexadecimal: words[0]),
             let cell = CellID(hexadecimal: words[1])
         else { fatalError("\(keyFile) holds no key and cell id") }
         return CellTarget(
