@@ -38,11 +38,11 @@ func module(
 }
 
 func program(
-    _ name: String, _ dependencies: Target.Dependency..., path: String, scripts: [String] = [],
+    _ name: String, _ dependencies: Target.Dependency..., path: String,
     files: [String] = [], settings: [SwiftSetting] = []
 ) -> Target {
     .executableTarget(
-        name: name, dependencies: dependencies, path: path, exclude: scripts,
+        name: name, dependencies: dependencies, path: path,
         resources: files.map { .embedInCode($0) }, swiftSettings: strict + settings)
 }
 
@@ -146,7 +146,7 @@ let package = Package(
             "bench", "Base", "Platform", "FileTree", "MasterState", "Store", "Storage", "Transport",
             "Client",
             "Wire", log,
-            path: "tools/bench", scripts: ["compare-target", "network-target", "failover"]),
+            path: "tools/bench/micro"),
         tests("ReplicationTests", "Base", "Replication"),
         tests("MasterStateTests", "Base", "FileTree", "MasterState"),
         tests("PlacementTests", "Base", "Placement"),
