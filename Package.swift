@@ -11,16 +11,15 @@ let strict: [SwiftSetting] = [
     .unsafeFlags(["-cross-module-optimization"]),
 ]
 
-/// For commands, which parse, ask and print; what is hot is in the modules. Optimizing what the
-/// generics of ArgumentParser become takes a tenth of the whole build.
+/// For code without hot loops. Optimizing the commands alone would take a tenth of the build.
 let unoptimized: [SwiftSetting] = [.unsafeFlags(["-Onone"])]
+/// SwiftPM appends -g, which only a frontend option overrides.
+let withoutDebugInfo: [SwiftSetting] = [.unsafeFlags(["-Xfrontend", "-gnone"])]
 
-let nio: [Target.Dependency] = [
-    .product(name: "NIOCore", package: "swift-nio"),
-    .product(name: "NIOPosix", package: "swift-nio"),
-    .product(name: "NIOHTTP1", package: "swift-nio"),
-    .product(name: "NIOSSL", package: "swift-nio-ssl"),
-]
+let nioCore: Target.Dependency = .product(name: "NIOCore", package: "swift-nio")
+let nioPosix: Target.Dependency = .product(name: "NIOPosix", package: "swift-nio")
+let nioHTTP: Target.Dependency = .product(name: "NIOHTTP1", package: "swift-nio")
+let nioSSL: Target.Dependency = .product(name: "NIOSSL", package: "swift-nio-ssl")
 let deque: Target.Dependency = .product(name: "DequeModule", package: "swift-collections")
 let log: Target.Dependency = .product(name: "Logging", package: "swift-log")
 let arguments: Target.Dependency = .product(
@@ -46,13 +45,12 @@ func program(
         resources: files.map { .embedInCode($0) }, swiftSettings: strict + settings)
 }
 
-/// Tests that wait for processes and sockets have nothing hot.
-func tests(
-    _ name: String, _ dependencies: Target.Dependency..., settings: [SwiftSetting] = []
-) -> Target {
+/// Most tests take longer to optimize than to run unoptimized.
+func tests(_ name: String, _ dependencies: Target.Dependency..., optimized: Bool = false) -> Target
+{
     .testTarget(
         name: name, dependencies: dependencies, path: "Tests/\(name)",
-        swiftSettings: strict + settings)
+        swiftSettings: strict + withoutDebugInfo + (optimized ? [] : unoptimized))
 }
 
 let package = Package(
@@ -77,7 +75,6 @@ let package = Package(
 
         // Pure: value types without I/O, clock, randomness or locks.
         module("Base", "CISAL", "CCrypto"),
-        module("Platform", "Base"),
         module("Consensus", "Base"),
         module("FileTree", "Base"),
         module("MasterState", "Base", "FileTree"),
@@ -88,88 +85,79 @@ let package = Package(
         module("Caching", "Base", "FileTree"),
         module("Wire", "Base"),
 
-        // Doors: the disk and the sockets.
+        // I/O: threads, disks, sockets, and the event loop of a server.
+        module("Platform", "Base"),
         module("Storage", "Base", "Platform", "Store", log),
+        module("Transport", "Base", "Wire", "CCrypto", log, nioCore, nioPosix, nioHTTP, nioSSL),
         module(
-            "Transport", "Base", "Wire", "CCrypto", log, nio[0], nio[1], nio[2], nio[3]),
-        module(
-            "Node", "Base", "Platform", "Store", "Storage", "Wire", "Transport", log, nio[0], nio[1]
-        ),
+            "Node", "Base", "Platform", "Store", "Wire", "Storage", "Transport", log, nioCore,
+            nioPosix),
 
         // Roles.
         module(
             "Master", "Base", "Platform", "Consensus", "FileTree", "MasterState", "Placement",
-            "Store", "Storage",
-            "Wire",
-            "Transport", "Node", log),
+            "Store", "Wire", "Storage", "Node", log),
         module(
-            "ChunkServer", "Base", "Replication", "Store", "Storage", "Wire", "Transport", "Node",
-            deque, log),
+            "ChunkServer", "Base", "Replication", "Store", "Wire", "Storage", "Transport", "Node",
+            log, deque),
         module(
-            "Client", "Base", "Platform", "FileTree", "Caching", "Blocks", "Wire", "Transport", log
-        ),
+            "Client", "Base", "Platform", "FileTree", "Blocks", "Caching", "Wire", "Transport",
+            log),
         module("Mount", "Base", "Platform", "Wire", "Transport", "Client", "CFuse", log),
-        module("MartletKit", "Base", "Platform", "Wire", "Transport", "Client", log),
+
+        // The public library, the operator commands, and the program.
+        module(
+            "MartletKit", "Base", "Platform", "Wire", "Transport", "Client", log,
+            settings: unoptimized),
         module(
             "MartletAdmin", "Base", "Placement", "Wire", "Transport", "Node", "Master", "Client",
             "MartletKit", log, settings: unoptimized),
         program(
-            "martlet", "MartletKit", "MartletAdmin", "Base", "Placement", "Store", "Master",
-            "ChunkServer", "Client", "Mount",
-            "Transport", "Wire", "Node", log, arguments, path: "Sources/martlet",
-            files: ["Page/index.html", "Page/page.css", "Page/page.js"], settings: unoptimized),
-        tests("StyleTests", "Base", "Wire"),
-        tests("StorageTests", "Base", "Store", "Storage", log),
-        tests(
-            "TransportTests", "Base", "Wire", "Transport", log, nio[0], nio[1], nio[3],
+            "martlet", "Base", "Store", "Wire", "Transport", "Node", "Master", "ChunkServer",
+            "Client", "Mount", "MartletKit", "MartletAdmin", log, arguments,
+            path: "Sources/martlet", files: ["Page/index.html", "Page/page.css", "Page/page.js"],
             settings: unoptimized),
-        tests(
-            "NodeTests", "Base", "Store", "Storage", "Wire", "Transport", "Node", log, nio[0],
-            nio[1]),
+
+        // Test tools.
         module(
-            "Simulation", "Base", "Platform", "Store", "Consensus", "FileTree", "MasterState",
-            "Replication",
-            "Caching",
-            "Wire", "Transport", "Node", "Master", "ChunkServer", "Client", path: "Tests/Simulation"
-        ),
-        tests("SimulationTests", "Base", "Store", "Node", "Wire", "Simulation"),
+            "Simulation", "Base", "Platform", "Consensus", "FileTree", "MasterState", "Replication",
+            "Store", "Wire", "Transport", "Node", "Master", "ChunkServer", "Client",
+            path: "Tests/Simulation", settings: withoutDebugInfo),
+        module(
+            "Exploration", "Base", "Consensus", "MasterState", "Replication",
+            path: "Tests/Exploration", settings: withoutDebugInfo),
         program("simulate", "Base", "Simulation", log, path: "tools/simulate"),
-        module(
-            "Exploration", "Base", "Consensus", "FileTree", "MasterState", "Replication",
-            path: "Tests/Exploration"),
-        tests("ExplorationTests", "Base", "Exploration"),
         program("explore", "Base", "Exploration", path: "tools/explore"),
         program("workload", "Base", path: "tools/workload"),
         program("reconnect", "MartletKit", path: "tools/reconnect"),
         program("lossyfs", "CFuse", path: "tools/lossyfs"),
         program(
-            "bench", "Base", "Platform", "FileTree", "MasterState", "Store", "Storage", "Transport",
-            "Client",
-            "Wire", log,
-            path: "tools/bench/micro"),
-        tests("ReplicationTests", "Base", "Replication"),
-        tests("MasterStateTests", "Base", "FileTree", "MasterState"),
-        tests("PlacementTests", "Base", "Placement"),
-        tests("ConsensusTests", "Base", "Consensus"),
-        tests(
-            "MasterTests", "Base", "Consensus", "FileTree", "MasterState", "Placement", "Store",
-            "Wire", "Node",
-            "Master"),
-        tests("StoreTests", "Base", "Store"),
+            "bench", "Base", "Platform", "FileTree", "MasterState", "Store", "Wire", "Storage",
+            "Transport", "Client", log, path: "tools/bench/micro"),
+
         tests("BaseTests", "Base"),
-        tests("WireTests", "Base", "Wire"),
         tests("BlocksTests", "Base", "Blocks"),
-        tests("CachingTests", "Base", "FileTree", "Caching"),
+        tests("CachingTests", "Base", "Caching"),
+        tests("ChunkServerTests", "Base", "Store", "Wire", "Node", "ChunkServer"),
+        tests("ClientTests", "Base", "Platform", "Wire", "Transport", "Client", nioCore, nioPosix),
+        tests("ClusterTests", "Base", "MartletKit"),
+        tests("ConsensusTests", "Base", "Consensus"),
+        tests("ExplorationTests", "Base", "Exploration"),
+        tests("MartletAdminTests", "Base", "Wire", "MartletKit", "MartletAdmin"),
+        tests("MasterStateTests", "Base", "FileTree", "MasterState"),
         tests(
-            "ClientTests", "Base", "Platform", "Blocks", "Client", "Transport", "Wire", nio[0],
-            nio[1],
-            settings: unoptimized),
-        tests(
-            "MartletAdminTests", "Base", "Wire", "MartletKit", "MartletAdmin", settings: unoptimized
-        ),
+            "MasterTests", "Base", "Consensus", "FileTree", "MasterState", "Store", "Wire", "Node",
+            "Master"),
         tests("MountTests", "Base", "Mount"),
-        tests("ChunkServerTests", "Base", "Replication", "Store", "Wire", "Node", "ChunkServer"),
-        tests("ClusterTests", "Base", "MartletKit", settings: unoptimized),
+        tests("NodeTests", "Base", "Store", "Wire", "Transport", "Node", log),
+        tests("PlacementTests", "Base", "Placement"),
+        tests("ReplicationTests", "Base", "Replication"),
+        tests("SimulationTests", "Base", "Store", "Simulation"),
+        tests("StorageTests", "Base", "Store", "Storage", log),
+        tests("StoreTests", "Base", "Store"),
+        tests("StyleTests", "Base", "Wire"),
+        tests("TransportTests", "Base", "Wire", "Transport", nioCore, nioPosix, nioSSL),
+        tests("WireTests", "Base", "Wire"),
     ]
 )
 

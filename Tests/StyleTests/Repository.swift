@@ -112,8 +112,8 @@ enum Repository {
         let body = text[start...].filter { !$0.contains("//") }.joined(separator: " ")
         let call = /\b(module|program|tests|library)\(([^()]*)\)/
         let known = [
-            "log": "Logging", "nio[0]": "NIOCore", "nio[1]": "NIOPosix",
-            "arguments": "ArgumentParser", "deque": "DequeModule",
+            "log": "Logging", "nioCore": "NIOCore", "nioPosix": "NIOPosix", "nioHTTP": "NIOHTTP1",
+            "nioSSL": "NIOSSL", "deque": "DequeModule", "arguments": "ArgumentParser",
         ]
         return body.matches(of: call).map { match in
             var path: String?
