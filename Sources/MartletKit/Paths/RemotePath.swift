@@ -145,6 +145,9 @@ package struct RemotePath: Sendable {
                 try caller.resolve(way.directoryPart, followLast: true).inode
             }
             path = RemotePath(names: way.split(separator: UInt8(ascii: "/")).map(Array.init))
+            if ["", ".", ".."].contains(path.name.text) {
+                throw MartletError(file: .isDirectory, text)
+            }
         }
         throw MartletError(file: .loop, text)
     }

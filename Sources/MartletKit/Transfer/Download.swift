@@ -38,9 +38,9 @@ final class Download {
     private let progress: TransferProgress
     private let downloader: FileDownloader
     private let queue = JobQueue<DownloadJob>()
-    /// The local path of the first link to each file that has several.
-    private var first: [InodeID: [UInt8]] = [:]
-    private var links: [(first: [UInt8], job: DownloadJob)] = []
+    /// The first link to each file that has several.
+    private var first: [InodeID: DownloadJob] = [:]
+    private var links: [(first: DownloadJob, job: DownloadJob)] = []
     private var directories: [(local: [UInt8], attributes: Attributes)] = []
     /// The local directories that receive the top-level sources.
     private var parents: Set<[UInt8]> = []
@@ -67,8 +67,16 @@ final class Download {
         progress.finishWalk()
         queue.finish()
         workers.join()
+        let failed = Set(progress.state.failures.map(\.path))
         for (first, job) in links where !progress.isStopped {
-            do throws(MartletError) { try downloader.link(first, to: job) } catch {
+            do throws(MartletError) {
+                // After a failure, the first path may hold old or partial content.
+                if failed.contains(first.remote) {
+                    try downloader.copy(job)
+                } else {
+                    try downloader.link(first.local, to: job)
+                }
+            } catch {
                 progress.fail(job.remote, error)
             }
         }
@@ -132,7 +140,7 @@ final class Download {
             if attributes.links > 1, let first = first[attributes.inode] {
                 links.append((first, job))
             } else {
-                if attributes.links > 1 { first[attributes.inode] = job.local }
+                if attributes.links > 1 { first[attributes.inode] = job }
                 queue.add(job)
             }
         default:

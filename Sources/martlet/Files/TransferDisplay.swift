@@ -32,7 +32,10 @@ struct TransferFlags: ParsableArguments {
 }
 
 final class TransferDisplay: Sendable {
-    let progress = TransferProgress { write(error: "martlet: \($0.message)") }
+    let progress = TransferProgress { error in
+        if error.errno == EPIPE { StandardOutput.endWithoutReader() }
+        write(error: "martlet: \(error.message)")
+    }
     private let isQuiet: Bool
     private let isJSON: Bool
     private let start = Clock.now
