@@ -11,7 +11,7 @@ package import Wire
 
 package struct Admin: Sendable {
     package let fileSystem: FileSystem
-    let target: CellTarget
+    package let target: CellTarget
     /// Interrupts queries that are waiting at `end`.
     let cancellation: Cancellation?
     private let end: Instant?
@@ -72,7 +72,24 @@ package struct Admin: Sendable {
     }
 
     func clients(_ what: String) throws(MartletError) -> [ClientView] {
-        try request(what) { () throws(FileError) in try fileSystem.admin.clients() }
+        try request(what) { () throws(FileError) in try fileSystem.admin.clients(cancellation) }
+    }
+
+    /// Every client's key, address and faults; empty if the leader runs an older release.
+    package func clientDetails() throws(MartletError) -> [ClientDetail] {
+        var all: [ClientDetail] = []
+        while case .clients(let page)? = try reply(to: .clients(after: all.last?.session ?? .none)),
+            !page.isEmpty
+        {
+            all += page
+        }
+        return all
+    }
+
+    func resolve(_ path: RemotePath, followLast: Bool) throws(MartletError) -> Attributes {
+        try request(path.text) { () throws(FileError) in
+            try fileSystem.resolve(path.bytes, followLast: followLast, cancellation)
+        }
     }
 
     /// Nil if the leader runs an older release.
@@ -111,7 +128,13 @@ package struct Admin: Sendable {
 
     /// Performs an operation. A refusal is an error that gives the reason.
     package func perform(_ operation: Operation, _ what: String) throws(MartletError) {
-        try carryOut(operation, what, fileSystem)
+        let refusal: Refusal?
+        do throws(FileError) {
+            refusal = try fileSystem.admin.operate(operation)
+        } catch {
+            throw error == .notSupported ? .olderMasters : MartletError(file: error, what)
+        }
+        if let refusal { throw MartletError(.refusedAsUnsafe, "\(what): \(refusal)") }
     }
 
     /// Performs an operation on all of the servers, or on none.
@@ -125,35 +148,4 @@ package struct Admin: Sendable {
 
 extension [ServerStatus] {
     package var names: String { map(\.name).joined(separator: ", ") }
-}
-
-/// Performs an operation. A refusal is an error that gives the reason.
-package func carryOut(
-    _ operation: Operation, _ what: String, _ fileSystem: FileSystem
-) throws(MartletError) {
-    let refusal: Refusal?
-    do throws(FileError) {
-        refusal = try fileSystem.admin.operate(operation)
-    } catch {
-        throw error == .notSupported ? .olderMasters : MartletError(file: error, what)
-    }
-    if let refusal { throw MartletError(.refusedAsUnsafe, "\(what): \(refusal)") }
-}
-
-extension FileSystem {
-    /// Every client's key, address and faults; empty if the leader runs an older release.
-    package func clientDetails() throws(MartletError) -> [ClientDetail] {
-        var all: [ClientDetail] = []
-        do throws(FileError) {
-            while case .clients(let page) = try admin.query(
-                .clients(after: all.last?.session ?? .none)),
-                !page.isEmpty
-            {
-                all += page
-            }
-        } catch {
-            guard error == .notSupported else { throw MartletError(file: error, "diagnostics") }
-        }
-        return all
-    }
 }

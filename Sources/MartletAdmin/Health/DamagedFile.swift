@@ -57,7 +57,9 @@ struct DamagedFile {
         while !wanted.isEmpty, count < names, let (next, prefix) = directories.popLast() {
             try admin.request(prefix) { () throws(FileError) in
                 do throws(FileError) {
-                    try admin.fileSystem.forEachEntry(of: next, admin.cancellation) { entry in
+                    try admin.fileSystem.forEachEntry(
+                        of: next, atMost: names - count, admin.cancellation
+                    ) { entry in
                         count += 1
                         guard let attributes = entry.attributes else { return }
                         let path = prefix + entry.name.name

@@ -36,7 +36,7 @@ package struct VerifyReport: Report {
         for loss in restore.lost { lost[loss.inode] = loss }
         if let progress = restore.progress { Warnings.report(progress) }
         for path in paths {
-            let found = try path.resolve(in: admin.fileSystem, followLast: path.meansDirectory)
+            let found = try admin.resolve(path, followLast: path.meansDirectory)
             try verify(found, path.text)
         }
     }

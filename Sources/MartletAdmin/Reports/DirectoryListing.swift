@@ -10,7 +10,7 @@ package struct DirectoryListing: JSONConvertible {
 
     /// Lists at most `limit` entries. A path that is not a directory lists itself.
     package init(_ path: RemotePath, limit: Int, _ admin: Admin) throws(MartletError) {
-        let found = try path.resolve(in: admin.fileSystem)
+        let found = try admin.resolve(path, followLast: true)
         var listed: [(name: [UInt8], attributes: Attributes)] = []
         if found.kind == .directory {
             try admin.request(path.text) { () throws(FileError) in
@@ -28,7 +28,7 @@ package struct DirectoryListing: JSONConvertible {
             var target: String?
             if attributes.kind == .symlink {
                 target = try admin.request(name.name) { () throws(FileError) in
-                    try admin.fileSystem.readLink(attributes.inode)
+                    try admin.fileSystem.readLink(attributes.inode, admin.cancellation)
                 }.name
             }
             entries.append(attributes.json(name: name.name, target: target))

@@ -15,7 +15,7 @@ package struct EventReport: Report {
             Timestamp(nanoseconds: now.nanoseconds - Int64($0) * 1_000_000_000)
         }
         let all = try admin.request("events") { () throws(FileError) in
-            try admin.fileSystem.admin.events()
+            try admin.fileSystem.admin.events(after: 0, admin.cancellation)
         }
         self.init(all.filter { $0.time >= first ?? .zero })
     }

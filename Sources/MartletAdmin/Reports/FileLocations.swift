@@ -33,7 +33,7 @@ package struct FileLocations {
     ) throws(MartletError) {
         self.path = path.text
         self.overview = overview
-        let found = try path.resolve(in: admin.fileSystem, followLast: path.meansDirectory)
+        let found = try admin.resolve(path, followLast: path.meansDirectory)
         attributes = found
         var chunks: [LayoutChunk] = []
         if found.kind == .file {

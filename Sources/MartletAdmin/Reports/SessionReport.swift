@@ -43,9 +43,7 @@ package struct SessionReport: Report {
 
     package init(_ admin: Admin) throws(MartletError) {
         let clients = try admin.clients("client list")
-        let details = Dictionary(try admin.fileSystem.clientDetails().map { ($0.session, $0) }) {
-            $1
-        }
+        let details = Dictionary(try admin.clientDetails().map { ($0.session, $0) }) { $1 }
         let needsNames = details.values.contains { !$0.unreachable.isEmpty }
         let overview = needsNames ? try admin.overview() : nil
         rows = clients.map { client in

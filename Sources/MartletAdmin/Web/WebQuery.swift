@@ -4,10 +4,11 @@
 //  1. Each query has a client of its own, which is closed before the query returns.
 //  2. A request to the masters waits at most `requestLimit`, and none starts after `queryLimit`.
 
-import Base
+package import Base
 import Client
 import Glibc
 package import MartletKit
+package import Transport
 
 /// The raw values are the routes below /api.
 package enum WebQuery: String, CaseIterable, Sendable {
@@ -25,12 +26,14 @@ package struct WebBackend: Sendable {
     private static let listingLimit = 2_001
 
     private let masters: [String]
-    private let keyPath: String
+    private let cell: CellID
+    private let keys: KeyRing
 
-    /// The key file is read for each query, so queries follow a key rotation.
-    package init(masters: [String], keyPath: String) {
+    /// `keys` is the master's own ring, so queries follow a key rotation and read no file.
+    package init(masters: [String], cell: CellID, keys: KeyRing) {
         self.masters = masters
-        self.keyPath = keyPath
+        self.cell = cell
+        self.keys = keys
     }
 
     /// Returns the JSON text. Fails with `interrupted` if the query exceeds its time limit.
@@ -63,10 +66,10 @@ package struct WebBackend: Sendable {
         _ label: String, _ body: (Admin) throws(MartletError) -> Value
     ) throws(MartletError) -> Value {
         let end = Clock.now + Self.queryLimit
-        let address = CellAddress.hosts(masters, key: keyPath)
-        try address.resolveHosts(within: Self.requestLimit)
+        let target = try CellTarget(cell, KeyFile(keys.all, of: cell), hosts: masters)
+        try CellAddress.resolve(masters, within: Self.requestLimit)
         let options = ClientOptions(label: "martlet \(label)", deadline: Self.requestLimit)
-        let admin = try Admin(connectingTo: try address.target(), options, until: end)
+        let admin = try Admin(connectingTo: target, options, until: end)
         defer { admin.close() }
         return try body(admin)
     }

@@ -114,10 +114,13 @@ package enum CellAddress {
         }
     }
 
+    package func resolveHosts(within limit: Interval) throws(MartletError) {
+        if case .hosts(let hosts, _) = self { try Self.resolve(hosts, within: limit) }
+    }
+
     /// Starts the lookups of all hosts and waits for the first address. Fails if no host exists,
     /// or if the lookups take all of the time.
-    package func resolveHosts(within limit: Interval) throws(MartletError) {
-        guard case .hosts(let hosts, _) = self else { return }
+    package static func resolve(_ hosts: [String], within limit: Interval) throws(MartletError) {
         let names = hosts.map { text in
             NetworkName(text, defaultPort: 0)?.host ?? String(text.prefix { $0 != ":" })
         }

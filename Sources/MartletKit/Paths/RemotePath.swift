@@ -54,12 +54,12 @@ package struct RemotePath: Sendable {
     package func appending(_ name: [UInt8]) -> RemotePath { RemotePath(names: names + [name]) }
 
     /// The normalized path. It keeps a final slash.
-    private var bytes: [UInt8] {
+    package var bytes: [UInt8] {
         let path = Self.path(names)
         return meansDirectory ? path.appending([]) : path
     }
     private static func path(_ names: some Collection<[UInt8]>) -> [UInt8] {
-        names.isEmpty ? [UInt8(ascii: "/")] : names.reduce(into: []) { $0 = $0.appending($1) }
+        [UInt8(ascii: "/")] + names.joined(separator: [UInt8(ascii: "/")])
     }
 
     /// The object at this path. A symbolic link in the last component is followed if `followLast`.
@@ -69,15 +69,6 @@ package struct RemotePath: Sendable {
         try attempt(text) { () throws(FileError) in
             try caller.resolve(bytes, followLast: followLast)
         }
-    }
-
-    /// Resolves the path with root's rights.
-    package func resolve(
-        in fileSystem: FileSystem, followLast: Bool = true
-    ) throws(MartletError) -> Attributes {
-        try resolve(
-            as: CallerContext(fileSystem: fileSystem, credentials: .commandLine),
-            followLast: followLast)
     }
 
     /// Like `resolve`, but nil if the path does not exist.
@@ -162,11 +153,10 @@ struct RemotePlace: Sendable {
 }
 
 extension FileSystem {
-    /// Calls `body` with each entry of a directory, page by page. With `withAttributes`, it also
-    /// fetches those of directories that are delegated to another client, which recalls them.
+    /// Calls `body` with each entry of a directory, page by page. It also fetches the attributes
+    /// of directories that are delegated to another client, which recalls them.
     package func forEachEntry(
-        of directory: InodeID, withAttributes: Bool = true, atMost most: Int = .max,
-        _ cancellation: Cancellation? = nil,
+        of directory: InodeID, atMost most: Int = .max, _ cancellation: Cancellation? = nil,
         _ body: (DirectoryEntry) throws(FileError) -> Void
     ) throws(FileError) {
         var cookie: UInt64 = 0
@@ -174,11 +164,11 @@ extension FileSystem {
         while true {
             let page = try readDirectory(
                 directory, after: cookie, limit: Limits.directoryPage,
-                withAttributes: withAttributes, cancellation)
+                withAttributes: true, cancellation)
             for var entry in page.entries {
                 if count == most { return }
                 count += 1
-                if withAttributes, entry.attributes == nil {
+                if entry.attributes == nil {
                     do throws(FileError) {
                         entry.attributes = try attributes(entry.inode, cancellation)
                     } catch {

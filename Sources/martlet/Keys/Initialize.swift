@@ -3,6 +3,7 @@
 import ArgumentParser
 import Base
 import Glibc
+import MartletAdmin
 import MartletKit
 
 struct Initialize: ParsableCommand {

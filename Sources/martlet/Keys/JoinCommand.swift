@@ -37,19 +37,19 @@ struct KeyToken: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let target = try cell.target()
-        let fileSystem = try cell.connect("key token")
-        defer { fileSystem.close() }
+        let admin = try cell.admin("key token")
+        defer { admin.close() }
+        let target = admin.target
         let masters = try attempt("key token") { () throws(FileError) in
-            try fileSystem.admin.masters()
+            try admin.fileSystem.admin.masters()
         }
         let id = UInt64.random(in: 1 ... .max)
         let own = target.keys.current.granted(id)
         let token = ClientKey(
             id: id, name: "token-" + String(id >> 32, radix: 16), squashesRoot: false,
-            until: try fileSystem.end(after: time),
+            until: try admin.end(after: time),
             sealed: own.sealed(Array(KeyFile(target.keys.all, of: target.cell).text.utf8)))
-        try carryOut(.allow(token), token.name, fileSystem)
+        try admin.perform(.allow(token), token.name)
         let hosts = masters.voters.map(\.address.network).joined(separator: ",")
         print("martlet join \(hosts.shellQuoted) --token \(KeyFile([own], of: target.cell).token)")
     }

@@ -3,6 +3,7 @@
 import ArgumentParser
 import Base
 import Client
+import MartletAdmin
 import MartletKit
 import Transport
 import Wire
@@ -41,11 +42,9 @@ struct KeyAuthority: ParsableCommand {
         do throws(MartletError) {
             // A slow name server must not use up the timeout.
             try cell.address().resolveHosts(within: cell.interval)
-            let fileSystem = try CellOptions.connect(to: target, options)
-            defer { fileSystem.close() }
-            let status = try attempt("status") { () throws(FileError) in
-                try fileSystem.admin.status()
-            }
+            let admin = Admin(try CellOptions.connect(to: target, options), of: target)
+            defer { admin.close() }
+            let status = try admin.status()
             // A server with `--listen NAME:PORT` advertises its IP address. NAME:PORT is its
             // default name, followed by /DISK if it has several disks.
             return status.masters.map(\.address.network) + status.servers.map(\.address.network)

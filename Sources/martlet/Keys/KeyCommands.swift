@@ -35,12 +35,14 @@ private func keyLifetime(_ time: String) throws(MartletError) -> UInt32 {
     return seconds
 }
 
-extension FileSystem {
+extension Admin {
     /// Client keys that `key renew --for` can revive, by name. Older masters keep none.
     fileprivate func expiredKeys() throws(MartletError) -> [ClientKey] {
-        guard ownKey == nil else { return [] }
+        guard fileSystem.ownKey == nil else { return [] }
         do throws(FileError) {
-            guard case .expiredKeys(let keys) = try admin.query(.expiredKeys) else { throw .io }
+            guard case .expiredKeys(let keys) = try fileSystem.admin.query(.expiredKeys) else {
+                throw .io
+            }
             return keys.sorted { $0.name < $1.name }
         } catch {
             guard error == .notSupported else { throw MartletError(file: error, "keys") }
@@ -55,7 +57,7 @@ extension FileSystem {
     /// Keys and tokens, by name.
     func listedKeys() throws(MartletError) -> [ClientKey] {
         do throws(FileError) {
-            return try admin.keys().sorted { $0.name < $1.name }
+            return try fileSystem.admin.keys().sorted { $0.name < $1.name }
         } catch {
             throw error == .notSupported ? .olderMasters : MartletError(file: error, "keys")
         }
@@ -64,7 +66,7 @@ extension FileSystem {
     func end(after time: String?) throws(MartletError) -> Timestamp {
         guard let time else { return .zero }
         let seconds = try keyLifetime(time)
-        return try attempt("key") { () throws(FileError) in try admin.now() }
+        return try attempt("key") { () throws(FileError) in try fileSystem.admin.now() }
             + .seconds(Int64(seconds))
     }
 }
@@ -110,11 +112,11 @@ struct KeyNew: ParsableCommand {
     }
 
     mutating func run() throws {
-        let target = try cell.target()
-        let fileSystem = try cell.connect("key new")
-        defer { fileSystem.close() }
+        let admin = try cell.admin("key new")
+        defer { admin.close() }
+        let target = admin.target
         let directory = try attempt(path) { () throws(FileError) in
-            try fileSystem.resolve(path, followLast: true)
+            try admin.fileSystem.resolve(path, followLast: true)
         }
         guard directory.kind == .directory else {
             throw MartletError(.failed, "\(path): not a directory in the cell")
@@ -122,16 +124,16 @@ struct KeyNew: ParsableCommand {
         let key = ClientKey(
             id: .random(in: 1 ... .max), name: name, root: directory.inode, path: path,
             isReadOnly: readOnly, squashesRoot: !noRootSquash,
-            until: try fileSystem.end(after: time))
+            until: try admin.end(after: time))
         let file = output ?? "\(name).key"
         guard !LocalFile.exists(file) else {
             throw MartletError(
                 .refusedAsUnsafe, "\(file) already exists: choose another file with -o")
         }
-        try ServerCalls(target, fileSystem).requireThisRelease()
+        try ServerCalls(target, admin).requireThisRelease()
         try target.file(ofGrant: key.id).write(to: file)
         do throws(MartletError) {
-            try carryOut(.allow(key), name, fileSystem)
+            try admin.perform(.allow(key), name)
         } catch {
             file.withPath { _ = unlink($0) }
             throw error
@@ -164,9 +166,9 @@ struct KeyList: ParsableCommand {
     var json = false
 
     mutating func run() throws {
-        let fileSystem = try cell.connect("key list", forFiles: true)
-        defer { fileSystem.close() }
-        let (keys, expired) = (try fileSystem.listedKeys(), try fileSystem.expiredKeys())
+        let admin = try cell.admin("key list", forFiles: true)
+        defer { admin.close() }
+        let (keys, expired) = (try admin.listedKeys(), try admin.expiredKeys())
         guard !json else {
             let report = JSON.object([
                 ("schema", .integer(1)), ("keys", .array(keys.map(Self.json))),
@@ -179,7 +181,7 @@ struct KeyList: ParsableCommand {
             rows.isEmpty
                 ? "there are no client keys or tokens"
                 : table([["NAME", "PATH", "ACCESS", "ROOT IS", "EXPIRES"]] + rows))
-        if fileSystem.ownKey == nil, try cell.target().keys.all.count > 1 {
+        if admin.fileSystem.ownKey == nil, admin.target.keys.all.count > 1 {
             write(
                 error: "martlet: note: a key rotation is in progress; "
                     + "`martlet key rotate --finish` completes it")
@@ -224,9 +226,9 @@ struct KeyRenew: ParsableCommand {
 
     mutating func run() throws {
         let seconds = try time.map { $0 == "forever" ? 0 : try keyLifetime($0) }
-        let fileSystem = try cell.connect("key renew")
-        defer { fileSystem.close() }
-        let (key, isExpired) = try fileSystem.key(named: name)
+        let admin = try cell.admin("key renew")
+        defer { admin.close() }
+        let (key, isExpired) = try admin.key(named: name)
         guard !key.isToken else {
             throw MartletError(
                 .notFound, "\(name) is a token: create a new one with `martlet key token`")
@@ -244,12 +246,12 @@ struct KeyRenew: ParsableCommand {
             }
         }
         if let seconds {
-            try carryOut(.renewKey(name, seconds: seconds), name, fileSystem)
+            try admin.perform(.renewKey(name, seconds: seconds), name)
             let end =
                 seconds == 0 ? "never expires" : "expires in \(Amounts.duration(UInt64(seconds)))"
             print("\(name) \(end); its existing key files stay valid")
         }
-        try cell.target().file(ofGrant: key.id).write(to: file)
+        try admin.target.file(ofGrant: key.id).write(to: file)
         print("\(file) grants access to \(key.path.shown): copy it to the client")
     }
 }
@@ -267,10 +269,10 @@ struct KeyRevoke: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let fileSystem = try cell.connect("key revoke")
-        defer { fileSystem.close() }
-        _ = try fileSystem.key(named: name)
-        try carryOut(.revoke(name), name, fileSystem)
+        let admin = try cell.admin("key revoke")
+        defer { admin.close() }
+        _ = try admin.key(named: name)
+        try admin.perform(.revoke(name), name)
         print("revoked \(name)")
     }
 }

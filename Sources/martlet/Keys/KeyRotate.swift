@@ -20,8 +20,8 @@ struct ServerCalls {
     /// With the version of the protocol that it speaks.
     private let answers: [(name: String, result: Result<UInt16, TransportError>)]
 
-    init(_ target: CellTarget, _ fileSystem: FileSystem) throws(MartletError) {
-        let status = try attempt("status") { () throws(FileError) in try fileSystem.admin.status() }
+    init(_ target: CellTarget, _ admin: Admin) throws(MartletError) {
+        let status = try admin.status()
         let servers =
             status.masters.map { (name: "master \($0.id)", address: $0.address) }
             + status.servers.map { (name: $0.name, address: $0.address) }
@@ -92,13 +92,13 @@ struct KeyRotate: ParsableCommand {
                     : "a rotation is already in progress: copy \(path) to every host, "
                         + "then run `martlet key rotate --finish`")
         }
-        let fileSystem = try cell.connect("key rotate")
-        defer { fileSystem.close() }
+        let admin = try cell.admin("key rotate")
+        defer { admin.close() }
         var steps = try cell.folder() == nil ? ["copy \(path) to every host that has it"] : []
         if finish {
             target.keys = KeyRing(keys[0])
-            if !force { try requireKey(of: target, in: path, fileSystem) }
-            let stranded = try mounts(without: keys[0], fileSystem)
+            if !force { try requireKey(of: target, in: path, admin) }
+            let stranded = try mounts(without: keys[0], admin)
             try KeyFile([keys[0]], of: target.cell).write(to: path)
             steps.append("store a backup of the file in a safe place")
             steps.append("remove the old CA certificate from browsers and Prometheus")
@@ -109,8 +109,8 @@ struct KeyRotate: ParsableCommand {
                 write(error: ([text] + stranded).joined(separator: "\n"))
             }
         } else {
-            try ServerCalls(target, fileSystem).requireThisRelease()
-            steps += try fileSystem.listedKeys().filter { !$0.isToken }.map {
+            try ServerCalls(target, admin).requireThisRelease()
+            steps += try admin.listedKeys().filter { !$0.isToken }.map {
                 "martlet key renew \($0.name), and copy that file to its clients"
             }
             try KeyFile([.fresh()] + keys, of: target.cell).write(to: path)
@@ -124,11 +124,11 @@ struct KeyRotate: ParsableCommand {
 
     /// A line for each mount that has not reported the key.
     private func mounts(
-        without key: CellKey, _ fileSystem: FileSystem
+        without key: CellKey, _ admin: Admin
     ) throws(MartletError) -> [String] {
         let (end, fingerprint) = (Clock.now + Self.patience, key.fingerprint)
         while true {
-            let mounts = try fileSystem.clientDetails().filter {
+            let mounts = try admin.clientDetails().filter {
                 $0.label.hasPrefix(MountCommand.labelPrefix)
                     && !$0.keyFingerprints.contains(fingerprint)
             }
@@ -147,11 +147,11 @@ struct KeyRotate: ParsableCommand {
     }
 
     private func requireKey(
-        of target: CellTarget, in path: String, _ fileSystem: FileSystem
+        of target: CellTarget, in path: String, _ admin: Admin
     ) throws(MartletError) {
         let end = Clock.now + Self.patience
         while true {
-            let failures = try ServerCalls(target, fileSystem).failures
+            let failures = try ServerCalls(target, admin).failures
             if failures.isEmpty { return }
             guard Clock.now < end else {
                 let text =

@@ -81,9 +81,7 @@ struct MasterServe: ParsableCommand {
         var configuration = server.configuration(
             PeerIdentity(cell: cell, role: .master, node: UInt64(self.id)), keys, masters,
             disk: disk)
-        let pages = WebPages(
-            masters: masters.map(\.address.network),
-            keyPath: keyPath, keys: keys)
+        let pages = WebPages(masters: masters.map(\.address.network), cell: cell, keys: keys)
         configuration.pages = { pages.answer($0, $1) }
         var master = MasterConfiguration(
             cell: cell, id: id, masters: masters, isJoining: join, goal: goal ?? 3,
@@ -107,13 +105,6 @@ struct MasterServe: ParsableCommand {
             logger.critical("\(error)")
             throw MartletError(.failed, "master \(id): \(error)")
         }
-    }
-
-    /// The absolute path of the key file. Its symbolic links stay unresolved, because an update of
-    /// a Kubernetes Secret redirects them and deletes their old target.
-    private var keyPath: String {
-        let path = CellOptions.keyPath(server.key) ?? ""
-        return path.hasPrefix("/") ? path : LocalFile.absolute(".") + "/" + path
     }
 
     /// Where the others look for this master and where it listens may differ on purpose.

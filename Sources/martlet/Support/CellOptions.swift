@@ -31,20 +31,21 @@ struct CellOptions: ParsableArguments {
 
     var interval: Interval { Interval(nanoseconds: Int64(deadline * 1e9)) }
 
-    /// Connects within the deadline. With `forFiles`, a client key is sufficient.
-    func connect(_ label: String, forFiles: Bool = false) throws(MartletError) -> FileSystem {
+    /// Connects within the deadline; the caller closes the connection. With `forFiles`, a client
+    /// key is sufficient.
+    func admin(_ label: String, forFiles: Bool = false) throws(MartletError) -> Admin {
         let address = try address()
         try address.resolveHosts(within: interval)
+        // The key file may be a pipe, which can be read only once.
         let target = forFiles ? try address.target() : try target()
         KeyFile.follow(address.keyPath, target.keys, of: target.cell)
-        return try Self.connect(
-            to: target,
-            ClientOptions(label: "martlet \(label)", deadline: interval))
+        let options = ClientOptions(label: "martlet \(label)", deadline: interval)
+        return Admin(try Self.connect(to: target, options), of: target)
     }
 
     /// Connects for a file command.
     func open(_ label: String) throws(MartletError) -> Cell {
-        Cell(try connect(label, forFiles: true), as: .commandLine)
+        Cell(try admin(label, forFiles: true).fileSystem, as: .commandLine)
     }
 
     static func connect(

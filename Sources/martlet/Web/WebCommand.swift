@@ -3,6 +3,7 @@
 import ArgumentParser
 import Base
 import Client
+import MartletAdmin
 import MartletKit
 import Transport
 import Wire
@@ -18,10 +19,9 @@ struct WebCommand: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let fileSystem = try cell.connect("web")
-        defer { fileSystem.close() }
-        let status = try attempt("web") { () throws(FileError) in try fileSystem.admin.status() }
-        let key = try cell.target().keys.current
+        let admin = try cell.admin("web")
+        defer { admin.close() }
+        let (status, key) = (try admin.status("web"), admin.target.keys.current)
         let addresses = status.masters.filter(\.isUp).map { master in
             let scheme = key.isSecure && master.address.isOnNetwork ? "https" : "http"
             return "\(scheme)://\(master.address.network)/#\(key.pageKey)"

@@ -28,9 +28,8 @@ final class WebPages: Sendable {
     private let queue = JobQueue<Job>()
     private let health: WebHealthMetrics
 
-    /// The queries connect to `masters` with the cell key in `keyPath`.
-    init(masters: [String], keyPath: String, keys: KeyRing) {
-        let backend = WebBackend(masters: masters, keyPath: keyPath)
+    init(masters: [String], cell: CellID, keys: KeyRing) {
+        let backend = WebBackend(masters: masters, cell: cell, keys: keys)
         self.keys = keys
         health = WebHealthMetrics { backend.health().metrics }
         // The threads last as long as the process.
