@@ -14,14 +14,15 @@ extension CellOverview {
         case older(Epoch)
         case damaged, absent, down
 
+        /// Programs compare these values in JSON.
         var text: String {
             switch self {
             case .current: "current"
             case .behind(let records): "\(records) records behind"
-            case .older(let epoch): "at older epoch \(epoch)"
+            case .older(let epoch): "of the older epoch \(epoch)"
             case .damaged: "has damaged records"
-            case .absent: "not yet created"
-            case .down: "server is down"
+            case .absent: "not there yet"
+            case .down: "its server is down"
             }
         }
     }
@@ -128,9 +129,12 @@ extension CellOverview {
                 "record": copy.map { $0.prepared.rawValue }, "stored": copy.map { $0.stored },
             ])
         }
+        // Programs compare the state of a healthy set. The other states are explanations.
+        let text = service(of: set)
         return JSON([
             "id": set.id.rawValue, "epoch": set.configuration.epoch.rawValue, "goal": status.goal,
-            "serving": set.isServing, "state": service(of: set), "full": set.isFull,
+            "serving": set.isServing, "state": text == "serving" ? "serves" : text,
+            "full": set.isFull,
             "chunks": set.chunks, "stored": set.stored, "members": members, "task": taskJSON(set),
         ])
     }
