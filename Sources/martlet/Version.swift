@@ -1,7 +1,6 @@
 // What `--version` says.
 
 import Base
-import Glibc
 import MartletKit
 import Wire
 
@@ -18,9 +17,7 @@ enum Version {
 
     /// The build writes the commit beside the program.
     private static var commit: String {
-        guard let program = realpath("/proc/self/exe", nil) else { return "unknown commit" }
-        defer { free(program) }
-        let bytes = try? LocalFile.read(String(cString: program) + ".commit", bound: 100)
+        let bytes = try? LocalFile.read(ownProgram() + ".commit", bound: 100)
         let text = bytes?.text.split(separator: "\n").first.map(String.init)
         return text.map { "commit \($0)" } ?? "unknown commit"
     }

@@ -15,3 +15,8 @@ extension CellOptions {
 func print(_ report: some Report, asJSON: Bool) {
     print(asJSON ? report.json.encoded(indented: true) : report.text(\.shown))
 }
+
+/// Prints a JSON object that starts with the version of its schema.
+func print(json fields: KeyValuePairs<String, any JSONConvertible>) {
+    print((JSON(["schema": 1]) + JSON(fields)).encoded(indented: true))
+}

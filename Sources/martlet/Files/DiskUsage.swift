@@ -28,19 +28,16 @@ struct DiskUsage: ParsableCommand {
         for path in paths {
             let sum = try cell.usage(of: path.argument)
             entries.append(
-                .object([
-                    ("id", .string(path.text)), ("bytes", .unsigned(sum.bytes)),
-                    ("files", .unsigned(sum.files)), ("directories", .unsigned(sum.directories)),
+                JSON([
+                    "id": path.text, "bytes": sum.bytes, "files": sum.files,
+                    "directories": sum.directories,
                 ]))
             let isHuman = human || isatty(1) == 1
             if !json {
                 print("\(isHuman ? Amounts.human(sum.bytes) : "\(sum.bytes)")\t\(path.text.shown)")
             }
         }
-        if json {
-            let fields: [(String, JSON)] = [("schema", .integer(1)), ("paths", .array(entries))]
-            print(JSON.object(fields).encoded(indented: true))
-        }
+        if json { print(json: ["paths": entries]) }
     }
 }
 
@@ -60,12 +57,9 @@ struct DiskFree: ParsableCommand {
         let found = try attempt("df") { () throws(FileError) in try fileSystem.statistics() }
         let used = found.capacity - min(found.capacity, found.free)
         if json {
-            let fields: [(String, JSON)] = [
-                ("schema", .integer(1)), ("capacity", .unsigned(found.capacity)),
-                ("used", .unsigned(used)), ("free", .unsigned(found.free)),
-                ("files", .unsigned(found.files)),
-            ]
-            return print(JSON.object(fields).encoded(indented: true))
+            return print(json: [
+                "capacity": found.capacity, "used": used, "free": found.free, "files": found.files,
+            ])
         }
         func size(_ bytes: UInt64) -> String {
             human || isatty(1) == 1 ? Amounts.human(bytes) : "\(bytes)"

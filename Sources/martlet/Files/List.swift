@@ -38,10 +38,7 @@ struct List: ParsableCommand {
                 show(lines.map(\.row))
             }
         }
-        if json {
-            let fields: [(String, JSON)] = [("schema", .integer(1)), ("entries", .array(listed))]
-            print(JSON.object(fields).encoded(indented: true))
-        }
+        if json { print(json: ["entries": listed]) }
     }
 
     private func show(_ rows: [[String]]) {

@@ -26,10 +26,7 @@ struct StatCommand: ParsableCommand {
             entries.append(found.json(name: path.text, target: target))
             if !json { print(Self.text(path.text, found, target)) }
         }
-        if json {
-            let fields: [(String, JSON)] = [("schema", .integer(1)), ("entries", .array(entries))]
-            print(JSON.object(fields).encoded(indented: true))
-        }
+        if json { print(json: ["entries": entries]) }
     }
 
     private static func text(_ path: String, _ found: Attributes, _ target: String?) -> String {

@@ -135,14 +135,11 @@ final class TransferDisplay: Sendable {
 
     private func json(_ state: TransferProgress.State, _ seconds: Double) -> JSON {
         let summary = state.summary
-        let failures = state.failures.map {
-            JSON.object([("id", .string($0.path)), ("message", .string($0.error.message))])
-        }
-        return .object([
-            ("schema", .integer(1)), ("files", .unsigned(summary.files)),
-            ("directories", .unsigned(summary.directories)), ("links", .unsigned(summary.links)),
-            ("skipped", .unsigned(summary.skipped)), ("bytes", .unsigned(summary.bytes)),
-            ("seconds", .double(seconds)), ("failures", .array(failures)),
+        return JSON([
+            "schema": 1, "files": summary.files, "directories": summary.directories,
+            "links": summary.links, "skipped": summary.skipped, "bytes": summary.bytes,
+            "seconds": seconds,
+            "failures": state.failures.map { JSON(["id": $0.path, "message": $0.error.message]) },
         ])
     }
 }

@@ -41,14 +41,8 @@ struct Initialize: ParsableCommand {
         let peers = hosts.enumerated().map { "\($0.offset + 1)=\($0.element)" }
             .joined(separator: ",")
         if json {
-            let list = hosts.enumerated().map { index, host in
-                JSON.object([("id", .integer(Int64(index + 1))), ("address", .string(host))])
-            }
-            let fields: [(String, JSON)] = [
-                ("schema", .integer(1)), ("cell", .string("\(cell)")),
-                ("key", .string(LocalFile.absolute(key))), ("masters", .array(list)),
-            ]
-            return print(JSON.object(fields).encoded(indented: true))
+            let list = hosts.enumerated().map { JSON(["id": $0 + 1, "address": $1]) }
+            return print(json: ["cell": "\(cell)", "key": LocalFile.absolute(key), "masters": list])
         }
         print("created cell \(cell). Copy \(key) to every host, readable only by its owner.\n")
         for (index, host) in hosts.enumerated() {

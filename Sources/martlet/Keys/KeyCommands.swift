@@ -170,11 +170,9 @@ struct KeyList: ParsableCommand {
         defer { admin.close() }
         let (keys, expired) = (try admin.listedKeys(), try admin.expiredKeys())
         guard !json else {
-            let report = JSON.object([
-                ("schema", .integer(1)), ("keys", .array(keys.map(Self.json))),
-                ("expired_keys", .array(expired.map(Self.json))),
+            return print(json: [
+                "keys": keys.map(Self.json), "expired_keys": expired.map(Self.json),
             ])
-            return print(report.encoded(indented: true))
         }
         let rows = keys.map { Self.row($0) } + expired.map { Self.row($0, note: " (expired)") }
         print(
@@ -189,12 +187,11 @@ struct KeyList: ParsableCommand {
     }
 
     private static func json(_ key: ClientKey) -> JSON {
-        .object([
-            ("id", .string(String(key.id, radix: 16))), ("name", .string(key.name)),
-            ("kind", .string(key.isToken ? "token" : "client")),
-            ("path", .string(key.path)), ("read_only", .bool(key.isReadOnly)),
-            ("root_squash", .bool(key.squashesRoot)),
-            ("until", key.until == .zero ? .null : .string(Amounts.time(key.until))),
+        JSON([
+            "id": String(key.id, radix: 16), "name": key.name,
+            "kind": key.isToken ? "token" : "client", "path": key.path,
+            "read_only": key.isReadOnly, "root_squash": key.squashesRoot,
+            "until": key.until == .zero ? nil : Amounts.time(key.until),
         ])
     }
     private static func row(_ key: ClientKey, note: String = "") -> [String] {

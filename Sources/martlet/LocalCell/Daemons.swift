@@ -17,11 +17,7 @@ struct ProcessIdentity: Equatable, Sendable {
 
     /// The running process with this id; nil if there is none, or only its remains.
     init?(running pid: pid_t) {
-        guard let bytes = try? LocalFile.read("/proc/\(pid)/stat", bound: 4_096),
-            let end = bytes.lastIndex(of: UInt8(ascii: ")"))
-        else { return nil }
-        let fields = Array(bytes[(end + 1)...]).text.split(separator: " ")
-        guard fields.count > 19, fields[0] != "Z", let time = UInt64(fields[19]) else { return nil }
+        guard let time = MartletKit.startTime(ofProcess: pid) else { return nil }
         self.pid = pid
         startTime = time
     }
@@ -180,7 +176,7 @@ func spawn(
 }
 
 /// The path of this program; where it was replaced meanwhile, the kernel still has this one.
-private func ownProgram() -> String {
+func ownProgram() -> String {
     guard let path = realpath("/proc/self/exe", nil) else { return "/proc/self/exe" }
     defer { free(path) }
     return String(cString: path)

@@ -31,8 +31,6 @@ struct MountOptions: Sendable {
         "deadline=TIME", "bg",
     ]
 
-    init() {}
-
     /// `isSloppy`: drops words that it does not know (`mount -s`).
     init(_ text: String, isSloppy: Bool = false) throws(MartletError) {
         guard let given = SystemOptions.split(text) else {

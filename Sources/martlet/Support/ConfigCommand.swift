@@ -29,20 +29,14 @@ struct ConfigCommand: ParsableCommand {
         }
         guard !json else {
             func value(_ told: CellChoice.Told?) -> JSON {
-                told.map { .object([("value", .string($0.value)), ("from", .string($0.from))]) }
-                    ?? .null
+                told.map { JSON(["value": $0.value, "from": $0.from]) } ?? .null
             }
-            let list = cells.map { cell in
-                JSON.object([
-                    ("name", .string(cell.name)), ("file", .string(cell.path)),
-                    ("cell", .string(cell.cell)), ("key", cell.key.map { .string($0) } ?? .null),
-                ])
+            let list = cells.map {
+                JSON(["name": $0.name, "file": $0.path, "cell": $0.cell, "key": $0.key])
             }
-            return print(
-                JSON.object([
-                    ("schema", .integer(1)), ("cell", value(found?.cell)),
-                    ("key", value(found?.key)), ("cells", .array(list)),
-                ]).encoded(indented: true))
+            return print(json: [
+                "cell": value(found?.cell), "key": value(found?.key), "cells": list,
+            ])
         }
         var rows = [["SETTING", "VALUE", "FROM"]]
         rows.append(["cell", found?.cell.value ?? "-", found?.cell.from ?? "not set"])
