@@ -73,7 +73,7 @@ for child in children(root):
     lines += [".TP", "\\fBmartlet\\-%s\\fR(1)" % text(child["commandName"]), text(child.get("abstract"))]
 lines += [".SH FILES", ".TP", "\\fI/etc/martlet/NAME.conf\\fR", "Names a cell: martlet\\-config(1).",
           ".TP", "\\fI/etc/default/martlet\\-master\\fR, \\fI/etc/default/martlet\\-chunkserver\\fR",
-          "Options of the services.", ".SH SEE ALSO", "\\fI/usr/share/doc/martlet/docs/OPERATIONS.md\\fR"]
+          "Options of the services.", ".SH SEE ALSO", "\\fI/usr/share/doc/martlet/README.md\\fR"]
 for title, lines in pages + [(title, lines)]:
     with open(os.path.join(folder, title + ".1"), "w") as file:
         file.write("\n".join(lines) + "\n")
