@@ -71,6 +71,10 @@ package struct ClientKey: Hashable, Listed {
 package struct Rights: OptionSet, Hashable, Sendable {
     package let rawValue: UInt8
     package init(rawValue: UInt8) { self.rawValue = rawValue }
+    /// Replaces the default, which is not specialized and is slow.
+    package init(arrayLiteral members: Self...) {
+        self.init(rawValue: members.reduce(0) { $0 | $1.rawValue })
+    }
     /// The lowest three.
     package init(mode: UInt16) { rawValue = UInt8(mode & 7) }
 

@@ -17,6 +17,10 @@ package struct InodeFlags: OptionSet, Hashable, Sendable {
     package let rawValue: UInt8
     /// Makes flags of any bits.
     package init(rawValue: UInt8) { self.rawValue = rawValue }
+    /// Replaces the default, which is not specialized and is slow.
+    package init(arrayLiteral members: Self...) {
+        self.init(rawValue: members.reduce(0) { $0 | $1.rawValue })
+    }
     /// Nobody changes, moves or removes it, nor what names are in it.
     package static let immutable = InodeFlags(rawValue: 1)
     /// It only grows.
@@ -231,6 +235,10 @@ package struct RenameFlags: OptionSet, Hashable, Sendable {
     package let rawValue: UInt8
     /// Makes flags of any bits; unknown ones are refused where they are used.
     package init(rawValue: UInt8) { self.rawValue = rawValue }
+    /// Replaces the default, which is not specialized and is slow.
+    package init(arrayLiteral members: Self...) {
+        self.init(rawValue: members.reduce(0) { $0 | $1.rawValue })
+    }
     /// RENAME_NOREPLACE
     package static let noReplace = RenameFlags(rawValue: 1)
     /// RENAME_EXCHANGE

@@ -59,8 +59,37 @@ extension DelegatedTree: KnownNames {
         guard serves(inode) else { return false }
         let home = delegationUnit(over: inode)
         guard !closed.contains(home) else { return false }
-        delegations[home]?.used = now
+        // An update in place would allocate a coroutine frame.
+        if var delegation = delegations[home] {
+            delegation.used = now
+            delegations.updateValue(delegation, forKey: home)
+        }
         return true
+    }
+
+    /// Equivalent to `KnownNames.lookup`, which is not specialized in other modules.
+    package mutating func lookup(
+        _ parent: InodeID, _ name: [UInt8], now: Instant
+    ) -> Result<Attributes, FileError>? {
+        guard name != [0x2E, 0x2E], use(parent, now) else { return nil }
+        do throws(FileError) {
+            let found = try tree.lookup(parent, name)
+            return serves(found.inode) ? .success(found) : nil
+        } catch {
+            return .failure(error)
+        }
+    }
+
+    /// The attributes of an inode, without the cost of the generic `ask`.
+    package mutating func attributes(
+        of inode: InodeID, now: Instant
+    ) -> Result<Attributes, FileError>? {
+        guard use(inode, now) else { return nil }
+        do throws(FileError) {
+            return .success(try tree.attributes(of: inode))
+        } catch {
+            return .failure(error)
+        }
     }
 
     package mutating func ask<Value>(

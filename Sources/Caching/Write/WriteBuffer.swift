@@ -120,7 +120,8 @@ package struct WriteBuffer: Sendable {
 
     /// The time of the oldest write that is not settled.
     package var oldestWrite: Instant? {
-        let entry = ledger[ledgerHead...].first(where: isPending).flatMap { entries[$0.block] }
+        var entry: Entry?
+        if let block = firstPending?.block { entry = entries[block] }
         guard let pending = entry?.flight?.since ?? entry?.dirty?.since else {
             return unsettledSince
         }
@@ -370,8 +371,13 @@ extension WriteBuffer {
         return settlement.extents > 0 ? settlement : nil
     }
     /// The first write of which something is dirty, flying or stranded.
-    private var oldestPending: UInt64 {
-        ledger[ledgerHead...].first(where: isPending)?.tick ?? .max
+    private var oldestPending: UInt64 { firstPending?.tick ?? .max }
+    private var firstPending: (tick: UInt64, block: FileBlock)? {
+        // This is a loop because a closure would copy the whole buffer.
+        for index in ledgerHead..<ledger.count where isPending(ledger[index]) {
+            return ledger[index]
+        }
+        return nil
     }
 
     /// Extend was chosen: what it was made of is safe.

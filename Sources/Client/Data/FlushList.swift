@@ -39,15 +39,18 @@ final class FlushList: Sendable {
         state.wait(atMost: interval) { state -> Void? in
             state.isWoken || state.isClosed ? () : nil
         }
-        return state.withLock { state in
+        let isClosed = state.withLock { state in
             state.isWoken = false
-            return state.isClosed ? nil : Self.sorted(state)
+            return state.isClosed
         }
+        return isClosed ? nil : nodes
     }
     /// The listed files, by ascending inode.
-    var nodes: [OpenInode] { state.withLock { Self.sorted($0) } }
-    private static func sorted(_ state: State) -> [OpenInode] {
-        state.nodes.sorted { $0.key < $1.key }.flatMap(\.value)
+    var nodes: [OpenInode] {
+        // Sorting happens outside the lock, which the first write to each file needs.
+        let nodes = state.withLock { $0.nodes.values.flatMap { $0 } }
+        let inodes = nodes.map { $0.inode }
+        return nodes.indices.sorted { inodes[$0] < inodes[$1] }.map { nodes[$0] }
     }
     /// Removes a file if it is clean. Returns whether it did.
     func removeClean(_ node: OpenInode) -> Bool {

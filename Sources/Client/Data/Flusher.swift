@@ -351,7 +351,8 @@ final class Flusher: Sendable {
         try files.reopenIfExpired(node, deadline)
         let (isUnderPressure, settleBytes) = (budget.isUnderPressure, budget.settleBytes)
         let now = BootClock.now()
-        let (blocks, isStranded, isDue) = node.change { state in
+        // Selecting blocks changes no account and nothing that another thread waits for.
+        let (blocks, isStranded, isDue) = node.state.withLock { state in
             // The leader counts no opens of a file in a delegated directory.
             var age =
                 isUnderPressure
@@ -363,7 +364,7 @@ final class Flusher: Sendable {
             let canRestore = state.buffer.isStranded && !state.buffer.hasOpenFlights
             return (blocks, canRestore, isOld || state.buffer.unsettledBytes >= settleBytes)
         }
-        try writer.send(blocks, of: node, deadline)
+        if !blocks.isEmpty { try writer.send(blocks, of: node, deadline) }
         if isStranded { try restore(node, deadline) }
         return isDue
     }

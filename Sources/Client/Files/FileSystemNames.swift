@@ -173,9 +173,7 @@ extension FileSystem {
     }
 
     func attributes(of inode: InodeID, _ deadline: Deadline) throws(FileError) -> Attributes {
-        let own = try delegations.ask(about: inode) { (part) throws(FileError) in
-            try part.attributes(of: inode)
-        }
+        let own = try delegations.ask { $0.attributes(of: inode, now: $1) }
         if let own { return overlaid(own: own) }
         let known = try delegations.askCopies(about: inode) { (part) throws(FileError) in
             try part.attributes(of: inode)

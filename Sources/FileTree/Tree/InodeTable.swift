@@ -70,7 +70,8 @@ struct InodeTable: Sendable {
     /// False if no inode has ever had a flag that users can set, which skips the checks.
     private(set) var hasFlagged = false
     /// In a partial tree: the local slot for each slot of the cell, and the reverse mapping.
-    private var places: [UInt64: Int]?
+    /// The keys are identifiers because those hash faster than integers.
+    private var places: [InodeID: Int]?
     private var slots: [UInt64] = [0]
 
     /// Slot 0 stays empty: 0 means none.
@@ -91,7 +92,7 @@ struct InodeTable: Sendable {
     func find(_ inode: InodeID) -> Int? {
         let slot: Int
         if let places {
-            guard let place = places[inode.slot] else { return nil }
+            guard let place = places[InodeID(rawValue: inode.slot)] else { return nil }
             slot = place
         } else {
             guard inode.slot < UInt64(records.count) else { return nil }
@@ -153,7 +154,7 @@ struct InodeTable: Sendable {
     private mutating func place(_ id: InodeID) -> Int {
         guard places != nil else { return Int(id.slot) }
         let slot = takeSlot()
-        places?[id.slot] = slot
+        places?[InodeID(rawValue: id.slot)] = slot
         while slots.count <= slot { slots.append(0) }
         slots[slot] = id.slot
         records[slot].generation = id.generation
@@ -184,7 +185,7 @@ struct InodeTable: Sendable {
     mutating func free(_ slot: Int) {
         precondition(records[slot].kind != nil, "an inode is freed once")
         count -= 1
-        places?[slots[slot]] = nil
+        places?[InodeID(rawValue: slots[slot])] = nil
         retire(slot)
     }
     /// Frees a slot under a new generation.

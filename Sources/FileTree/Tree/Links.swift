@@ -41,12 +41,12 @@ extension FileTree {
 
     /// Updates mtime and ctime.
     mutating func touch(_ slot: Int) {
-        inodes[slot].modified = later(than: inodes[slot].modified)
+        inodes[slot].modified = context.time(after: inodes[slot].modified)
         noteChange(slot)
     }
     /// Updates ctime. Clients order replies by ctime, so it strictly increases.
     mutating func noteChange(_ slot: Int) {
-        inodes[slot].changed = later(than: inodes[slot].changed)
+        inodes[slot].changed = context.time(after: inodes[slot].changed)
     }
     /// Updates ctime for data that was written before the masters learned of it. The time of the
     /// write is used where possible, so that the writer sees the same ctime before and after.
@@ -57,11 +57,6 @@ extension FileTree {
             // Under a delegation, no older reply exists that ctime would have to supersede.
             noteChange(slot)
         }
-    }
-    /// The time of the change, or just after `last` if a journal put `last` ahead of the log time.
-    private func later(than last: Timestamp) -> Timestamp {
-        let isEarlier = last <= context.time || last - context.time > Limits.journalDrift
-        return isEarlier ? context.time : last + Interval(nanoseconds: 1)
     }
 
     mutating func create(
@@ -232,4 +227,13 @@ struct SymlinkTarget: Keyed, Sendable {
     var inode: InodeID
     var target: [UInt8]
     var key: InodeID { inode }
+}
+
+extension ChangeContext {
+    /// The time of the change, or just after `last` if a journal put `last` ahead of the log time.
+    /// As a method of `FileTree`, each call would copy the tree.
+    fileprivate func time(after last: Timestamp) -> Timestamp {
+        let isEarlier = last <= time || last - time > Limits.journalDrift
+        return isEarlier ? time : last + Interval(nanoseconds: 1)
+    }
 }

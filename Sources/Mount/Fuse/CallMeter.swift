@@ -20,34 +20,28 @@ final class CallMeter: Sendable {
     ]
     /// What takes longer is told, but not what waits on purpose.
     private static let slow = Interval.seconds(1)
-    private let times = Mutex([Distribution?](repeating: nil, count: 64))
+    private static let operationCount = 64
+    private let times = Mutex([Distribution](repeating: Distribution(), count: operationCount))
     private let log: Logger
 
     init(_ log: Logger) { self.log = log }
 
     /// A call is over.
     func add(_ operation: UInt32, of inode: UInt64, since: Instant) {
-        guard let name = Self.names[operation] else { return }
+        guard operation < Self.operationCount else { return }
         let time = BootClock.now() - since
-        if time >= Self.slow, name != "setlkw" {
+        if time >= Self.slow, let name = Self.names[operation], name != "setlkw" {
             let milliseconds = time.nanoseconds / 1_000_000
             let servers = SlowRequests.text(since: since)
             log.notice("slow: \(name) of inode \(inode) took \(milliseconds) ms: \(servers)")
         }
-        times.withLock { times in
-            var known = times[Int(operation)] ?? Distribution()
-            times[Int(operation)] = nil
-            known.add(time)
-            times[Int(operation)] = known
-        }
+        times.withLock { $0[Int(operation)].add(time) }
     }
     var measures: [Measure] {
         let times = times.withLock { $0 }
         return times.enumerated().compactMap { operation, times in
-            times.map {
-                let name = Self.names[UInt32(operation)] ?? ""
-                return Measure(.calls, $0, MeasureLabel("operation", name))
-            }
+            guard let name = Self.names[UInt32(operation)], times.count > 0 else { return nil }
+            return Measure(.calls, times, MeasureLabel("operation", name))
         }
     }
 }
