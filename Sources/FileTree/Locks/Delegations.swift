@@ -97,9 +97,10 @@ extension FileTree {
         if let found = foreignDelegation(over: touched(by: change), of: session) {
             return found.lock
         }
-        return named(by: change).lazy.compactMap { inode in
-            home(of: inode) == inode ? obstacle(to: .names(of: inode), of: .none)?.lock : nil
-        }.first
+        for inode in named(by: change) where home(of: inode) == inode {
+            if let found = obstacle(to: .names(of: inode), of: .none) { return found.lock }
+        }
+        return nil
     }
 
     /// The attributes of a directory that is small enough for clients to cache.

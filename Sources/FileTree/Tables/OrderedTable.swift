@@ -5,33 +5,38 @@
 //  1. Keys ascend strictly, within a leaf and from leaf to leaf; `first` is above all keys of the
 //     leaves before and not above any key of its own.
 //  2. No leaf is empty or above `leafCapacity`.
+//
+// The table is inlinable because other modules would otherwise call it unspecialized.
 
 /// An element of an `OrderedTable`.
-package protocol Keyed {
+@usableFromInline package protocol Keyed {
     associatedtype Key: Comparable & Sendable
     /// Its place in the order; one element for each key.
     var key: Key { get }
 }
 
-private let leafCapacity = 64
-
 /// A place in a table that nobody changes meanwhile.
-package struct TableCursor: Sendable {
-    var leaf = 0
-    var index = 0
-}
+@usableFromInline package struct TableCursor: Sendable {
+    @usableFromInline var leaf: Int
+    @usableFromInline var index: Int
 
-extension TableCursor {
+    @inlinable init(leaf: Int = 0, index: Int = 0) { (self.leaf, self.index) = (leaf, index) }
+
     package static let start = TableCursor()
 }
 
-package struct OrderedTable<Element: Keyed & Sendable>: Sequence, Sendable {
-    fileprivate struct Leaf: Sendable {
+@usableFromInline package struct OrderedTable<Element: Keyed & Sendable>: Sequence, Sendable {
+    @usableFromInline struct Leaf: Sendable {
         /// Beside the elements, so that finding a leaf touches one array only.
-        var first: Element.Key
-        var elements: [Element]
+        @usableFromInline var first: Element.Key
+        @usableFromInline var elements: [Element]
 
-        func lowerBound(_ key: Element.Key) -> Int {
+        @inlinable init(first: Element.Key, elements: [Element]) {
+            self.first = first
+            self.elements = elements
+        }
+
+        @inlinable func lowerBound(_ key: Element.Key) -> Int {
             var low = 0
             var high = elements.count
             while low < high {
@@ -41,15 +46,16 @@ package struct OrderedTable<Element: Keyed & Sendable>: Sequence, Sendable {
             return low
         }
     }
-    private var leaves: [Leaf] = []
-    package private(set) var count = 0
+    @inlinable var leafCapacity: Int { 64 }
+    @usableFromInline var leaves: [Leaf] = []
+    @usableFromInline package internal(set) var count = 0
 
-    package init() {}
+    @inlinable package init() {}
 
-    package var isEmpty: Bool { count == 0 }
+    @inlinable package var isEmpty: Bool { count == 0 }
 
     /// The leaf that has the key, if any has; the first one for keys before all.
-    private func leafIndex(_ key: Element.Key) -> Int {
+    @inlinable func leafIndex(_ key: Element.Key) -> Int {
         var low = 0
         var high = leaves.count
         while low < high {
@@ -59,7 +65,7 @@ package struct OrderedTable<Element: Keyed & Sendable>: Sequence, Sendable {
         return Swift.max(0, low - 1)
     }
 
-    private func place(_ key: Element.Key) -> (leaf: Int, index: Int)? {
+    @inlinable func place(_ key: Element.Key) -> (leaf: Int, index: Int)? {
         let found = cursor(from: key)
         guard found.leaf < leaves.count,
             leaves[found.leaf].elements[found.index].key == key
@@ -68,15 +74,15 @@ package struct OrderedTable<Element: Keyed & Sendable>: Sequence, Sendable {
     }
 
     /// The element with the key.
-    package subscript(key: Element.Key) -> Element? {
+    @inlinable package subscript(key: Element.Key) -> Element? {
         guard let place = place(key) else { return nil }
         return leaves[place.leaf].elements[place.index]
     }
 
-    package func contains(_ key: Element.Key) -> Bool { place(key) != nil }
+    @inlinable package func contains(_ key: Element.Key) -> Bool { place(key) != nil }
 
     /// Adds the element, or puts it in the place of the one with its key.
-    package mutating func insert(_ element: Element) {
+    @inlinable package mutating func insert(_ element: Element) {
         let key = element.key
         guard !leaves.isEmpty else {
             leaves.append(Leaf(first: key, elements: [element]))
@@ -106,14 +112,14 @@ package struct OrderedTable<Element: Keyed & Sendable>: Sequence, Sendable {
         if index == 0 { leaves[leaf].first = key }
     }
 
-    private mutating func split(_ leaf: Int) {
+    @inlinable mutating func split(_ leaf: Int) {
         let upper = Array(leaves[leaf].elements[(leafCapacity / 2)...])
         leaves[leaf].elements = Array(leaves[leaf].elements[..<(leafCapacity / 2)])
         leaves.insert(Leaf(first: upper[0].key, elements: upper), at: leaf + 1)
     }
 
     /// Takes the element with the key out.
-    @discardableResult package mutating func remove(_ key: Element.Key) -> Element? {
+    @inlinable @discardableResult package mutating func remove(_ key: Element.Key) -> Element? {
         guard let (leaf, index) = place(key) else { return nil }
         let removed = leaves[leaf].elements.remove(at: index)
         count -= 1
@@ -132,25 +138,30 @@ package struct OrderedTable<Element: Keyed & Sendable>: Sequence, Sendable {
     }
 
     /// Changes the element with the key in place, but not its key; nil if there is none.
-    @discardableResult package mutating func update<Result>(
+    @inlinable @discardableResult package mutating func update<Result>(
         _ key: Element.Key, _ change: (inout Element) -> Result
     ) -> Result? {
         guard let (leaf, index) = place(key) else { return nil }
         return change(&leaves[leaf].elements[index])
     }
 
-    package var last: Element? { leaves.last?.elements.last }
+    @inlinable package var last: Element? { leaves.last?.elements.last }
 
     /// The elements from a key on, in order.
-    package struct Elements: Sequence, IteratorProtocol {
-        fileprivate let table: OrderedTable
-        fileprivate var cursor: TableCursor
+    @usableFromInline package struct Elements: Sequence, IteratorProtocol {
+        @usableFromInline let table: OrderedTable
+        @usableFromInline var cursor: TableCursor
 
-        package mutating func next() -> Element? { table.next(&cursor) }
+        @inlinable init(table: OrderedTable, cursor: TableCursor) {
+            self.table = table
+            self.cursor = cursor
+        }
+
+        @inlinable package mutating func next() -> Element? { table.next(&cursor) }
     }
 
     /// The element at a place that a walk came to, which moves on; nil at the end.
-    package func next(_ cursor: inout TableCursor) -> Element? {
+    @inlinable package func next(_ cursor: inout TableCursor) -> Element? {
         guard cursor.leaf < leaves.count else { return nil }
         defer {
             cursor.index += 1
@@ -162,14 +173,14 @@ package struct OrderedTable<Element: Keyed & Sendable>: Sequence, Sendable {
     }
 
     /// Adds an element whose key is above all others; false if it is not.
-    package mutating func append(_ element: Element) -> Bool {
+    @inlinable package mutating func append(_ element: Element) -> Bool {
         if let last, element.key <= last.key { return false }
         insert(element)
         return true
     }
 
     /// The place of the first element whose key is not below.
-    func cursor(from key: Element.Key) -> TableCursor {
+    @inlinable func cursor(from key: Element.Key) -> TableCursor {
         guard !leaves.isEmpty else { return TableCursor() }
         let leaf = leafIndex(key)
         let index = leaves[leaf].lowerBound(key)
@@ -177,9 +188,11 @@ package struct OrderedTable<Element: Keyed & Sendable>: Sequence, Sendable {
             ? TableCursor(leaf: leaf, index: index) : TableCursor(leaf: leaf + 1)
     }
 
-    package func makeIterator() -> Elements { Elements(table: self, cursor: TableCursor()) }
+    @inlinable package func makeIterator() -> Elements {
+        Elements(table: self, cursor: TableCursor())
+    }
 
-    package func elements(from key: Element.Key) -> Elements {
+    @inlinable package func elements(from key: Element.Key) -> Elements {
         Elements(table: self, cursor: cursor(from: key))
     }
 }
