@@ -251,7 +251,7 @@ final class HeldLocks: Sendable {
     func close() {
         let thread = state.update { state in
             state.isClosed = true
-            return state.recallThread
+            return exchange(&state.recallThread, with: nil)
         }
         thread?.join()
     }
