@@ -110,10 +110,12 @@ let package = Package(
             "MartletKit", "Base", "Platform", "Wire", "Transport", "Client", log,
             settings: unoptimized),
         module(
-            "MartletAdmin", "Base", "Placement", "Wire", "Transport", "Node", "Master", "Client",
+            "MartletAdmin", "Base", "Platform", "Placement", "Wire", "Transport", "Node", "Master",
+            "Client",
             "MartletKit", log, settings: unoptimized),
         program(
-            "martlet", "Base", "Store", "Wire", "Transport", "Node", "Master", "ChunkServer",
+            "martlet", "Base", "Platform", "Store", "Wire", "Transport", "Node", "Master",
+            "ChunkServer",
             "Client", "Mount", "MartletKit", "MartletAdmin", log, arguments,
             path: "Sources/martlet", files: ["Page/index.html", "Page/page.css", "Page/page.js"],
             settings: unoptimized),

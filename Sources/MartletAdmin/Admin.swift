@@ -7,6 +7,7 @@
 package import Base
 package import Client
 package import MartletKit
+import Platform
 package import Wire
 
 package struct Admin: Sendable {
@@ -21,7 +22,7 @@ package struct Admin: Sendable {
         self.fileSystem = fileSystem
         self.target = target
         self.end = end
-        cancellation = end.map { end in Cancellation { Clock.now >= end } }
+        cancellation = end.map { end in Cancellation { BootClock.now() >= end } }
     }
 
     /// Connects with a new client, which is closed again if that fails.
@@ -45,7 +46,7 @@ package struct Admin: Sendable {
     func request<Value>(
         _ what: String, _ body: () throws(FileError) -> Value
     ) throws(MartletError) -> Value {
-        if let end, Clock.now >= end { throw MartletError(file: .interrupted, what) }
+        if let end, BootClock.now() >= end { throw MartletError(file: .interrupted, what) }
         return try attempt(what, body)
     }
 

@@ -11,6 +11,7 @@ import Logging
 package import MartletKit
 import Master
 import Node
+import Platform
 import Wire
 
 package struct MetadataRestore {
@@ -119,7 +120,7 @@ package struct MetadataRestore {
         }
         if let refusal, refusal.cause == .nothingToAdopt { return "\(refusal)" }
         if let refusal { throw MartletError(.refusedAsUnsafe, "meta adopt: \(refusal)") }
-        let end = Clock.now + limit
+        let end = BootClock.now() + limit
         while true {
             let overview = try admin.overview()
             let held = overview.sets.filter { $0.held != nil }
@@ -127,7 +128,7 @@ package struct MetadataRestore {
                 return "\(overview.sets.count) replica sets were adopted\n"
                     + "next: martlet fsck lists the files whose data was deleted after the dump"
             }
-            guard Clock.now < end else {
+            guard BootClock.now() < end else {
                 throw MartletError(
                     .partlyDone,
                     "\(held.count) of \(overview.sets.count) sets are still offline; set "

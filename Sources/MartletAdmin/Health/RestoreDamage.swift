@@ -3,6 +3,7 @@
 import Base
 import Glibc
 import MartletKit
+import Platform
 package import Wire
 
 package struct RestoreDamage {
@@ -18,8 +19,8 @@ package struct RestoreDamage {
     /// With `waits`, gives an unfinished audit two seconds, enough for a small cell's new leader.
     init(_ admin: Admin, all: Bool = false, waits: Bool = true) throws(MartletError) {
         var page = try Self.page(after: 0, admin)
-        let end = Clock.now + .seconds(2)
-        while waits, page.unchecked > 0, Clock.now < end {
+        let end = BootClock.now() + .seconds(2)
+        while waits, page.unchecked > 0, BootClock.now() < end {
             usleep(100_000)
             page = try Self.page(after: 0, admin)
         }

@@ -3,11 +3,12 @@
 import Base
 import Client
 package import MartletKit
+import Platform
 import Wire
 
 /// The metrics of all servers at one moment.
 struct LoadReading {
-    let at = Clock.now
+    let at = BootClock.now()
     let status: CellStatus
     let operations: CellOperations
     let clients: [ClientView]

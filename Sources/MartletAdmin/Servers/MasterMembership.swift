@@ -4,6 +4,7 @@ package import Base
 package import Client
 import Glibc
 package import MartletKit
+import Platform
 import Transport
 package import Wire
 
@@ -120,7 +121,7 @@ package struct MasterMembership {
 
     /// Sleeps briefly between polls. After the deadline, fails with the message `missing`.
     package func pause(_ missing: String) throws(MartletError) {
-        guard Clock.now < deadline else {
+        guard BootClock.now() < deadline else {
             throw MartletError(.timedOut, "\(what): \(missing)")
         }
         usleep(50_000)

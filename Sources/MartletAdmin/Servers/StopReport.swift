@@ -4,6 +4,7 @@ import Base
 import Glibc
 package import MartletKit
 import Placement
+import Platform
 package import Wire
 
 package struct StopReport: JSONConvertible {
@@ -24,10 +25,10 @@ package struct StopReport: JSONConvertible {
     package init(
         _ admin: Admin, stopping servers: (CellOverview) throws(MartletError) -> [ServerStatus]
     ) throws(MartletError) {
-        let end = Clock.now + .seconds(2)
+        let end = BootClock.now() + .seconds(2)
         var overview = try admin.overview()
         var report = StopReport(overview, stopping: try servers(overview))
-        while !report.problems.isEmpty, Clock.now < end {
+        while !report.problems.isEmpty, BootClock.now() < end {
             usleep(200_000)
             overview = try admin.overview()
             report = StopReport(overview, stopping: try servers(overview))

@@ -8,6 +8,7 @@ package import Base
 import Client
 import Glibc
 package import MartletKit
+import Platform
 package import Transport
 
 /// The raw values are the routes below /api.
@@ -65,7 +66,7 @@ package struct WebBackend: Sendable {
     private func connected<Value>(
         _ label: String, _ body: (Admin) throws(MartletError) -> Value
     ) throws(MartletError) -> Value {
-        let end = Clock.now + Self.queryLimit
+        let end = BootClock.now() + Self.queryLimit
         let target = try CellTarget(cell, KeyFile(keys.all, of: cell), hosts: masters)
         try CellAddress.resolve(masters, within: Self.requestLimit)
         let options = ClientOptions(label: "martlet \(label)", deadline: Self.requestLimit)

@@ -3,6 +3,7 @@
 package import Base
 package import Client
 import Glibc
+import Platform
 import Transport
 import Wire
 
@@ -124,7 +125,7 @@ package enum CellAddress {
         let names = hosts.map { text in
             NetworkName(text, defaultPort: 0)?.host ?? String(text.prefix { $0 != ":" })
         }
-        let end = Clock.now + limit
+        let end = BootClock.now() + limit
         let failures = HostResolver.system.failures(ofAll: names, within: limit)
         guard let first = failures.first else { return }
         if failures.allSatisfy(\.isUnknownName) {
@@ -133,7 +134,7 @@ package enum CellAddress {
                 "there is neither a folder nor a host '\(hosts.joined(separator: ","))': CELL is a "
                     + "folder created by `martlet up`, or HOST[:PORT],…")
         }
-        if Clock.now >= end { throw MartletError(.unreachable, "\(first)") }
+        if BootClock.now() >= end { throw MartletError(.unreachable, "\(first)") }
     }
 }
 

@@ -5,6 +5,7 @@ import Client
 import MartletAdmin
 import MartletKit
 import Node
+import Platform
 import Transport
 import Wire
 
@@ -23,7 +24,7 @@ struct MasterChange {
         let client = ClientOptions(label: "martlet \(what)", deadline: options.interval)
         admin = Admin(try CellOptions.connect(to: target, client), of: target)
         self.what = what
-        deadline = Clock.now + options.interval
+        deadline = BootClock.now() + options.interval
         masters = MasterMembership(admin, what, until: deadline)
     }
     func end() { admin.close() }

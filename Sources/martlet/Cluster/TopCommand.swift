@@ -5,6 +5,7 @@ import Base
 import Glibc
 import MartletAdmin
 import MartletKit
+import Platform
 
 extension TopTable.Order: ExpressibleByArgument {}
 
@@ -43,7 +44,7 @@ struct TopCommand: ParsableCommand {
         var shown = 0
         while count.map({ shown < $0 }) ?? true {
             if let screen {
-                let end = Clock.now + Interval(nanoseconds: Int64(interval * 1e9))
+                let end = BootClock.now() + Interval(nanoseconds: Int64(interval * 1e9))
                 while let key = screen.key(until: end) {
                     switch key {
                     case "n": sort = .name
@@ -98,7 +99,7 @@ private final class Screen {
 
     /// The next key press; nil if there is none before `end`.
     func key(until end: Instant) -> Character? {
-        while Clock.now < end {
+        while BootClock.now() < end {
             var byte: UInt8 = 0
             if isReady(0, for: POLLIN), read(0, &byte, 1) == 1 {
                 return Character(Unicode.Scalar(byte))

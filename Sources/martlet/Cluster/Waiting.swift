@@ -6,6 +6,7 @@ import Base
 import Glibc
 import MartletAdmin
 import MartletKit
+import Platform
 
 /// The options of every command that waits.
 struct WaitOptions: ParsableArguments {
@@ -31,17 +32,17 @@ enum Waiting {
     ) throws(MartletError) {
         let isTerminal = isatty(2) == 1
         var last: TaskProgress?
-        var moved = Clock.now
+        var moved = BootClock.now()
         while true {
             let now = try step()
             if isTerminal { draw(now) }
             if now.isDone { return }
-            if now.done != last?.done || now.mark != last?.mark { moved = Clock.now }
+            if now.done != last?.done || now.mark != last?.mark { moved = BootClock.now() }
             if now.blocker?.isEmpty == false, now.blocker != last?.blocker, !isTerminal {
                 write(error: "martlet: \(now.text)")
             }
             last = now
-            guard (Clock.now - moved).seconds < options.patience else {
+            guard (BootClock.now() - moved).seconds < options.patience else {
                 throw MartletError(
                     .timedOut,
                     "\(what): \(now.text). No progress for \(Int(options.patience)) s. The "

@@ -5,6 +5,7 @@ import Base
 import Glibc
 import MartletAdmin
 import MartletKit
+import Platform
 import Synchronization
 
 /// The options of put and get.
@@ -38,7 +39,7 @@ final class TransferDisplay: Sendable {
     }
     private let isQuiet: Bool
     private let isJSON: Bool
-    private let start = Clock.now
+    private let start = BootClock.now()
     private let isFinished = Atomic<Bool>(false)
 
     /// From now on SIGINT or SIGTERM stops the transfer, and a second signal ends the process.
@@ -75,7 +76,7 @@ final class TransferDisplay: Sendable {
         while true {
             usleep(200_000)
             if isFinished.load(ordering: .relaxed) { return }
-            let (state, now) = (progress.state, Clock.now)
+            let (state, now) = (progress.state, BootClock.now())
             let current = Double(state.summary.bytes - last.bytes) / (now - last.time).seconds
             rate = rate == 0 ? current : 0.8 * rate + 0.2 * current
             last = (now, state.summary.bytes)
@@ -112,7 +113,7 @@ final class TransferDisplay: Sendable {
         let state = progress.state
         let (summary, failures) = (state.summary, state.failures)
         if !isQuiet, isatty(2) == 1 { Glibc.write(2, "\r\u{1B}[K", 4) }
-        let seconds = (Clock.now - start).seconds
+        let seconds = (BootClock.now() - start).seconds
         if isJSON {
             show(json(state, seconds).encoded(indented: true))
         } else if !isQuiet, summary.objects > 0 {

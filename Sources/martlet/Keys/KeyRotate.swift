@@ -12,6 +12,7 @@ import Client
 import Glibc
 import MartletAdmin
 import MartletKit
+import Platform
 import Transport
 import Wire
 
@@ -126,13 +127,13 @@ struct KeyRotate: ParsableCommand {
     private func mounts(
         without key: CellKey, _ admin: Admin
     ) throws(MartletError) -> [String] {
-        let (end, fingerprint) = (Clock.now + Self.patience, key.fingerprint)
+        let (end, fingerprint) = (BootClock.now() + Self.patience, key.fingerprint)
         while true {
             let mounts = try admin.clientDetails().filter {
                 $0.label.hasPrefix(MountCommand.labelPrefix)
                     && !$0.keyFingerprints.contains(fingerprint)
             }
-            guard mounts.isEmpty || Clock.now >= end else {
+            guard mounts.isEmpty || BootClock.now() >= end else {
                 usleep(500_000)
                 continue
             }
@@ -149,11 +150,11 @@ struct KeyRotate: ParsableCommand {
     private func requireKey(
         of target: CellTarget, in path: String, _ admin: Admin
     ) throws(MartletError) {
-        let end = Clock.now + Self.patience
+        let end = BootClock.now() + Self.patience
         while true {
             let failures = try ServerCalls(target, admin).failures
             if failures.isEmpty { return }
-            guard Clock.now < end else {
+            guard BootClock.now() < end else {
                 let text =
                     "these servers would be locked out. Copy \(path) to them (no restart is "
                     + "needed), or use --force:"

@@ -5,6 +5,7 @@ import Client
 import Glibc
 import MartletKit
 import Mount
+import Platform
 import Wire
 
 /// A process that this command started.
@@ -25,7 +26,7 @@ private struct Started {
     /// Fails if it ended, or if it is too late.
     func check(_ missing: String, until end: Instant) throws(MartletError) {
         guard process.isAlive else { throw MartletError(.failed, reason) }
-        if Clock.now >= end {
+        if BootClock.now() >= end {
             throw MartletError(.timedOut, "\(missing)\n\(daemon.logTail(3))")
         }
     }
@@ -120,7 +121,7 @@ struct CellStarter {
         var isConnected = false
         defer { fileSystem.close() }
         while true {
-            let isLate = Clock.now >= end
+            let isLate = BootClock.now() >= end
             if !isConnected {
                 do throws(ClientError) {
                     try fileSystem.connect()
@@ -157,7 +158,7 @@ struct CellStarter {
     private mutating func look(
         at status: CellStatus, _ fileSystem: FileSystem
     ) throws(FileError) -> (waits: [String], lost: [String]) {
-        answering = answering ?? Clock.now
+        answering = answering ?? BootClock.now()
         for index in started.indices { started[index].look() }
         var (waits, lost): ([String], [String]) = ([], [])
         for member in description.chunkServers {
@@ -192,7 +193,7 @@ struct CellStarter {
         guard veterans.contains(member.name) else { return false }
         let own = started.first { $0.daemon.name == member.name }
         if let status = own?.status { return status == staysDown }
-        return answering.map { Clock.now - $0 > .seconds(10) } ?? false
+        return answering.map { BootClock.now() - $0 > .seconds(10) } ?? false
     }
     /// Takes a removed server out of the cell's folder; why not, if it can't.
     private mutating func drop(_ member: Member) -> String? {
@@ -243,7 +244,7 @@ struct CellStarter {
         var words = ["mount", folder.path, mount.path, "--foreground"]
         if !mount.options.isEmpty { words += ["-o", mount.options.joined(separator: ",")] }
         let started = Started(daemon: daemon, process: try daemon.start(words))
-        let end = max(end, Clock.now + .seconds(10))
+        let end = max(end, BootClock.now() + .seconds(10))
         do throws(MartletError) {
             while !point.isServing {
                 try started.check("\(mount.path) is not mounted", until: end)

@@ -8,6 +8,7 @@
 import Base
 import Glibc
 import MartletKit
+import Platform
 
 /// A process that can't be mistaken for a later one with the same id.
 struct ProcessIdentity: Equatable, Sendable {
@@ -47,9 +48,9 @@ struct ProcessIdentity: Equatable, Sendable {
 
     /// Waits for its end; false if it still runs then.
     func waitForEnd(_ limit: Interval) -> Bool {
-        let end = Clock.now + limit
+        let end = BootClock.now() + limit
         while isAlive {
-            if Clock.now > end { return false }
+            if BootClock.now() > end { return false }
             // It may be a child of ours.
             waitpid(pid, nil, WNOHANG)
             usleep(5_000)

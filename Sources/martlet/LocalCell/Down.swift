@@ -10,6 +10,7 @@ import Base
 import Glibc
 import MartletKit
 import Mount
+import Platform
 
 struct Down: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -44,9 +45,9 @@ struct Down: ParsableCommand {
     /// Ends processes side by side; the names of those that had to be killed.
     private static func stop(_ daemons: [Daemon], _ patience: Interval) -> [String] {
         for process in daemons.compactMap(\.process) { kill(process.pid, SIGTERM) }
-        let end = Clock.now + patience
+        let end = BootClock.now() + patience
         return daemons.filter { daemon in
-            let rest = end - Clock.now
+            let rest = end - BootClock.now()
             return !daemon.stop(patience: max(.zero, rest))
         }.map(\.name)
     }

@@ -17,6 +17,7 @@ import Glibc
 import MartletAdmin
 import MartletKit
 import Mount
+import Platform
 
 struct Up: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -79,7 +80,7 @@ struct Up: ParsableCommand {
         if !isNew { try CellPorts.settle(&description, in: folder) }
         var starter = CellStarter(
             folder: folder, description: description, isNew: isNew,
-            end: Clock.now + Interval(nanoseconds: Int64(deadline * 1e9)),
+            end: BootClock.now() + Interval(nanoseconds: Int64(deadline * 1e9)),
             masterOptions: masterOptions)
         let lacks: [String]
         do throws(MartletError) {

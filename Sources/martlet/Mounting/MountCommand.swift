@@ -12,6 +12,7 @@ import Glibc
 import Logging
 import MartletKit
 import Mount
+import Platform
 import Transport
 import Wire
 
@@ -142,7 +143,7 @@ struct MountCommand: ParsableCommand {
         to target: CellTarget, _ path: String, _ point: MountPoint, _ settings: inout MountOptions
     ) throws(MartletError) -> (FileSystem, root: InodeID) {
         let limit = Interval(nanoseconds: Int64(waitTime(settings) * 1e9))
-        let end = Clock.now + limit
+        let end = BootClock.now() + limit
         if limit > Limits.commandDeadline {
             Logger(label: "mount").info("waiting for the cell", metadata: ["cell": "\(source)"])
         }
@@ -234,11 +235,11 @@ struct MountCommand: ParsableCommand {
         for process: ProcessIdentity, toServe point: MountPoint, _ said: SaidLater, seconds: Double
     ) throws(MartletError) {
         // After its deadline the process needs time to find out why the cell does not answer.
-        let start = Clock.now
+        let start = BootClock.now()
         let end = start + Interval(nanoseconds: Int64(seconds * 1e9)) + HostResolver.timeout
-        while process.isAlive, Clock.now < end {
+        while process.isAlive, BootClock.now() < end {
             if point.isServing { return }
-            usleep(Clock.now - start < .seconds(2) ? 5_000 : 100_000)
+            usleep(BootClock.now() - start < .seconds(2) ? 5_000 : 100_000)
         }
         let isLate = process.isAlive
         if isLate { kill(process.pid, SIGKILL) }

@@ -6,6 +6,7 @@ import Base
 import Glibc
 import MartletKit
 import Mount
+import Platform
 
 struct Unmount: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -104,7 +105,7 @@ struct Unmount: ParsableCommand {
     private final class Wait {
         private let path: String
         private let process: MountProcess?
-        private let start = Clock.now
+        private let start = BootClock.now()
         private let end: Instant
         private var hasTold = false
 
@@ -115,7 +116,7 @@ struct Unmount: ParsableCommand {
         }
 
         func check() throws(MartletError) {
-            let now = Clock.now
+            let now = BootClock.now()
             if now >= end {
                 let way = process.map { "; `kill -9 \($0.id)` discards them" } ?? ""
                 throw MartletError(

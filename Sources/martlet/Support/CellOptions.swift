@@ -6,6 +6,7 @@ import Client
 import Glibc
 import MartletAdmin
 import MartletKit
+import Platform
 import Transport
 import Wire
 
@@ -58,7 +59,7 @@ struct CellOptions: ParsableArguments {
                 try fileSystem.connect()
                 return fileSystem
             } catch {
-                if case .unreachable = error, Clock.now < end { continue }
+                if case .unreachable = error, BootClock.now() < end { continue }
                 throw MartletError(error, of: target)
             }
         }

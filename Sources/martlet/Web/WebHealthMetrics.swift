@@ -7,6 +7,7 @@
 import Base
 import Glibc
 import MartletKit
+import Platform
 import Synchronization
 import Transport
 import Wire
@@ -37,7 +38,7 @@ final class WebHealthMetrics: Sendable {
         }.detach()
         ThreadGroup(count: 1) { [self] in
             while let scrape = scrapes.take() {
-                while Clock.now < scrape.deadline, state.withLock({ $0.isRefreshing }) {
+                while BootClock.now() < scrape.deadline, state.withLock({ $0.isRefreshing }) {
                     usleep(10_000)
                 }
                 state.withLock { $0.waiting -= 1 }
@@ -48,7 +49,7 @@ final class WebHealthMetrics: Sendable {
 
     /// Does not block.
     func answer(_ reply: @escaping @Sendable (WebReply) -> Void) {
-        let now = Clock.now
+        let now = BootClock.now()
         let waits = state.withLock { state in
             guard now >= state.expires, state.waiting < Self.waitingLimit else { return false }
             if !state.isRefreshing { refreshes.add(()) }
@@ -61,17 +62,18 @@ final class WebHealthMetrics: Sendable {
     }
 
     private var cached: WebReply {
-        WebReply(body: state.withLock { Clock.now < $0.expires + Self.staleLimit ? $0.text : [] })
+        WebReply(
+            body: state.withLock { BootClock.now() < $0.expires + Self.staleLimit ? $0.text : [] })
     }
 
     private func refresh(_ health: () -> [Measure]) {
-        let start = Clock.now
+        let start = BootClock.now()
         let text = Measures(health()).text
         // The check takes longer in a large cell, so it runs less often there.
-        let pause = Interval(nanoseconds: (Clock.now - start).nanoseconds * 20)
+        let pause = Interval(nanoseconds: (BootClock.now() - start).nanoseconds * 20)
         state.withLock { state in
             state.text = Array(text.utf8)
-            state.expires = Clock.now + min(max(pause, .seconds(5)), .seconds(30))
+            state.expires = BootClock.now() + min(max(pause, .seconds(5)), .seconds(30))
             state.isRefreshing = false
         }
     }
