@@ -1,17 +1,16 @@
-// The acceptance scenarios A1 to A44 as real processes: which of them run, what they run in, and
-// how each of them ends.
+// Fault scenarios with real processes: their selection, their cell and workload, and the checks
+// that end each of them.
 //
-// All run with MARTLET_ALL (tools/test --all), those that MARTLET_SCENARIOS=A1,A7 names, or two
-// that the number MARTLET_ROTATE picks (tools/check: of the commit). Bounds are those of the list
-// times `slowness`: it is for a machine of its own; this may have two cores for twelve processes.
-// MARTLET_OLDER names the program of an older release for the upgrade from it.
+// MARTLET_ALL (tools/test --all) runs all of them, MARTLET_SCENARIOS=A1,A7 the named ones, and the
+// number MARTLET_ROTATE selects two. MARTLET_OLDER names the program of an older release for the
+// rolling upgrade.
 
 import Base
 import Glibc
 import Testing
 
 struct Scenario {
-    /// Of the machine, against the one that the list's bounds are for.
+    /// Scales the latency bounds, because twelve processes may share two cores.
     static let slowness = 2.5
     /// The scenarios that were seen to hold.
     private static let all = rotating + ["A20", "A30", "A39", "GROW", "LINK", "LOAD"]
@@ -97,7 +96,7 @@ struct Scenario {
         }
     }
 
-    /// The longest calls so far against what the list allows; then they are counted afresh.
+    /// Checks the longest calls against the bounds, and resets them.
     func expectStalls(
         write: Double, read: Double, _ location: SourceLocation = #_sourceLocation
     ) throws {
