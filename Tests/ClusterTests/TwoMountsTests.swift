@@ -58,6 +58,27 @@ import Testing
             """)
     }
 
+    @Test("A slow read that a truncation overtakes returns no zeros beyond the new end")
+    func shrinking() throws {
+        try run(
+            """
+            start = 24 << 20
+            put(a + '/f', b'x' * (start + 4000)); f = os.open(b + '/f', os.O_RDONLY)
+            assert os.pread(f, 1, 0) == b'x'
+            pids = os.path.dirname(a) + '/cell/pids/chunkserver-%d'
+            servers = [open(pids % n).read().split()[0] for n in (1, 2, 3)]
+            got = []
+            reader = threading.Thread(target=lambda: got.append(os.pread(f, 10000, start)))
+            subprocess.run(['kill', '-STOP', *servers], check=True)
+            try:
+                reader.start(); time.sleep(0.2)
+                os.truncate(a + '/f', start + 900); time.sleep(2)
+            finally: subprocess.run(['kill', '-CONT', *servers], check=True)
+            reader.join()
+            assert got in ([b'x' * 900], [b'x' * 4000]), [(len(g), g.count(0)) for g in got]
+            """)
+    }
+
     @Test("A file has its content wherever it gets a name")
     func names() throws {
         try run(

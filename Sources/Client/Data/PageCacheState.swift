@@ -19,6 +19,11 @@ struct PageCacheState {
     private var reads = 0
     /// The size in the last attributes that a caller got, and when it first got that size.
     private(set) var reportedSize = (bytes: UInt64.max, at: Instant.zero)
+    /// An upper bound on the size that the kernel assumes.
+    private var largestSize: UInt64 = 0
+    /// Invalidations that the kernel is executing now, and the reads refused because of them.
+    private var drops = 0
+    private var refusedReads: [Range<UInt64>] = []
     private var scatter = Scatter()
     /// Ranges that are being fetched for a prefill.
     private var planned: [Range<UInt64>] = []
@@ -35,6 +40,7 @@ struct PageCacheState {
     mutating func markEmptied() { isCached = false }
     mutating func noteReported(size: UInt64) {
         if reportedSize.bytes != size { reportedSize = (size, BootClock.now()) }
+        largestSize = max(largestSize, size)
     }
 
     /// Makes the kernel drop its pages of the file.
@@ -53,7 +59,26 @@ struct PageCacheState {
         staleSince = nil
         invalidations.add(inode)
     }
-    mutating func beginRead() { reads += 1 }
+    /// Whether a read may be about to get a short reply that an invalidation would void.
+    func hasShortReads(size: UInt64) -> Bool { reads > 0 && size < largestSize }
+    mutating func beginDrop() {
+        drops += 1
+        refusedReads = []
+    }
+    mutating func endDrop() { drops -= 1 }
+
+    /// Whether an invalidation may have overtaken a read that ends before the kernel's size. The
+    /// repetition of a refused read is safe, because it follows the invalidation.
+    func isOvertaken(_ read: Range<UInt64>, count: Int) -> Bool {
+        drops > 0 && count < read.count && read.lowerBound + UInt64(count) < largestSize
+            && !refusedReads.contains { $0.contains(read.lowerBound) }
+    }
+    mutating func refuse(_ read: Range<UInt64>) { refusedReads.append(read) }
+
+    mutating func beginRead(size: UInt64) {
+        reads += 1
+        largestSize = max(largestSize, size)
+    }
     mutating func endRead() {
         reads -= 1
         deliverInvalidation()

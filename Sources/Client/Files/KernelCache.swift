@@ -81,19 +81,44 @@ package final class KernelCache: Sendable {
         while let inode = data.invalidations.next() {
             // An invalidation makes the kernel discard attributes that are on their way to it.
             // A read would then end at the old size.
-            if let reported = table.node(inode)?.state.withLock({ $0.pages.reportedSize.at }) {
+            let node = table.node(inode)
+            if let reported = node?.state.withLock({ $0.pages.reportedSize.at }) {
                 try? Deadline(at: nil).pause(reported + Self.replyTime - BootClock.now())
             }
+            let latest = BootClock.now() + FileMetadata.revalidationInterval
+            _ = node?.state.wait(atMost: .seconds(60)) { state -> Void? in
+                if state.pages.hasShortReads(size: state.size), BootClock.now() < latest {
+                    return nil
+                }
+                return state.pages.beginDrop()
+            }
             drop(inode)
+            node?.state.update { $0.pages.endDrop() }
             data.invalidations.finish(inode)
         }
     }
 
     /// Wraps a read of the kernel and its reply, which delay invalidations.
     package func serveRead(_ file: OpenFile, _ read: () -> Void) {
-        file.node.state.withLock { $0.pages.beginRead() }
+        file.node.state.withLock { $0.pages.beginRead(size: $0.size) }
         read()
-        file.node.state.withLock { $0.pages.endRead() }
+        file.node.state.update { $0.pages.endRead() }
+    }
+
+    /// Checks a reply of `count` bytes for the page cache. If an invalidation has overtaken the
+    /// request, the kernel would ignore the new end of the file and return zeros up to the old one
+    /// (`fuse_read_update_size`). Such a read fails, and the kernel repeats it page by page.
+    package func checkReply(of count: Int, to read: Range<UInt64>, of file: OpenFile)
+        throws(FileError)
+    {
+        guard count < read.count else { return }
+        // An invalidation that has overtaken the read cannot end: it waits for the read's pages.
+        let isSafe = file.node.state.wait(atMost: Self.replyTime) {
+            $0.pages.isOvertaken(read, count: count) ? nil : true
+        }
+        guard isSafe == nil else { return }
+        file.node.state.withLock { $0.pages.refuse(read) }
+        throw .interrupted
     }
 
     /// Whether the file has been delegated to this client since its creation.

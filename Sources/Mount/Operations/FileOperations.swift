@@ -166,12 +166,19 @@ extension FuseOperations {
         _ request: FuseRequest, _ size: Int, _ offset: off_t, _ info: UnsafePointer<fuse_file_info>
     ) {
         let file = FileHandle.of(info).file
+        let isCached = !FileHandle.of(info).isDirect && info.pointee.flags & MARTLET_O_DIRECT == 0
+        let range = UInt64(offset)..<UInt64(offset) + UInt64(size)
         var count: Int?
         buffers.withBuffer { buffer in
             fileSystem.kernelCache.serveRead(file) {
                 let room = UnsafeMutableRawBufferPointer(rebasing: buffer.prefix(size))
                 count = request.attempt { (cancellation) throws(FileError) in
-                    try fileSystem.read(file, at: UInt64(offset), into: room, cancellation)
+                    let count = try fileSystem.read(
+                        file, at: range.lowerBound, into: room, cancellation)
+                    if isCached {
+                        try fileSystem.kernelCache.checkReply(of: count, to: range, of: file)
+                    }
+                    return count
                 }
                 guard let count else { return }
                 request.reply(bytes: UnsafeRawBufferPointer(rebasing: room[..<count]))
