@@ -42,12 +42,12 @@ import Testing
                 (["put", file, "/file/"], 1, "Not a directory"),
                 (["get", "/file", file + "/"], 1, "Not a directory"),
                 (["get", "/file", cell.folder + "/none/x"], 8, "none"),
-                (["status", "--deadline", "-1"], 2, "above 0"),
+                (["status", "--deadline", "-1"], 2, "a positive number"),
                 (["--cell", "/none", "status"], 8, "not a cell"),
                 (["--json", "--deadline", "5", "chunkserver", "lst"], 2, "Did you mean 'list'?"),
                 (["--json", cell.path], 2, "unknown command"),
                 (["--key", file, "--cell", "127.0.0.1:1", "ls"], 1, file),
-                (["rebalance", "apply", file], 1, "is not a plan"),
+                (["rebalance", "apply", file], 1, "too large to be a plan"),
             ]
             let before = try cell.martlet("status", "--json").output
             for (words, status, text) in cases {

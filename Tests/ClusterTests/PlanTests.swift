@@ -95,7 +95,7 @@ import Testing
             try refused("chunkserver", "drain", "chunkserver-2", because: "3", status: 9)
             let list = try cell.martlet("chunkserver", "list").output
             #expect(list.split(separator: "\n").count { $0.contains(" drain") } == 1, "\(list)")
-            try refused("chunkserver", "remove", "chunkserver-2", because: "copy")
+            try refused("chunkserver", "remove", "chunkserver-2", because: "holds a replica")
             // Sets lack its copies, and may need what the drained one had of them.
             try cell.kill("chunkserver-2")
             try refused("chunkserver", "remove", "chunkserver-2", because: "under-replicated")

@@ -33,7 +33,8 @@ extension MasterGroup {
     @Test("The leader yields to a master that hears a server which it cannot hear itself")
     func transfer() throws {
         let group = MasterGroup(masters: 3, servers: 3)
-        group.run(milliseconds: 4_000)
+        // The followers must forget the visits from the start of the cell.
+        group.run(milliseconds: 10_000)
         let first = try #require(group.leader)
         #expect(group.run(seconds: 8, blocking: [0: first]) == 0)
         #expect(group.run(seconds: 20, blocking: [0: first]) == 1)
