@@ -68,14 +68,16 @@ import Testing
             pids = os.path.dirname(a) + '/cell/pids/chunkserver-%d'
             servers = [open(pids % n).read().split()[0] for n in (1, 2, 3)]
             got = []
-            reader = threading.Thread(target=lambda: got.append(os.pread(f, 10000, start)))
+            def read(): got.append(os.pread(f, 10000, start))
+            readers = [threading.Thread(target=read) for _ in range(8)]
             subprocess.run(['kill', '-STOP', *servers], check=True)
             try:
-                reader.start(); time.sleep(0.2)
+                [reader.start() for reader in readers]; time.sleep(0.2)
                 os.truncate(a + '/f', start + 900); time.sleep(2)
             finally: subprocess.run(['kill', '-CONT', *servers], check=True)
-            reader.join()
-            assert got in ([b'x' * 900], [b'x' * 4000]), [(len(g), g.count(0)) for g in got]
+            [reader.join() for reader in readers]
+            assert len(got) == 8
+            assert set(got) <= {b'x' * 900, b'x' * 4000}, [g.count(0) for g in got]
             """)
     }
 
