@@ -45,7 +45,7 @@ func program(
         resources: files.map { .embedInCode($0) }, swiftSettings: strict + settings)
 }
 
-/// Most tests take longer to optimize than to run unoptimized.
+/// Only tests with hot loops of their own repay the time to optimize them.
 func tests(_ name: String, _ dependencies: Target.Dependency..., optimized: Bool = false) -> Target
 {
     .testTarget(
@@ -137,13 +137,13 @@ let package = Package(
             "bench", "Base", "Platform", "FileTree", "MasterState", "Store", "Wire", "Storage",
             "Transport", "Client", log, path: "tools/bench/micro"),
 
-        tests("BaseTests", "Base"),
-        tests("BlocksTests", "Base", "Blocks"),
-        tests("CachingTests", "Base", "Caching"),
+        tests("BaseTests", "Base", optimized: true),
+        tests("BlocksTests", "Base", "Blocks", optimized: true),
+        tests("CachingTests", "Base", "Caching", optimized: true),
         tests("ChunkServerTests", "Base", "Store", "Wire", "Node", "ChunkServer"),
         tests("ClientTests", "Base", "Platform", "Wire", "Transport", "Client", nioCore, nioPosix),
         tests("ClusterTests", "Base", "MartletKit"),
-        tests("ConsensusTests", "Base", "Consensus"),
+        tests("ConsensusTests", "Base", "Consensus", optimized: true),
         tests("ExplorationTests", "Base", "Exploration"),
         tests("MartletAdminTests", "Base", "Wire", "MartletKit", "MartletAdmin"),
         tests("MasterStateTests", "Base", "FileTree", "MasterState"),
@@ -152,11 +152,11 @@ let package = Package(
             "Master"),
         tests("MountTests", "Base", "Mount"),
         tests("NodeTests", "Base", "Store", "Wire", "Transport", "Node", log),
-        tests("PlacementTests", "Base", "Placement"),
-        tests("ReplicationTests", "Base", "Replication"),
+        tests("PlacementTests", "Base", "Placement", optimized: true),
+        tests("ReplicationTests", "Base", "Replication", optimized: true),
         tests("SimulationTests", "Base", "Store", "Simulation"),
-        tests("StorageTests", "Base", "Store", "Storage", log),
-        tests("StoreTests", "Base", "Store"),
+        tests("StorageTests", "Base", "Store", "Storage", log, optimized: true),
+        tests("StoreTests", "Base", "Store", optimized: true),
         tests("StyleTests", "Base", "Wire"),
         tests("TransportTests", "Base", "Wire", "Transport", nioCore, nioPosix, nioSSL),
         tests("WireTests", "Base", "Wire"),
