@@ -157,7 +157,7 @@ let package = Package(
         tests("SimulationTests", "Base", "Store", "Simulation"),
         tests("StorageTests", "Base", "Store", "Storage", log, optimized: true),
         tests("StoreTests", "Base", "Store", optimized: true),
-        tests("StyleTests", "Base", "Wire"),
+        tests("StyleTests", "Base", "Wire", optimized: true),
         tests("TransportTests", "Base", "Wire", "Transport", nioCore, nioPosix, nioSSL),
         tests("WireTests", "Base", "Wire"),
     ]

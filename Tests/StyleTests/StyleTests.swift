@@ -115,8 +115,9 @@ func functionLengths() {
     let start =
         #/
         ^(\ *)(?:@[\w()]+\ )*
-        (?:(?:public|package|private|fileprivate|internal|static|mutating|nonmutating|consuming|borrowing
-        |override|final|convenience|required|isolated|nonisolated|prefix|infix|postfix)\ )*
+        (?:(?:public|package|private|fileprivate|internal|static|mutating|nonmutating
+        |consuming|borrowing|override|final|convenience|required|isolated|nonisolated
+        |prefix|infix|postfix)\ )*
         (?:func|init|deinit|subscript)\b
         /#
     var violations: [String] = []
