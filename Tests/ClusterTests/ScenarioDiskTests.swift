@@ -268,6 +268,11 @@ import Testing
             try cell.kill(victim)
             try cell.up()
             try scenario.workload.progress(limit: 60)
+            // A start does not read what a checkpoint covers, and the scrub may have passed before
+            // the write was lost. The first read then finds the damage and triggers its repair.
+            try eventually("the lost writes are repaired", limit: 120) {
+                try cell.attempt(["verify", "/"]).status == 0
+            }
         }
     }
 

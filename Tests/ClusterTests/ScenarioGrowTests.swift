@@ -77,7 +77,7 @@ import Testing
                 let outcome = try cell.attempt(["chunkserver", "remove", victim])
                 // It may have been drained in between.
                 if outcome.status == 0 { return try state(victim, cell).isEmpty }
-                #expect(outcome.status == 9 && outcome.errors.contains("copy"))
+                #expect(outcome.status == 9 && outcome.errors.contains("replica"))
                 return false
             }
             try scenario.expectStalls(write: 3, read: 3)
