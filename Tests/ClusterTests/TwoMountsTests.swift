@@ -310,8 +310,9 @@ import Testing
         try run(
             """
             import fcntl, mmap
-            for lock in (fcntl.flock, fcntl.lockf):
-                name = '/' + lock.__name__; put(a + name, b'....')
+            # The last read races with an invalidation, so the story is repeated.
+            for n, lock in enumerate((fcntl.flock, fcntl.lockf) * 40):
+                name = '/%s-%d' % (lock.__name__, n); put(a + name, b'....')
                 files = [os.open(mount + name, os.O_RDWR) for mount in (a, b)]
                 maps = [mmap.mmap(f, 0) for f in files]
                 for i in range(4):

@@ -148,7 +148,10 @@ final class InvalidationQueue: Sendable {
     /// page can be locked by a call that waits for the caller.
     func dropPages(of inodes: [InodeID]) {
         for inode in inodes { add(inode) }
-        let files = Set(inodes)
+        waitForDrops(of: Set(inodes))
+    }
+    /// Waits, equally bounded, until no invalidation of these files is queued or running.
+    func waitForDrops(of files: Set<InodeID>) {
         state.wait(atMost: Limits.lockPark) {
             files.isDisjoint(with: $0.inodes + $0.dropping) ? () : nil
         }

@@ -132,6 +132,12 @@ package final class KernelCache: Sendable {
     /// Queues the file for `forEachInvalidation`.
     package func invalidate(_ file: OpenFile) { data.invalidations.add(file.inode) }
 
+    /// Precedes the reply to a call after which the caller must see other clients' writes. A later
+    /// invalidation would make the kernel discard the new size, and a read would end early.
+    package func finishInvalidations(of inode: InodeID) {
+        data.invalidations.waitForDrops(of: [inode])
+    }
+
     /// Whether the kernel may have dirty mapped pages of the file, which this client has not seen.
     package func mayBeMapped(_ inode: InodeID) -> Bool {
         table.node(inode)?.state.withLock { $0.handles.mappers > 0 } ?? false

@@ -96,6 +96,8 @@ extension FuseOperations {
             return file
         }
         guard let opened else { return }
+        // The kernel blocks write-back during a truncating open, so an invalidation could not end.
+        if !options.truncate { fileSystem.kernelCache.finishInvalidations(of: opened.inode) }
         handle(opened, options, info)
         if !request.reply(open: info) { fileSystem.release(FileHandle.take(from: info).file) }
     }

@@ -106,7 +106,10 @@ extension FuseOperations {
         }
         guard let isNews else { return }
         // The kernel may have pages from before the last holder wrote.
-        if isNews { pages.drop(wish.inode) }
+        if isNews {
+            fileSystem.kernelCache.finishInvalidations(of: wish.inode)
+            pages.drop(wish.inode)
+        }
         request.replyDone()
     }
 }
