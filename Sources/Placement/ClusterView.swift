@@ -115,6 +115,8 @@ package struct ClusterView: Hashable, Sendable {
     /// Nowhere is room for a new set: chunks go to sets on full disks, and who writes there is told
     /// that they are full (C20).
     package var takesFull = false
+    /// A set with this many stored bytes takes no new chunks.
+    package var setSize = Limits.setStored
     /// Which servers cannot connect to each other.
     package var links = LinkMap()
     /// Servers in maintenance, where enough others are there for new data.

@@ -258,7 +258,7 @@ package enum PlacementPolicy {
     private static func assess(
         _ set: ClusterView.OpenSet, _ goal: Int, _ view: ClusterView
     ) -> SetReason? {
-        guard set.stored < Limits.setStored, !set.members.isEmpty else { return nil }
+        guard set.stored < view.setSize, !set.members.isEmpty else { return nil }
         var reason = SetReason(
             set: set.set, members: set.members.count, goal: goal, usedPercent: 0,
             loadClass: UInt64.bitWidth - (set.recentBytes >> 20).leadingZeroBitCount)
