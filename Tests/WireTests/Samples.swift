@@ -263,7 +263,9 @@ extension Samples {
             .content(name(), after: number()), .facts, .events(after: number()),
             .keys, .permits(list { $0.chunk() }),
             .cell(.diagnostics), .cell(.clients(after: name())), .cell(.expiredKeys),
-            .cell(.restoreLosses(after: number())),
+            .cell(.restoreLosses(after: number())), .cell(.summary), .cell(.faults(after: name())),
+            .cell(.sets(.named(list { $0.name() }), after: name())),
+            .cell(.sets(.disk(name()), after: name())), .cell(.sets(.irregular, after: name())),
             .cell(.status(after: flag() ? name() : nil)), .report(listed(ClientReport.self)),
             .openForWriting(name()), .writing(list { $0.name() }), .flushed(list { $0.name() }),
             .awaitLock(lock(), atMost: Interval(nanoseconds: Int64(random.below(9)))),
@@ -360,6 +362,9 @@ extension Samples {
     private mutating func version6Replies() -> [MetadataReply] {
         [
             .cell(.restoreLosses(listed(RestoreLosses.self))),
+            .cell(.summary(listed(SetSummary.self))),
+            .cell(.sets(list { $0.listed(SetStatus.self) }, next: flag() ? name() : nil)),
+            .cell(.faults(list { $0.listed(SetFault.self) }, next: flag() ? name() : nil)),
             .cell(.diagnostics(listed(CellDiagnostics.self))),
             .cell(.clients(list { $0.listed(ClientDetail.self) })),
             .cell(.expiredKeys(list { $0.listed(ClientKey.self) })),

@@ -23,17 +23,18 @@ package struct AdminClient: Sendable {
 
     /// The state of the cell, as the leader sees it.
     package func status(_ cancellation: Cancellation? = nil) throws(FileError) -> CellStatus {
-        do throws(FileError) {
-            guard case .status(let status) = try metadata.query(.status, deadline(cancellation))
-            else { throw .io }
-            return status
-        } catch {
-            // The status of a large cell does not fit one frame.
-            guard error == .invalid else { throw error }
-        }
         var earlier: CellStatus?
         while true {
-            let reply = try query(.status(after: earlier?.servers.last?.id), cancellation)
+            let reply: CellReply
+            do throws(FileError) {
+                reply = try query(.status(after: earlier?.servers.last?.id), cancellation)
+            } catch {
+                // A leader of an older release has no pages.
+                guard error == .notSupported else { throw error }
+                let whole = try metadata.query(.status, deadline(cancellation))
+                guard case .status(let status) = whole else { throw .io }
+                return status
+            }
             guard case .status(var page, let isLast) = reply else { throw .io }
             page.servers = (earlier?.servers ?? []) + page.servers
             if isLast { return page }
@@ -62,12 +63,17 @@ package struct AdminClient: Sendable {
     package func map(_ cancellation: Cancellation? = nil) throws(FileError) -> [SetStatus] {
         var sets: [SetStatus] = []
         while true {
-            let after = sets.last?.id ?? SetID(rawValue: 0)
-            let reply = try metadata.query(.map(after: after), deadline(cancellation))
-            guard case .map(let page) = reply else { throw .io }
+            let page = try map(after: sets.last?.id ?? SetID(rawValue: 0), cancellation)
             sets += page.sets
             if page.isLast || page.sets.isEmpty { return sets }
         }
+    }
+
+    /// One page of the map.
+    package func map(after last: SetID, _ cancellation: Cancellation?) throws(FileError) -> SetMap {
+        guard case .map(let page) = try metadata.query(.map(after: last), deadline(cancellation))
+        else { throw .io }
+        return page
     }
 
     /// The allocated chunks of a file of this size, by ascending index.

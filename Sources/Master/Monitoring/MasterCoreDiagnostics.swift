@@ -19,6 +19,7 @@ extension MasterCore {
         case .status(let last): .page(of: status, after: last)
         case .restoreLosses(let cursor):
             .restoreLosses(lead?.audit.losses(after: cursor, in: metadata) ?? RestoreLosses())
+        case .summary, .sets, .faults: .sets([], next: nil)
         }
     }
 

@@ -13,6 +13,11 @@ package enum CellQuery: Hashable, Coded {
     case status(after: ServerID?)
     /// One page of the files that lack data after a metadata restore.
     case restoreLosses(after: UInt64)
+    case summary
+    /// One page of the selected sets, in ascending order.
+    case sets(SetSelection, after: SetID)
+    /// One page of the sets that have a fault, in ascending order.
+    case faults(after: SetID)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -27,6 +32,14 @@ package enum CellQuery: Hashable, Coded {
         case .restoreLosses(let cursor):
             writer.write(5 as UInt8)
             writer.write(cursor)
+        case .summary: writer.write(6 as UInt8)
+        case .sets(let selection, let last):
+            writer.write(7 as UInt8)
+            selection.encode(into: &writer)
+            writer.write(last)
+        case .faults(let last):
+            writer.write(8 as UInt8)
+            writer.write(last)
         }
     }
 
@@ -36,12 +49,11 @@ package enum CellQuery: Hashable, Coded {
         case 1: self = .diagnostics
         case 2: self = .clients(after: try reader.read())
         case 3: self = .expiredKeys
-        case 4:
-            self = .status(
-                after: try reader.readOptional { (reader) throws(DecodeError) in
-                    try reader.read(ServerID.self)
-                })
+        case 4: self = .status(after: try reader.readCursor())
         case 5: self = .restoreLosses(after: try reader.read())
+        case 6: self = .summary
+        case 7: self = .sets(try SetSelection(from: &reader), after: try reader.read())
+        case 8: self = .faults(after: try reader.read())
         default: throw .invalid(field: "cell query", value: UInt64(tag))
         }
     }
@@ -54,17 +66,19 @@ package enum CellReply: Hashable, Coded {
     case expiredKeys([ClientKey])
     indirect case status(CellStatus, isLast: Bool)
     case restoreLosses(RestoreLosses)
+    indirect case summary(SetSummary)
+    /// `next` is the cursor of the next page, or nil on the last one. A page may be empty.
+    case sets([SetStatus], next: SetID?)
+    case faults([SetFault], next: SetID?)
+
+    /// The maximum number of servers in one page of the status.
+    package static let statusPage = 1_024
 
     /// The page of `status` that starts after a server. Its servers must be in ascending order.
     package static func page(of status: CellStatus, after last: ServerID?) -> CellReply {
         let remaining = status.servers.drop { server in last.map { server.id <= $0 } ?? false }
         var page = status
-        page.servers = []
-        var writer = ByteWriter()
-        for server in remaining where writer.count < Limits.frameHead / 2 {
-            server.encode(into: &writer)
-            page.servers.append(server)
-        }
+        page.servers = remaining.prefix(statusPage).prefix(fitting: Limits.frameHead / 2)
         return .status(page, isLast: page.servers.count == remaining.count)
     }
 
@@ -86,6 +100,17 @@ package enum CellReply: Hashable, Coded {
         case .restoreLosses(let losses):
             writer.write(5 as UInt8)
             losses.encode(into: &writer)
+        case .summary(let summary):
+            writer.write(6 as UInt8)
+            summary.encode(into: &writer)
+        case .sets(let sets, let next):
+            writer.write(7 as UInt8)
+            writer.writeList(sets) { $1.encode(into: &$0) }
+            writer.writeOptional(next) { $0.write($1) }
+        case .faults(let faults, let next):
+            writer.write(8 as UInt8)
+            writer.writeList(faults) { $1.encode(into: &$0) }
+            writer.writeOptional(next) { $0.write($1) }
         }
     }
 
@@ -99,7 +124,20 @@ package enum CellReply: Hashable, Coded {
             self = .expiredKeys(try reader.readList(bound: ClientKey.bound, ClientKey.init(from:)))
         case 4: self = .status(try CellStatus(from: &reader), isLast: try reader.readBool())
         case 5: self = .restoreLosses(try RestoreLosses(from: &reader))
+        case 6: self = .summary(try SetSummary(from: &reader))
+        case 7:
+            let sets = try reader.readList(bound: Limits.mappedSets, SetStatus.init(from:))
+            self = .sets(sets, next: try reader.readCursor())
+        case 8:
+            let faults = try reader.readList(bound: SetFault.page, SetFault.init(from:))
+            self = .faults(faults, next: try reader.readCursor())
         default: throw .invalid(field: "cell reply", value: UInt64(tag))
         }
+    }
+}
+
+extension ByteReader {
+    fileprivate mutating func readCursor<ID: Identifier>() throws(DecodeError) -> ID? {
+        try readOptional { (reader) throws(DecodeError) in try reader.read(ID.self) }
     }
 }

@@ -312,7 +312,9 @@ extension Measure {
 extension String {
     /// As the value of a label.
     fileprivate var escaped: String {
-        reduce(into: "") { text, character in
+        let special = [UInt8(ascii: "\\"), UInt8(ascii: "\""), UInt8(ascii: "\n")]
+        guard utf8.contains(where: special.contains) else { return self }
+        return reduce(into: "") { text, character in
             switch character {
             case "\\": text += "\\\\"
             case "\"": text += "\\\""
