@@ -107,7 +107,7 @@ let package = Package(
 
         // The public library, the operator commands, and the program.
         module(
-            "MartletKit", "Base", "Platform", "Wire", "Transport", "Client", log,
+            "MartletKit", "Base", "Platform", "FileTree", "Wire", "Transport", "Client", log,
             settings: unoptimized),
         module(
             "MartletAdmin", "Base", "Platform", "Placement", "Wire", "Transport", "Node", "Master",
