@@ -8,12 +8,12 @@
 import Base
 
 /// An ACL in its xattr format: version 2, then entries of tag (2 bytes), rights (2) and id (4).
-struct AccessList: Hashable, Sendable {
+package struct AccessList: Hashable, Sendable {
     /// The xattr names of the access ACL and of a directory's default ACL.
-    static let access = Array("system.posix_acl_access".utf8)
+    package static let access = Array("system.posix_acl_access".utf8)
     static let standard = Array("system.posix_acl_default".utf8)
 
-    private enum Tag: UInt16 {
+    package enum Tag: UInt16, Sendable {
         case owner = 0x01
         case user = 0x02
         case group = 0x04
@@ -25,15 +25,15 @@ struct AccessList: Hashable, Sendable {
         var rank: UInt16 { rawValue }
         var isNamed: Bool { self == .user || self == .namedGroup }
     }
-    private struct Entry: Hashable {
-        var tag: Tag
-        var rights: UInt16
-        var id: UInt32
+    package struct Entry: Hashable, Sendable {
+        package let tag: Tag
+        package fileprivate(set) var rights: UInt16
+        package let id: UInt32
     }
-    private var entries: [Entry]
+    package private(set) var entries: [Entry]
 
     /// Returns nil if the ACL is malformed, is out of order, or lacks a required entry.
-    init?(_ bytes: [UInt8]) {
+    package init?(_ bytes: [UInt8]) {
         guard bytes.count >= 4, (bytes.count - 4) % 8 == 0 else { return nil }
         var reader = ByteReader(bytes[...])
         guard let version = try? reader.read(UInt32.self), version == 2 else { return nil }
