@@ -50,7 +50,11 @@ extension MasterState {
             case .setTrashHours(let hours): try settings.setTrashHours(hours, &events)
             case .maintainMaster(let master, let seconds):
                 try settings.setMaintenance(of: master, seconds, at: time, &events)
-            case .renewKey(let name, let seconds): try keys.renew(name, seconds, at: time, &events)
+            default:
+                guard case .renewKey(let name, let seconds) = operation else {
+                    throw Refusal(.badSetting, 0)
+                }
+                try keys.renew(name, seconds, at: time, &events)
             }
             return .done
         } catch {
