@@ -115,6 +115,7 @@ extension MasterCore {
         view = ClusterView(servers: servers, disks: disks, sets: sets)
         view.links = lead.sets.links.map
         view.takesFull = takesFull
+        view.setSize = configuration.setSize
         view.rest(resting, goal: goal)
         self.lead?.view = view
     }

@@ -248,7 +248,7 @@ extension MasterCore {
                     + "\(state.record.configuration.epoch): the masters have lost state",
                 isAlarm: true)
         }
-        let isFull = set.stored >= Limits.setStored || set.chunks >= Limits.setChunks
+        let isFull = set.stored >= configuration.setSize || set.chunks >= Limits.setChunks
         if isFull, !state.isChanging, metadata.cluster.set(set.set)?.isFull == false {
             lead?.sets.update(set.set) { $0.isChanging = true }
             submit(.setFull(set.set), for: .fillSet(set.set))

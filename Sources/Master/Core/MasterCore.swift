@@ -66,6 +66,8 @@ package struct MasterConfiguration: Sendable {
     package var snapshotBytes: UInt64
     /// Space grants leave at least this much of each disk to other writers (K18).
     package var spaceHeadroom: UInt64
+    /// As a leader it closes a replica set that stores this many bytes.
+    package var setSize = Limits.setStored
     /// Options that the operator gave explicitly. The master warns if the policy overrides them.
     package var explicitOptions: [SeedOption] = []
 
