@@ -121,9 +121,10 @@ let package = Package(
             settings: unoptimized),
 
         // Test tools.
+        module("DiskModel", "Base", "Store", path: "Tests/DiskModel"),
         module(
             "Simulation", "Base", "Platform", "Consensus", "FileTree", "MasterState", "Replication",
-            "Store", "Wire", "Transport", "Node", "Master", "ChunkServer", "Client",
+            "Store", "Wire", "Transport", "Node", "Master", "ChunkServer", "Client", "DiskModel",
             path: "Tests/Simulation", settings: withoutDebugInfo),
         module(
             "Exploration", "Base", "Consensus", "MasterState", "Replication",
@@ -135,12 +136,12 @@ let package = Package(
         program("lossyfs", "CFuse", path: "tools/lossyfs"),
         program(
             "bench", "Base", "Platform", "FileTree", "MasterState", "Store", "Wire", "Storage",
-            "Transport", "Client", log, path: "tools/bench/micro"),
+            "Transport", "Client", "DiskModel", log, path: "tools/bench/micro"),
 
         tests("BaseTests", "Base", optimized: true),
         tests("BlocksTests", "Base", "Blocks", optimized: true),
         tests("CachingTests", "Base", "Caching", optimized: true),
-        tests("ChunkServerTests", "Base", "Store", "Wire", "Node", "ChunkServer"),
+        tests("ChunkServerTests", "Base", "Store", "Wire", "Node", "ChunkServer", "DiskModel"),
         tests("ClientTests", "Base", "Platform", "Wire", "Transport", "Client", nioCore, nioPosix),
         tests("ClusterTests", "Base", "MartletKit"),
         tests("ConsensusTests", "Base", "Consensus", optimized: true),
@@ -154,9 +155,9 @@ let package = Package(
         tests("NodeTests", "Base", "Store", "Wire", "Transport", "Node", log),
         tests("PlacementTests", "Base", "Placement", optimized: true),
         tests("ReplicationTests", "Base", "Replication", optimized: true),
-        tests("SimulationTests", "Base", "Store", "Simulation"),
+        tests("SimulationTests", "Base", "Store", "DiskModel", "Simulation"),
         tests("StorageTests", "Base", "Store", "Storage", log, optimized: true),
-        tests("StoreTests", "Base", "Store", optimized: true),
+        tests("StoreTests", "Base", "Store", "DiskModel", optimized: true),
         tests("StyleTests", "Base", "Wire", optimized: true),
         tests("TransportTests", "Base", "Wire", "Transport", nioCore, nioPosix, nioSSL),
         tests("WireTests", "Base", "Wire"),

@@ -1,6 +1,7 @@
 // A server process of the simulation: a core, its disk, its clock, and what waits for it.
 
 package import Base
+package import DiskModel
 package import Node
 import Store
 import Wire
@@ -58,6 +59,8 @@ package struct DiskTiming {
     package var slowness: Int64 = 1
     /// What the device reads or writes in a second, one after the other; nil: any amount.
     package var bytesPerSecond: Int64?
+    /// If set, this model alone determines the timing.
+    package var hardDisk: HardDisk?
     private var busyUntil = Instant.zero
     private var latest: [DiskFile: Instant] = [:]
     private var barrier: [DiskFile: Instant] = [:]
@@ -71,6 +74,7 @@ package struct DiskTiming {
     mutating func completion(
         of effect: DiskEffect, at now: Instant, random: inout SeededRandom
     ) -> Instant {
+        if let done = hardDisk?.completion(of: effect, at: now) { return done }
         let spread = Int(least.nanoseconds) << (random.chance(1, of: 30) ? 5 : 1)
         let taken = (least.nanoseconds + Int64(random.below(spread))) * slowness
         if let rate = bytesPerSecond {
