@@ -11,7 +11,6 @@ private let restrictedTag: UInt8 = 18
 
 /// Bounds of the format; the rules' own bounds are in `Change.fault` and apply.
 private enum Bound {
-    static let bytes = 128 << 10
     static let text = 4_096
     static let list = 1 << 16
 }
@@ -116,6 +115,12 @@ extension Command {
             writer.write(23 as UInt8)
             writer.write(plan)
             writer.write(set)
+        case .reopenSet(let set):
+            writer.write(24 as UInt8)
+            writer.write(set)
+        case .extendPlan(let plan):
+            writer.write(25 as UInt8)
+            plan.encode(into: &writer)
         default: preconditionFailure("not an action of format 3")
         }
     }
@@ -204,6 +209,8 @@ extension Command {
                 try reader.readEventKind(), subject: try reader.read(),
                 name: try reader.readString(bound: Bound.text))
         case 23: .skipMove(plan: try reader.read(), try reader.read())
+        case 24: .reopenSet(try reader.read())
+        case 25: .extendPlan(try Rebalance(from: &reader))
         default: throw .invalid(field: "command", value: UInt64(tag))
         }
     }
@@ -254,9 +261,6 @@ extension ByteReader {
             throw .invalid(field: "event kind", value: UInt64(value))
         }
         return kind
-    }
-    fileprivate mutating func readField() throws(DecodeError) -> [UInt8] {
-        Array(try readBytes(bound: Bound.bytes))
     }
     fileprivate mutating func readEnds() throws(DecodeError) -> [CutOrder] {
         try readList(bound: Bound.list) { (reader) throws(DecodeError) in

@@ -59,6 +59,7 @@ package struct MasterState: Sendable {
         time = min(
             max(time + Interval(nanoseconds: 1), command.time), Timestamp(nanoseconds: .max / 2))
         events.advance(to: time, format: format)
+        defer { indexOrders() }
         switch command.action {
         case .client(let session, let number, let firstIncomplete, let change):
             if sessions.contains(session), keys.grant(of: session) != command.grant {
@@ -84,7 +85,8 @@ package struct MasterState: Sendable {
             return changeEpoch(configuration, incarnations)
         case .adoptSet(let configuration, let base, let incarnations):
             return adopt(configuration, base, incarnations)
-        case .setFull(let set): return cluster.markFull(set)
+        case .setFull(let set): return cluster.mark(set, isFull: true)
+        case .reopenSet(let set): return cluster.mark(set, isFull: false)
         case .confirmDrops(let orders):
             for order in orders {
                 guard let drop = tree.confirmDrop(order) else { continue }
@@ -94,9 +96,10 @@ package struct MasterState: Sendable {
         case .confirmFences(let version): confirmFences(through: version)
         case .confirmEnds(let ends): for end in ends { tree.confirmEnd(end, at: time) }
         case .skipMove(let plan, let set): rebalancer.skipMove(of: set, in: plan, &events)
+        case .extendPlan(let next): return rebalancer.extend(by: next, in: cluster, &events)
         case .seedPolicy(let policy):
             return settings.seed(
-                policy, isNewCell: cluster.setTable.isEmpty && restore.load == nil, &events)
+                policy, isNewCell: cluster.setCount == 0 && restore.load == nil, &events)
         case .recordRootOwner(let user, let group, let changed):
             return recordRootOwner(user, group, changed)
         case .postponeDeadlines(let jump): postponeDeadlines(by: jump)
@@ -104,6 +107,13 @@ package struct MasterState: Sendable {
             events.note(kind, subject, name, merges: kind == .copyAbandoned)
         }
         return .done
+    }
+
+    /// Brings the cluster map's index of sets with pending orders up to date.
+    mutating func indexOrders() {
+        for set in tree.takeChangedSets() {
+            cluster.note(set, hasOrders: tree.chunks.hasOrders(in: set))
+        }
     }
 
     /// Ends everything whose deadline has passed, and seals the deletion orders.
@@ -198,5 +208,31 @@ extension MasterState {
     /// The same for truncations.
     package func pendingCuts(limit: Int, where isWanted: (SetRecord) -> Bool) -> [CutOrder] {
         tree.chunks.pendingCuts(limit: limit) { cluster.set($0).map(isWanted) ?? false }
+    }
+
+    /// At most `limit` unconfirmed deletions of the wanted sets whose primary is `disk`.
+    package func pendingDrops(ledBy disk: DiskID, limit: Int, where isWanted: (SetRecord) -> Bool)
+        -> [DropOrder]
+    {
+        orders(ledBy: disk, limit, isWanted) { tree.chunks.pendingDrops(in: $0, limit: $1) }
+    }
+    /// The same for truncations.
+    package func pendingCuts(ledBy disk: DiskID, limit: Int, where isWanted: (SetRecord) -> Bool)
+        -> [CutOrder]
+    {
+        orders(ledBy: disk, limit, isWanted) { tree.chunks.pendingCuts(in: $0, limit: $1) }
+    }
+
+    private func orders<Order>(
+        ledBy disk: DiskID, _ limit: Int, _ isWanted: (SetRecord) -> Bool,
+        _ pending: (SetID, _ limit: Int) -> [Order]
+    ) -> [Order] {
+        var found: [Order] = []
+        for set in cluster.setTable.idsWithOrders(ledBy: disk) {
+            guard found.count < limit else { break }
+            let orders = pending(set, limit - found.count)
+            if !orders.isEmpty, cluster.set(set).map(isWanted) == true { found += orders }
+        }
+        return found
     }
 }

@@ -66,7 +66,8 @@ private let samples: [Command.Action] = {
         .seedPolicy(CellPolicy(goal: 2, trashTime: .seconds(3), initialRepairDelay: .seconds(4))),
         .recordRootOwner(user: 1, group: 2, changed: Timestamp(nanoseconds: 3)),
         .postponeDeadlines(.seconds(9)), .record(.masterDown, subject: 2, name: "a:1"),
-        .skipMove(plan: 7, configuration.set),
+        .skipMove(plan: 7, configuration.set), .reopenSet(configuration.set),
+        .extendPlan(Rebalance(id: 7, bytesPerSecond: 0, moves: [])),
     ]
 }()
 

@@ -115,7 +115,7 @@ func createSets() {
     cell.expect(.set(expected), .createSet(members: [disk(1), disk(3)], primary: disk(3)))
     cell.expect(.done, .setFull(SetID(rawValue: 4)))
     cell.expect(.conflict, .setFull(SetID(rawValue: 5)))
-    #expect(cell.metadata.cluster.openSets.map(\.configuration.set) == cell.sets)
+    #expect(cell.metadata.cluster.openSetIDs == cell.sets)
     #expect(cell.metadata.cluster.sets(on: disk(3)).count == 4)
     #expect(cell.metadata.cluster.sets(on: disk(2)).count == 3)
 }

@@ -25,6 +25,10 @@ package struct ChunkMap: Sendable {
     /// Deletion orders by number, and their index by replica set.
     private(set) var dropOrders = OrderedTable<DropOrder>()
     private var dropsBySet = OrderedTable<SetDrop>()
+    /// The number of chunks in `dropOrders`.
+    private var orderedChunks = 0
+    /// The sets whose pending orders have changed since `takeChangedSets`.
+    private(set) var changedSets: [SetID] = []
     /// The number of the last deletion order.
     package private(set) var lastOrder: UInt64
 
@@ -87,6 +91,7 @@ package struct ChunkMap: Sendable {
         if let order {
             setCuts((cuts[inode]?.cuts ?? []) + [cut], of: inode)
             cutOrders.insert(order)
+            noteChange(in: order.set)
         }
         let chunk = UInt64(Limits.chunk)
         releaseChunks(of: inode, &record, from: UInt32((size + chunk - 1) / chunk))
@@ -148,6 +153,7 @@ package struct ChunkMap: Sendable {
                 preconditionFailure("a pending truncation ends in an allocated chunk")
             }
             cutOrders.remove(order.key)
+            noteChange(in: order.set)
         }
         setCuts(list.filter { !isGone($0) }, of: inode)
     }
@@ -166,15 +172,21 @@ package struct ChunkMap: Sendable {
         var next = cutOrders.makeIterator()
         while found.count < limit, let first = next.next() {
             if isWanted(first.set) {
-                let cuts = cutOrders.elements(from: first.key).lazy
-                found += cuts.prefix { $0.set == first.set }.prefix(limit - found.count)
+                found += pendingCuts(in: first.set, limit: limit - found.count)
             }
-            let none = ChunkID(inode: InodeID(rawValue: 0), index: 0, version: 0)
-            let following = SetID(rawValue: first.set.rawValue + 1)
-            next = cutOrders.elements(
-                from: CutOrder.Key(set: following, chunk: none, truncation: 0))
+            next = cutOrders(from: SetID(rawValue: first.set.rawValue + 1))
         }
         return found
+    }
+
+    /// The first `limit` unconfirmed truncations of one set.
+    package func pendingCuts(in set: SetID, limit: Int) -> [CutOrder] {
+        Array(cutOrders(from: set).lazy.prefix { $0.set == set }.prefix(limit))
+    }
+
+    private func cutOrders(from set: SetID) -> OrderedTable<CutOrder>.Elements {
+        let none = ChunkID(inode: InodeID(rawValue: 0), index: 0, version: 0)
+        return cutOrders.elements(from: CutOrder.Key(set: set, chunk: none, truncation: 0))
     }
 
     // MARK: Pending deletions
@@ -196,8 +208,10 @@ package struct ChunkMap: Sendable {
                 DropOrder(
                     order: lastOrder, set: set, chunks: released[start..<end].map(\.chunk)))
             dropsBySet.insert(SetDrop(set: set, order: lastOrder))
+            noteChange(in: set)
             start = end
         }
+        orderedChunks += released.count
         released = []
     }
 
@@ -205,7 +219,19 @@ package struct ChunkMap: Sendable {
     mutating func confirmDrop(_ order: UInt64) -> DropOrder? {
         guard let drop = dropOrders.remove(order) else { return nil }
         dropsBySet.remove(SetDrop(set: drop.set, order: order))
+        orderedChunks -= drop.chunks.count
+        noteChange(in: drop.set)
         return drop
+    }
+
+    /// The first `limit` unconfirmed deletions of one set.
+    package func pendingDrops(in set: SetID, limit: Int) -> [DropOrder] {
+        var found: [DropOrder] = []
+        for entry in dropsBySet.elements(from: SetDrop(set: set, order: 0)) {
+            guard entry.set == set, found.count < limit else { break }
+            if let drop = dropOrders[entry.order] { found.append(drop) }
+        }
+        return found
     }
 
     /// At most `limit` unconfirmed deletions, ordered by set and order number. `isWanted` is called
@@ -216,14 +242,8 @@ package struct ChunkMap: Sendable {
         var found: [DropOrder] = []
         var next = dropsBySet.makeIterator()
         while found.count < limit, let first = next.next() {
-            guard isWanted(first.set) else {
-                next = dropsBySet.elements(
-                    from: SetDrop(set: SetID(rawValue: first.set.rawValue + 1), order: 0))
-                continue
-            }
-            let orders = dropsBySet.elements(from: first).lazy.prefix { $0.set == first.set }
-            for drop in orders.prefix(limit - found.count) {
-                if let drop = dropOrders[drop.order] { found.append(drop) }
+            if isWanted(first.set) {
+                found += pendingDrops(in: first.set, limit: limit - found.count)
             }
             next = dropsBySet.elements(
                 from: SetDrop(set: SetID(rawValue: first.set.rawValue + 1), order: 0))
@@ -233,7 +253,22 @@ package struct ChunkMap: Sendable {
 
     /// The number of chunks that await deletion, and of truncations that await confirmation.
     package var pendingCounts: (drops: Int, cuts: Int) {
-        (released.count + dropOrders.reduce(0) { $0 + $1.chunks.count }, cutOrders.count)
+        (released.count + orderedChunks, cutOrders.count)
+    }
+
+    // MARK: Sets with pending orders
+
+    /// Whether a set has an unconfirmed deletion or truncation.
+    package func hasOrders(in set: SetID) -> Bool {
+        !pendingDrops(in: set, limit: 1).isEmpty || !pendingCuts(in: set, limit: 1).isEmpty
+    }
+
+    private mutating func noteChange(in set: SetID) {
+        if !isPartial, changedSets.last != set { changedSets.append(set) }
+    }
+    mutating func takeChangedSets() -> [SetID] {
+        defer { changedSets = [] }
+        return changedSets
     }
 
     // MARK: Snapshots and restores
@@ -251,6 +286,7 @@ package struct ChunkMap: Sendable {
             guard cut.size < Limits.fileSize, let order = order(for: cut, of: list.inode, record)
             else { return false }
             cutOrders.insert(order)
+            noteChange(in: order.set)
         }
         return cuts.append(list)
     }
@@ -258,6 +294,8 @@ package struct ChunkMap: Sendable {
     mutating func restore(_ drop: DropOrder) -> Bool {
         guard drop.order <= lastOrder, dropOrders.append(drop) else { return false }
         dropsBySet.insert(SetDrop(set: drop.set, order: drop.order))
+        orderedChunks += drop.chunks.count
+        noteChange(in: drop.set)
         return true
     }
 }

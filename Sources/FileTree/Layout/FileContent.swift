@@ -110,6 +110,10 @@ extension FileTree {
 
     /// Groups the chunks released since the last call into deletion orders.
     package mutating func sealDrops() { chunks.sealDrops() }
+    /// The sets whose pending deletions or truncations have changed since the last call.
+    package mutating func takeChangedSets() -> [SetID] {
+        chunks.changedSets.isEmpty ? [] : chunks.takeChangedSets()
+    }
     /// Removes a deletion order and returns it, or nil if it was already confirmed.
     package mutating func confirmDrop(_ order: UInt64) -> DropOrder? { chunks.confirmDrop(order) }
 

@@ -9,7 +9,7 @@ package enum SnapshotItem: UInt8, Comparable {
     case head = 1
     case inode, directory, name, target, attributes, place, cuts, session, reply, holding
     case server, disk, set, operations, released, drop, load, loadedSet, lock, reservation, settings
-    case facts, event, key, restrictedSession, policy, expiredKey
+    case facts, event, key, restrictedSession, policy, expiredKey, planThreshold
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 }

@@ -3,34 +3,50 @@
 package import Base
 import FileTree
 
-/// The most servers in a cell, and disks in a server, that a status message can carry.
-private let serverBound = 4_096
+/// The most disks of one server that a status message can carry.
 private let diskBound = 64
 /// The number of removed servers that are remembered. The oldest are forgotten first.
 private let removedBound = 4_096
 
 package struct ClusterMap: Sendable {
+    /// The most disks in a cell. Each disk registers as a server of its own.
+    package static let diskLimit = 4_096
+
     private(set) var servers = OrderedTable<ServerRecord>()
     private(set) var disks = OrderedTable<DiskRecord>()
-    private(set) var setTable = OrderedTable<SetRecord>()
+    private var disksByServer = OrderedTable<IndexEntry<ServerID, DiskID>>()
+    private(set) var setTable = SetRecords()
     private(set) var lastSet: UInt64
     /// The servers that are being drained, in ascending order.
     package private(set) var draining: [ServerID] = []
-    /// The servers that must not register again, oldest first.
+    /// The servers that must not register again, oldest first, and the same for lookups.
     private var removed: [ServerID] = []
+    private var removedIndex: Set<ServerID> = []
 
     init(lastSet: UInt64 = 0) { self.lastSet = lastSet }
 
     // MARK: Queries
+
+    package var serverCount: Int { servers.count }
+    package var diskCount: Int { disks.count }
+    package var setCount: Int { setTable.count }
+    /// The highest number of members or of required members of any set; 0 without sets.
+    package var widestSet: Int { setTable.widest }
 
     /// Copies of the tables, in ascending order of identifiers.
     package var serverRecords: [ServerRecord] { Array(servers) }
 
     package var diskRecords: [DiskRecord] { Array(disks) }
 
-    package var setRecords: [SetRecord] { Array(setTable) }
+    package var setRecords: [SetRecord] { setTable.packed.map(setTable.unpack) }
 
-    package var openSets: [SetRecord] { setTable.filter { !$0.isFull } }
+    /// At most `limit` sets from `first` on, in ascending order.
+    package func setRecords(from first: SetID, limit: Int) -> [SetRecord] {
+        setTable.packed.elements(from: first).prefix(limit).map(setTable.unpack)
+    }
+
+    /// The sets that take new chunks, in ascending order.
+    package var openSetIDs: [SetID] { setTable.openIDs }
 
     package func server(_ id: ServerID) -> ServerRecord? { servers[id] }
 
@@ -38,10 +54,21 @@ package struct ClusterMap: Sendable {
 
     package func set(_ id: SetID) -> SetRecord? { setTable[id] }
 
-    /// All sets with a member on the disk, in ascending order. Scans every set.
-    package func sets(on disk: DiskID) -> [SetRecord] {
-        setTable.filter { $0.configuration.members.contains(disk) }
+    /// The disks of a server, in ascending order.
+    package func disks(of server: ServerID) -> [DiskRecord] {
+        disksByServer.items(of: server).compactMap(disk)
     }
+
+    /// The sets with a member on the disk, in ascending order.
+    package func setIDs(on disk: DiskID) -> [SetID] { setTable.ids(on: disk) }
+
+    package func sets(on disk: DiskID) -> [SetRecord] { setIDs(on: disk).compactMap(set) }
+
+    /// The distinct member lists of the sets on a disk. Their order may differ between masters.
+    package func copysets(of disk: DiskID) -> [[DiskID]] { setTable.copysets(of: disk) }
+
+    /// The sets with exactly these members, in ascending order.
+    package func setIDs(in copyset: [DiskID]) -> [SetID] { setTable.ids(in: copyset) }
 
     /// Adds the views of the sets that a layout names, in ascending order.
     package func resolve(_ layout: Layout, isUp: (DiskRecord) -> Bool) -> Layout {
@@ -73,12 +100,15 @@ package struct ClusterMap: Sendable {
     }
 
     /// Whether an operator removed the server, which must then not register again (S8).
-    package func hasRemoved(_ server: ServerID) -> Bool { removed.contains(server) }
+    package func hasRemoved(_ server: ServerID) -> Bool { removedIndex.contains(server) }
+
+    /// Whether the server is registered, or may register within `diskLimit`.
+    package func hasRoom(for server: ServerID) -> Bool {
+        servers.count < Self.diskLimit || servers.contains(server)
+    }
 
     /// Whether a set has a member on the disk.
-    package func holdsCopy(_ disk: DiskID) -> Bool {
-        setTable.contains { $0.configuration.members.contains(disk) }
-    }
+    package func holdsCopy(_ disk: DiskID) -> Bool { !copysets(of: disk).isEmpty }
 
     /// Whether the other servers have enough disks for the server's replicas.
     package func mayDrain(_ server: ServerID) -> Bool {
@@ -88,10 +118,9 @@ package struct ClusterMap: Sendable {
 
     /// The number of disks without a server, and the number that its largest set needs.
     private func disksNeeded(without server: ServerID) -> (left: Int, copies: Int) {
-        let left = disks.count { $0.server != server && !draining.contains($0.server) }
-        let copies = setTable.lazy.filter { [disks] set in
-            set.configuration.members.contains { disks[$0]?.server == server }
-        }.map(\.configuration.members.count).max()
+        let leaving = Set(draining + [server]).reduce(0) { $0 + disks(of: $1).count }
+        let left = disks.count - leaving
+        let copies = disks(of: server).flatMap { copysets(of: $0.id) }.map(\.count).max()
         return (left, copies ?? 1)
     }
 
@@ -113,9 +142,7 @@ package struct ClusterMap: Sendable {
     mutating func register(
         _ server: ServerRecord, _ reported: [DiskRecord], _ events: inout EventLog
     ) -> Outcome {
-        guard servers.contains(server.id) || servers.count < serverBound,
-            !removed.contains(server.id)
-        else { return .conflict }
+        guard hasRoom(for: server.id), !hasRemoved(server.id) else { return .conflict }
         guard reported.count <= diskBound, Set(reported.map(\.id)).count == reported.count,
             reported.allSatisfy({ $0.server == server.id && isConsistent($0) })
         else { return .conflict }
@@ -127,7 +154,11 @@ package struct ClusterMap: Sendable {
         } else if isStarted {
             note(.serverStarted, of: server.id, &events)
         }
-        for disk in reported { disks.insert(disk) }
+        for disk in reported {
+            if let old = disks[disk.id] { disksByServer.remove(old.indexEntry) }
+            disks.insert(disk)
+            disksByServer.insert(disk.indexEntry)
+        }
         return .done
     }
 
@@ -159,22 +190,24 @@ package struct ClusterMap: Sendable {
         _ server: ServerID, _ rebalancer: inout Rebalancer, _ events: inout EventLog
     ) throws(Refusal) {
         try require(server)
-        try remove(disks.filter { $0.server == server }.map(\.id), &rebalancer, &events)
+        try remove(disks(of: server).map(\.id), &rebalancer, &events)
         note(.removed, of: server, &events)
         servers.remove(server)
         draining.removeAll { $0 == server }
         removed.append(server)
-        if removed.count > removedBound { removed.removeFirst() }
+        removedIndex.insert(server)
+        if removed.count > removedBound { removedIndex.remove(removed.removeFirst()) }
     }
 
     mutating func remove(_ gone: [DiskID], _ rebalancer: inout Rebalancer, _ events: inout EventLog)
         throws(Refusal)
     {
-        let holder = setTable.first { set in
-            gone.contains { set.configuration.members.contains($0) }
+        if let holder = gone.compactMap({ setIDs(on: $0).first }).min() {
+            throw Refusal(.holdsCopy, holder.rawValue)
         }
-        if let holder { throw Refusal(.holdsCopy, holder.key.rawValue) }
-        for disk in gone { disks.remove(disk) }
+        for disk in gone {
+            if let record = disks.remove(disk) { disksByServer.remove(record.indexEntry) }
+        }
         rebalancer.skipMoves(to: gone, &events)
     }
 
@@ -188,7 +221,7 @@ package struct ClusterMap: Sendable {
         let configuration = SetConfiguration(
             set: SetID(rawValue: lastSet), epoch: Epoch.none.next, primary: primary,
             members: members, minMembers: minMembers)
-        setTable.insert(
+        setTable.put(
             SetRecord(
                 configuration: configuration,
                 incarnations: members.compactMap { disks[$0]?.incarnation }, isFull: false,
@@ -223,7 +256,7 @@ package struct ClusterMap: Sendable {
         if members.count < old.members.count { record.memberLeft = meetsGoal ? .zero : time }
         record.configuration = configuration
         record.incarnations = incarnations
-        setTable.insert(record)
+        setTable.put(record)
         // At goal 1 the target of a move joins one epoch before the source leaves.
         if members.count <= enforcedGoal ?? .max { rebalancer.endMoves(of: configuration, &events) }
         for disk in members where !old.members.contains(disk) {
@@ -254,19 +287,18 @@ package struct ClusterMap: Sendable {
         record.incarnations = incarnations
         // Stray replicas may be needed if these members turn out to be damaged (C14).
         record.memberLeft = time
-        setTable.insert(record)
+        setTable.put(record)
         return true
     }
 
-    mutating func markFull(_ set: SetID) -> Outcome {
-        setTable.update(set) { $0.isFull = true } == nil ? .conflict : .done
+    /// Closes or reopens a set.
+    mutating func mark(_ set: SetID, isFull: Bool) -> Outcome {
+        setTable.setFull(set, isFull) ? .done : .conflict
     }
 
     /// Clears `memberLeft` in every set, so that stray replicas may be deleted.
     mutating func emptyTrash(_ events: inout EventLog) {
-        for set in setTable.filter({ $0.memberLeft > .zero }) {
-            setTable.update(set.key) { $0.memberLeft = .zero }
-        }
+        setTable.clearMemberLeft()
         events.note(.trashEmptied, 0)
     }
 
@@ -279,14 +311,14 @@ package struct ClusterMap: Sendable {
         guard set != SetID(rawValue: 0), let record = setTable[set] else { return false }
         return Int(record.chunks) + count <= Limits.setChunks
     }
-    mutating func addChunk(to set: SetID) { setTable.update(set) { $0.chunks += 1 } }
+    mutating func addChunk(to set: SetID) { setTable.addChunks(1, to: set) }
     mutating func removeChunks(_ count: Int, from set: SetID) {
-        setTable.update(set) { $0.chunks -= UInt32(count) }
+        setTable.addChunks(-count, to: set)
     }
     /// Records the record number that a client announced along with a file size.
-    mutating func note(_ known: SetNumber) {
-        setTable.update(known.set) { $0.number = max($0.number, known.number) }
-    }
+    mutating func note(_ known: SetNumber) { setTable.raiseNumber(known) }
+    /// Records whether a set has unconfirmed deletions or truncations.
+    mutating func note(_ set: SetID, hasOrders: Bool) { setTable.setHasOrders(set, hasOrders) }
 
     // MARK: Snapshots and restores
 
@@ -298,9 +330,9 @@ package struct ClusterMap: Sendable {
         }
     }
     mutating func readDisk(_ reader: inout ByteReader) throws(DecodeError) {
-        guard disks.append(try DiskRecord(from: &reader)) else {
-            throw .invalid(field: "order of disks", value: 0)
-        }
+        let disk = try DiskRecord(from: &reader)
+        guard disks.append(disk) else { throw .invalid(field: "order of disks", value: 0) }
+        disksByServer.insert(disk.indexEntry)
     }
     mutating func readSet(_ reader: inout ByteReader) throws(DecodeError) {
         var record = SetRecord(
@@ -310,9 +342,11 @@ package struct ClusterMap: Sendable {
             }, isFull: try reader.readBool(), chunks: try reader.read(),
             number: try reader.read())
         record.memberLeft = try reader.readTimestamp()
-        guard record.key.rawValue <= lastSet, setTable.append(record) else {
+        let isAscending = setTable.packed.last.map { $0.key < record.key } ?? true
+        guard record.key.rawValue <= lastSet, isAscending else {
             throw .invalid(field: "set", value: record.key.rawValue)
         }
+        setTable.put(record)
     }
 
     func encodeServerLists(into writer: inout ByteWriter) {
@@ -328,5 +362,10 @@ package struct ClusterMap: Sendable {
 
         draining = try readServers(&reader)
         removed = try readServers(&reader)
+        removedIndex = Set(removed)
     }
+}
+
+extension DiskRecord {
+    fileprivate var indexEntry: IndexEntry<ServerID, DiskID> { IndexEntry(owner: server, item: id) }
 }

@@ -142,7 +142,7 @@ extension MasterState {
         // The goal may have been raised after the dump.
         settings.unconfirmGoal()
         tree.setRestoreCount(count)
-        restore = RestoreState(count: count, sets: cluster.setTable.map(\.key))
+        restore = RestoreState(count: count, sets: cluster.setTable.packed.map(\.key))
         return nil
     }
 

@@ -98,6 +98,7 @@ package struct SnapshotDecoder: Sendable {
         case .restrictedSession: try state.keys.readRestrictedSession(&reader, state.sessions)
         case .policy: try state.settings.readPolicy(&reader)
         case .expiredKey: try state.keys.readExpiredKey(&reader)
+        case .planThreshold: try state.rebalancer.readThreshold(&reader)
         }
     }
 
@@ -111,6 +112,7 @@ package struct SnapshotDecoder: Sendable {
                 throw .invalid(field: "chunks of a set", value: set.rawValue)
             }
         }
+        state.indexOrders()
         return state
     }
 }

@@ -78,7 +78,9 @@ package struct SnapshotEncoder: Sendable {
         case .session, .reply: encodeSession()
         case .server: writer.walk(state.cluster.servers) { $1.encode(into: &$0) }
         case .disk: writer.walk(state.cluster.disks) { $1.encode(into: &$0) }
-        case .set: writer.walk(state.cluster.setTable) { $1.encode(into: &$0) }
+        case .set:
+            let sets = state.cluster.setTable
+            writer.walk(sets.packed) { sets.unpack($1).encode(into: &$0) }
         case .operations:
             writer.writeOnce(state) {
                 $1.cluster.encodeServerLists(into: &$0)
@@ -97,6 +99,7 @@ package struct SnapshotEncoder: Sendable {
         case .policy:
             writer.writeOnce(state.policy.isSeeded ? state.policy : nil) { $1.encode(into: &$0) }
         case .expiredKey: writer.walk(state.keys.expiredKeys) { $1.encode(into: &$0) }
+        case .planThreshold: writer.writeOnce(state.rebalancer.threshold) { $0.write($1) }
         }
     }
 

@@ -26,7 +26,7 @@ extension MasterState {
         for key in keys.expiredKeys { sum.add(key.encode) }
         for server in cluster.servers { sum.add(server.encode) }
         for disk in cluster.disks { sum.add(disk.encode) }
-        for set in cluster.setTable { sum.add(set.encode) }
+        for set in cluster.setTable.packed { sum.add(cluster.setTable.unpack(set).encode) }
         sum.add {
             cluster.encodeServerLists(into: &$0)
             rebalancer.encode(into: &$0)
@@ -37,6 +37,7 @@ extension MasterState {
         tree.addPendingOrders(to: &sum)
         if let load = restore.load { sum.add(load.encode) }
         for set in restore.loadedSets { sum.add(set.encode) }
+        if let threshold = rebalancer.threshold { sum.add { $0.write(threshold) } }
         return sum.finish()
     }
 }

@@ -38,7 +38,7 @@ struct Down: ParsableCommand {
                 error:
                     "martlet: killed after \(patience.seconds) s: \(killed.joined(separator: " "))")
         }
-        if destroy { try Self.remove(folder, description) }
+        if destroy { try Self.remove(folder) }
         print("cell \(folder.path) is \(destroy ? "gone" : "down")")
     }
 
@@ -57,9 +57,7 @@ struct Down: ParsableCommand {
         do throws(MountError) { try point.clearStale() } catch { throw MartletError(error) }
     }
 
-    private static func remove(
-        _ folder: CellFolder, _ description: CellDescription
-    ) throws(MartletError) {
+    private static func remove(_ folder: CellFolder) throws(MartletError) {
         let inside = MountEntry.all().filter { $0.path.hasPrefix(folder.path + "/") }
         guard inside.isEmpty else {
             throw MartletError(

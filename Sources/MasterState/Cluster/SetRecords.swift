@@ -1,0 +1,203 @@
+// The records of all replica sets, and their indexes. A cell of 10 PB has millions of sets, so no
+// operation visits all of them, and a set has no heap allocation of its own.
+//
+// Invariants:
+//  1. Every set is listed in exactly one copyset, the one of its members. No copyset is empty.
+//  2. The indexes are derived from the records. Snapshots and the digest contain only the records.
+
+import Base
+import FileTree
+
+/// An entry of an index from one identifier to several others.
+struct IndexEntry<Owner: Identifier, Item: Identifier>: Keyed, Comparable, Sendable {
+    let owner: Owner
+    let item: Item
+    var key: Self { self }
+
+    static func < (left: Self, right: Self) -> Bool {
+        left.owner != right.owner ? left.owner < right.owner : left.item < right.item
+    }
+}
+
+extension OrderedTable {
+    /// The items of one owner, in ascending order.
+    func items<Owner, Item>(of owner: Owner) -> some Sequence<Item>
+    where Element == IndexEntry<Owner, Item> {
+        elements(from: IndexEntry(owner: owner, item: Item(rawValue: 0))).lazy
+            .prefix { $0.owner == owner }.map(\.item)
+    }
+}
+
+struct SetRecords: Sendable {
+    /// A `SetRecord` in 64 bytes. Both arrays usually share their storage with the copyset.
+    struct Packed: Keyed, Sendable {
+        let key: SetID
+        fileprivate let epoch: Epoch
+        fileprivate let members: [DiskID]
+        fileprivate let incarnations: [Incarnation]
+        fileprivate var number: RecordNumber
+        /// Counts as zero unless `trashGeneration` is the current one.
+        fileprivate let memberLeft: Timestamp
+        fileprivate let trashGeneration: UInt32
+        fileprivate var chunks: UInt32
+        fileprivate let primaryIndex: UInt8
+        fileprivate let minMembers: UInt8
+        fileprivate let acceptsLoss: Bool
+        fileprivate var isFull: Bool
+
+        fileprivate var primary: DiskID { members[Int(primaryIndex)] }
+        fileprivate var width: Int { max(members.count, min(Int(minMembers), Limits.members)) }
+    }
+
+    private struct Entry: Keyed, Sendable {
+        let key: SetID
+    }
+
+    /// The sets that have the same members.
+    private struct Copyset: Keyed, Sendable {
+        struct Key: Comparable, Sendable {
+            let members: [DiskID]
+            static func < (left: Key, right: Key) -> Bool {
+                for index in 0..<min(left.members.count, right.members.count)
+                where left.members[index] != right.members[index] {
+                    return left.members[index] < right.members[index]
+                }
+                return left.members.count < right.members.count
+            }
+        }
+        let key: Key
+        /// The incarnations of the set that was added last, for the next one to share.
+        var incarnations: [Incarnation] = []
+        var sets = OrderedTable<Entry>()
+    }
+
+    private(set) var packed = OrderedTable<Packed>()
+    private var copysets = OrderedTable<Copyset>()
+    private var copysetsByDisk: [DiskID: [[DiskID]]] = [:]
+    private var open = OrderedTable<Entry>()
+    /// The sets that have unconfirmed deletions or truncations, by primary.
+    private var withOrders = OrderedTable<IndexEntry<DiskID, SetID>>()
+    /// The number of sets of each width.
+    private var widths = [Int](repeating: 0, count: Limits.members + 1)
+    /// Rises whenever `memberLeft` is cleared in all sets.
+    private var trashGeneration: UInt32 = 0
+
+    // MARK: Queries
+
+    var count: Int { packed.count }
+    var openIDs: [SetID] { open.map(\.key) }
+    /// The highest number of members or of required members of any set; 0 without sets.
+    var widest: Int { widths.lastIndex { $0 > 0 } ?? 0 }
+
+    func contains(_ id: SetID) -> Bool { packed.contains(id) }
+    subscript(id: SetID) -> SetRecord? { packed[id].map(unpack) }
+
+    func unpack(_ set: Packed) -> SetRecord {
+        var configuration = SetConfiguration(
+            set: set.key, epoch: set.epoch, primary: set.primary, members: set.members,
+            minMembers: set.minMembers)
+        configuration.acceptsLoss = set.acceptsLoss
+        return SetRecord(
+            configuration: configuration, incarnations: set.incarnations, isFull: set.isFull,
+            chunks: set.chunks, number: set.number,
+            memberLeft: set.trashGeneration == trashGeneration ? set.memberLeft : .zero)
+    }
+
+    /// The order depends on the history of this master, so no command may depend on it.
+    func copysets(of disk: DiskID) -> [[DiskID]] { copysetsByDisk[disk] ?? [] }
+
+    func ids(in members: [DiskID]) -> [SetID] {
+        copysets[Copyset.Key(members: members)]?.sets.map(\.key) ?? []
+    }
+    func ids(on disk: DiskID) -> [SetID] { copysets(of: disk).flatMap(ids(in:)).sorted() }
+    func idsWithOrders(ledBy disk: DiskID) -> some Sequence<SetID> { withOrders.items(of: disk) }
+
+    // MARK: Changes
+
+    /// Adds or replaces a record. Its primary must be one of its members.
+    mutating func put(_ record: SetRecord) {
+        let (id, configuration) = (record.key, record.configuration)
+        guard let primaryIndex = configuration.members.firstIndex(of: configuration.primary) else {
+            preconditionFailure("the primary is a member")
+        }
+        if let old = packed[id] {
+            widths[old.width] -= 1
+            if old.members != configuration.members { leaveCopyset(old) }
+            if withOrders.remove(IndexEntry(owner: old.primary, item: id)) != nil {
+                withOrders.insert(IndexEntry(owner: configuration.primary, item: id))
+            }
+        }
+        let shared = joinCopyset(record)
+        let new = Packed(
+            key: id, epoch: configuration.epoch, members: shared.members,
+            incarnations: shared.incarnations, number: record.number, memberLeft: record.memberLeft,
+            trashGeneration: trashGeneration, chunks: record.chunks,
+            primaryIndex: UInt8(primaryIndex), minMembers: configuration.minMembers,
+            acceptsLoss: configuration.acceptsLoss, isFull: record.isFull)
+        packed.insert(new)
+        widths[new.width] += 1
+        index(id, isFull: record.isFull)
+    }
+
+    /// Returns the record's arrays in shared storage.
+    private mutating func joinCopyset(_ record: SetRecord)
+        -> (members: [DiskID], incarnations: [Incarnation])
+    {
+        let key = Copyset.Key(members: record.configuration.members)
+        func join(_ copyset: inout Copyset) -> ([DiskID], [Incarnation]) {
+            copyset.sets.insert(Entry(key: record.key))
+            if copyset.incarnations != record.incarnations {
+                copyset.incarnations = record.incarnations
+            }
+            return (copyset.key.members, copyset.incarnations)
+        }
+        if let shared = copysets.update(key, join) { return shared }
+        var copyset = Copyset(key: key)
+        let shared = join(&copyset)
+        copysets.insert(copyset)
+        for disk in key.members { copysetsByDisk[disk, default: []].append(key.members) }
+        return shared
+    }
+
+    private mutating func leaveCopyset(_ set: Packed) {
+        let key = Copyset.Key(members: set.members)
+        let isEmpty = copysets.update(key) { copyset in
+            copyset.sets.remove(set.key)
+            return copyset.sets.isEmpty
+        }
+        guard isEmpty == true else { return }
+        copysets.remove(key)
+        for disk in set.members {
+            if let index = copysetsByDisk[disk]?.firstIndex(of: set.members) {
+                copysetsByDisk[disk]?.remove(at: index)
+            }
+            if copysetsByDisk[disk]?.isEmpty == true { copysetsByDisk[disk] = nil }
+        }
+    }
+
+    private mutating func index(_ id: SetID, isFull: Bool) {
+        if isFull { open.remove(id) } else { open.insert(Entry(key: id)) }
+    }
+
+    /// Returns false if the set does not exist.
+    mutating func setFull(_ id: SetID, _ isFull: Bool) -> Bool {
+        guard packed.update(id, { $0.isFull = isFull }) != nil else { return false }
+        index(id, isFull: isFull)
+        return true
+    }
+
+    mutating func addChunks(_ count: Int, to id: SetID) {
+        packed.update(id) { $0.chunks = UInt32(Int($0.chunks) + count) }
+    }
+    mutating func raiseNumber(_ known: SetNumber) {
+        packed.update(known.set) { $0.number = max($0.number, known.number) }
+    }
+    mutating func setHasOrders(_ id: SetID, _ hasOrders: Bool) {
+        guard let primary = packed[id]?.primary else { return }
+        let entry = IndexEntry(owner: primary, item: id)
+        if hasOrders { withOrders.insert(entry) } else { withOrders.remove(entry) }
+    }
+
+    /// Clears `memberLeft` in every set, in constant time.
+    mutating func clearMemberLeft() { trashGeneration &+= 1 }
+}
