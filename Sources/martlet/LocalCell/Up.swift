@@ -51,6 +51,8 @@ struct Up: ParsableCommand {
     var trashHours: Int?
     @Option(help: ArgumentHelp("Passed on to `master serve`.", visibility: .hidden))
     var snapshotEntries: UInt64?
+    @Option(help: ArgumentHelp("Passed on to `master serve`.", visibility: .hidden))
+    var setSize: String?
     @Flag(help: ArgumentHelp("Passed on to `master serve`.", visibility: .hidden))
     var wallError = false
     @Option(help: "Seconds to wait for the cell to start.")
@@ -69,6 +71,7 @@ struct Up: ParsableCommand {
             mount: mount.map { LocalFile.absolute($0) },
             mountOptions: mountOptions.flatMap(\.words))
         try given.check()
+        _ = try setSize.map(MasterServe.setSizeBytes)
         try Self.checkIsCellOrEmpty(folder)
         try LocalFile.makeDirectories(folder.path)
         LocalFile.syncDirectory(folder.path.directoryPart)
@@ -100,10 +103,13 @@ struct Up: ParsableCommand {
     }
 
     private var masterOptions: [String] {
-        (repairDelay.map { ["--repair-delay", "\($0)"] } ?? [])
-            + (trashHours.map { ["--trash-hours", "\($0)"] } ?? [])
-            + (snapshotEntries.map { ["--snapshot-entries", "\($0)"] } ?? [])
-            + (wallError ? ["--wall-error"] : [])
+        var options: [String] = []
+        if let repairDelay { options += ["--repair-delay", "\(repairDelay)"] }
+        if let trashHours { options += ["--trash-hours", "\(trashHours)"] }
+        if let snapshotEntries { options += ["--snapshot-entries", "\(snapshotEntries)"] }
+        if let setSize { options += ["--set-size", setSize] }
+        if wallError { options.append("--wall-error") }
+        return options
     }
 
     private func segmentSizeBytes() throws(MartletError) -> Int? {

@@ -4,6 +4,7 @@ import ArgumentParser
 import Base
 import Glibc
 import Logging
+import MartletAdmin
 import MartletKit
 import Master
 import Node
@@ -40,6 +41,8 @@ struct MasterServe: ParsableCommand {
     var repairDelay: Int64?
     @Option(help: ArgumentHelp("Log entries between checkpoints.", visibility: .hidden))
     var snapshotEntries = Limits.snapshotEntries
+    @Option(help: ArgumentHelp("Stored bytes at which a replica set closes.", visibility: .hidden))
+    var setSize: String?
     @Flag(
         help: ArgumentHelp(
             "Offset the wall clock by the seconds in DIR/wall-error.", visibility: .hidden))
@@ -61,6 +64,7 @@ struct MasterServe: ParsableCommand {
 
     mutating func run() throws {
         let masters = try masterAddresses(peers)
+        let setSize = try setSize.map(Self.setSizeBytes)
         let id = MasterID(rawValue: self.id)
         guard join || masters.contains(where: { $0.id == id }) else {
             throw MartletError(.usage, "--peers must include this master (id \(id))")
@@ -91,6 +95,7 @@ struct MasterServe: ParsableCommand {
             repairDelay: repairDelay.map(Interval.seconds) ?? Limits.repairDelay,
             trashTime: trashHours.map { .seconds(Int64($0) * 3_600) } ?? Limits.trashTime,
             snapshotEntries: snapshotEntries)
+        if let setSize { master.setSize = UInt64(setSize) }
         if goal != nil { master.explicitOptions.append(.goal) }
         if trashHours != nil { master.explicitOptions.append(.trashHours) }
         if repairDelay != nil { master.explicitOptions.append(.repairDelay) }
@@ -105,6 +110,10 @@ struct MasterServe: ParsableCommand {
             logger.critical("\(error)")
             throw MartletError(.failed, "master \(id): \(error)")
         }
+    }
+
+    static func setSizeBytes(_ text: String) throws(MartletError) -> Int {
+        try Amounts.size(text, of: "--set-size", atLeast: 4 << 10)
     }
 
     /// Where the others look for this master and where it listens may differ on purpose.
