@@ -10,7 +10,7 @@ package import MartletKit
 import Platform
 package import Wire
 
-package struct Admin: Sendable {
+package struct Admin: SetSource, Sendable {
     package let fileSystem: FileSystem
     package let target: CellTarget
     /// Interrupts queries that are waiting at `end`.
@@ -100,7 +100,7 @@ package struct Admin: Sendable {
     }
 
     /// Nil if the leader runs an older release.
-    func reply(
+    package func reply(
         to query: CellQuery, _ what: String = "diagnostics"
     ) throws(MartletError) -> CellReply? {
         try ifSupported(what) { () throws(FileError) in
@@ -108,14 +108,34 @@ package struct Admin: Sendable {
         }
     }
 
+    package func map(after last: SetID) throws(MartletError) -> SetMap {
+        try request("map") { () throws(FileError) in
+            try fileSystem.admin.map(after: last, cancellation)
+        }
+    }
+
+    /// The state of the cell with the selected sets. A leader of an older release sends all sets.
+    package func overview(with selections: [SetSelection]) throws(MartletError) -> CellOverview {
+        guard case .summary(let summary)? = try reply(to: .summary, "status") else {
+            return try overview()
+        }
+        return try overview(try status(), .summary(summary)).loading(selections, from: self)
+    }
+
+    /// The state of the cell with every set. The cost is proportional to the size of the cell.
     package func overview() throws(MartletError) -> CellOverview {
+        let status = try status()
+        var sets: [SetStatus] = []
+        try forEachMapPage { sets += $0 }
+        return try overview(status, .all(sets))
+    }
+
+    private func overview(
+        _ status: CellStatus, _ sets: CellOverview.Sets
+    ) throws(MartletError) -> CellOverview {
         CellOverview(
-            status: try status(),
-            sets: try request("map") { () throws(FileError) in
-                try fileSystem.admin.map(cancellation)
-            },
-            operations: try operations(), facts: try facts() ?? CellFacts(),
-            diagnostics: try diagnostics())
+            status: status, sets: sets, operations: try operations(),
+            facts: try facts() ?? CellFacts(), diagnostics: try diagnostics())
     }
 
     private func diagnostics() throws(MartletError) -> CellDiagnostics {

@@ -11,15 +11,15 @@ private func metric(_ code: String, _ report: HealthReport) -> UInt64? {
 }
 
 @Test("A complete cell has no findings")
-func healthy() {
-    let report = HealthReport(SampleCell().overview)
+func healthy() throws {
+    let report = try HealthReport(SampleCell().overview, OlderLeader())
     #expect(report.level == .ok && report.text.hasPrefix("MARTLET OK\nredundancy: full"))
     #expect(report.metrics.count > 20 && report.metrics.allSatisfy { $0.values == [0] })
 }
 
 @Test("A server that is down is a warning that names the server")
-func serverDown() {
-    let report = HealthReport(SampleCell(down: [4]).overview)
+func serverDown() throws {
+    let report = try HealthReport(SampleCell(down: [4]).overview, OlderLeader())
     #expect(report.level == .warning && report.text.hasPrefix("MARTLET WARNING: SERVER_DOWN\n"))
     #expect(report.text.contains("martlet chunkserver remove server-4"))
     #expect(report.json.encoded().contains(#""subjects": ["server-4"]"#))
@@ -27,21 +27,21 @@ func serverDown() {
 }
 
 @Test("A muted code counts again when the mute expires")
-func mutes() {
+func mutes() throws {
     var cell = SampleCell(down: [4])
     let end = Timestamp(nanoseconds: 60_000_000_000)
     cell.facts = CellFacts(muted: [.init(code: "SERVER_DOWN", until: end)])
-    let muted = HealthReport(cell.overview)
+    let muted = try HealthReport(cell.overview, OlderLeader())
     #expect(muted.level == .ok && metric("SERVER_DOWN", muted) == 0)
     #expect(muted.text.contains("SERVER_DOWN for 1 min more: currently present"))
     cell.facts.time = end
-    #expect(HealthReport(cell.overview).level == .warning)
+    #expect(try HealthReport(cell.overview, OlderLeader()).level == .warning)
 }
 
 @Test("Files that a restore lost are critical")
-func lostFiles() {
+func lostFiles() throws {
     let restore = RestoreDamage(files: [SampleCell.lostFile])
-    let report = HealthReport(SampleCell().overview, restore: restore)
+    let report = try HealthReport(SampleCell().overview, OlderLeader(), restore: restore)
     #expect(report.level == .critical && metric("DATA_LOST", report) == 2)
     #expect(report.text.contains("1 file of the restored dump lost data: /lost"))
 }

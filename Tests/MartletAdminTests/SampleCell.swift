@@ -2,6 +2,7 @@
 
 import Base
 import MartletAdmin
+import MartletKit
 import Wire
 
 struct SampleCell {
@@ -9,6 +10,7 @@ struct SampleCell {
     var members: [UInt64] = [1, 2, 3]
     var task: TaskStatus?
     var facts = CellFacts()
+    var serverCount: UInt64 = 4
 
     static let lostFile = RestoreLoss(
         inode: InodeID(rawValue: 5), path: Array("/lost".utf8), set: SetID(rawValue: 7), offset: 0,
@@ -30,7 +32,7 @@ struct SampleCell {
             address: Self.address(number), isUp: !down.contains(number), disks: [disk])
     }
 
-    private var set: SetStatus {
+    var set: SetStatus {
         let disks = members.map { DiskID(rawValue: 100 + $0) }
         let epoch = Epoch(rawValue: 1)
         let copies = disks.map {
@@ -46,7 +48,9 @@ struct SampleCell {
             chunks: 16, copies: copies, task: task)
     }
 
-    var overview: CellOverview {
+    var overview: CellOverview { overview(.all([set])) }
+
+    func overview(_ sets: CellOverview.Sets) -> CellOverview {
         let slot = Slot(rawValue: 10)
         let master = MasterStatus(
             id: MasterID(rawValue: 1), address: Self.address(9), isLeader: true, isUp: true,
@@ -55,14 +59,22 @@ struct SampleCell {
         let short: UInt64 = members.count < 3 ? 1 : 0
         let status = CellStatus(
             cell: CellID(high: 1, low: 2), goal: 3, configuration: 1, round: 1, chosen: slot,
-            applied: slot, masters: [master], servers: [1, 2, 3, 4].map(server),
+            applied: slot, masters: [master], servers: (1...serverCount).map(server),
             sets: SetCounts(total: 1, healthy: 1 - short, waiting: 0, underReplicated: short),
             files: 1, directories: 1, sessions: 0, fileBytes: 2 << 30)
         let operations = CellOperations(
             draining: [], rebalance: nil, unknownSets: [], repairBytes: short << 30,
             copyRate: short << 26)
         return CellOverview(
-            status: status, sets: [set], operations: operations, facts: facts,
+            status: status, sets: sets, operations: operations, facts: facts,
             diagnostics: CellDiagnostics())
+    }
+}
+
+/// A leader of an older release. Reports must not query it, because their overview has every set.
+struct OlderLeader: SetSource {
+    func reply(to query: CellQuery, _ what: String) -> CellReply? { nil }
+    func map(after last: SetID) throws(MartletError) -> SetMap {
+        throw MartletError(.failed, "the map was requested twice")
     }
 }

@@ -34,11 +34,13 @@ import Testing
                     disk: disk($0), epoch: Epoch(rawValue: epochs[$0] ?? 5), hasContent: true,
                     hasRot: false)
             })
+        let conditions = SetConditions(CellCheck(goal: 3, in: view).findings(of: set))
         return HealthFacts(
             goal: 3,
             masters: (1...3 as ClosedRange<UInt16>).map {
                 HealthFacts.Master(id: MasterID(rawValue: $0), isUp: true, hasRot: false)
-            }, view: view, scrubbed: [], sets: [set], idle: [], unknown: [], blocked: [])
+            }, view: view, scrubbed: [],
+            sets: [.init(id: configuration.set, conditions: conditions)], unknown: [])
     }
     private func codes(_ facts: HealthFacts) -> [String] {
         CellHealth.findings(facts).map(\.code.rawValue)
@@ -51,8 +53,10 @@ import Testing
     func resting() {
         var facts = facts(down: [3], members: [1, 2])
         #expect(codes(facts) == ["SERVER_DOWN", "SET_UNDER_REPLICATED"])
-        facts.resting = [server(3)]
-        facts.restingSets = [SetID(rawValue: 9)]
+        facts.resting = [server(3): 600]
+        facts.sets[0].repairWait = 60
+        #expect(codes(facts) == ["SET_UNDER_REPLICATED"])
+        facts.sets[0].repairWait = 598
         #expect(codes(facts) == [])
     }
 
@@ -92,27 +96,30 @@ import Testing
         func severities(_ facts: HealthFacts) -> [HealthFinding.Severity] {
             CellHealth.findings(facts).filter { $0.code.severity == .critical }.map(\.severity)
         }
-        let set = SetID(rawValue: 9)
         var idle = facts()
-        idle.idle = [set]
+        idle.sets[0].conditions = .notServing
         #expect(severities(idle) == [.critical])
-        idle.justIdle = [set]
+        idle.sets[0].conditions = [.notServing, .empty]
+        #expect(severities(idle) == [.critical])
+        idle.hasOpenSet = true
+        #expect(severities(idle) == [.warning])
+        idle.sets[0].conditions = [.notServing, .justStopped]
         #expect(severities(idle) == [.warning])
         // One that lasts is not hidden by others.
-        idle.idle = [SetID(rawValue: 8), set]
+        idle.sets.insert(.init(id: SetID(rawValue: 8), conditions: .notServing), at: 0)
         let found = CellHealth.findings(idle)
         #expect(found.map(\.sets) == [[SetID(rawValue: 8)]] && found[0].severity == .critical)
 
         // All servers went down, and nothing is there to place data on.
         var down = facts(down: [1, 2, 3, 4])
         #expect(severities(down) == [.critical, .critical])
-        down.justIdle = [set]
+        down.sets[0].conditions.insert(.justStopped)
         down.justDown = [server(2)]
         #expect(severities(down) == [.warning, .critical])
         down.justDown = [server(2), server(3)]
         #expect(severities(down) == [.warning, .warning])
         // A new leader has not heard of everybody.
-        down.justIdle = []
+        down.sets[0].conditions.remove(.justStopped)
         down.justDown = []
         down.isLeaderNew = true
         #expect(severities(down) == [.warning, .warning])
@@ -145,10 +152,9 @@ import Testing
         #expect(codes(facts(epochs: [2: 4])) == ["COPY_INCOMPLETE"])
         #expect(codes(facts(epochs: [2: 6])) == ["MASTERS_LOST_STATE"])
         var facts = facts()
-        facts.idle = [SetID(rawValue: 9)]
-        facts.blocked = [SetID(rawValue: 9)]
+        facts.sets[0].conditions = [.notServing, .blocked]
         #expect(codes(facts) == ["SET_NOT_SERVING", "COPYING_BLOCKED"])
-        facts.idle = []
+        facts.sets[0].conditions = .blocked
         facts.unknown = [SetID(rawValue: 8)]
         let found = CellHealth.findings(facts)
         #expect(found.map(\.code) == [.mastersLostState, .copyingBlocked])

@@ -122,16 +122,17 @@ package struct MetadataRestore {
         if let refusal { throw MartletError(.refusedAsUnsafe, "meta adopt: \(refusal)") }
         let end = BootClock.now() + limit
         while true {
-            let overview = try admin.overview()
+            let overview = try admin.overview(with: [.irregular])
+            let total = overview.status.sets.total
             let held = overview.sets.filter { $0.held != nil }
             guard let first = held.first, let reason = first.held else {
-                return "\(overview.sets.count) replica sets were adopted\n"
+                return "\(total) replica sets were adopted\n"
                     + "next: martlet fsck lists the files whose data was deleted after the dump"
             }
             guard BootClock.now() < end else {
                 throw MartletError(
                     .partlyDone,
-                    "\(held.count) of \(overview.sets.count) sets are still offline; set "
+                    "\(held.count) of \(total) sets are still offline; set "
                         + "\(first.id): \(overview.text(reason)). They come online when their "
                         + "disks "
                         + "report; if a disk is lost, run martlet meta adopt --without-missing")

@@ -2,56 +2,77 @@
 
 package import Base
 package import MartletKit
-import Placement
+import Master
+package import Placement
 package import Wire
 
 /// The leader's view of a cell. Its parts come from consecutive queries.
 package struct CellOverview {
     let status: CellStatus
-    /// In ascending order.
-    let sets: [SetStatus]
+    let summary: SetSummary
     let operations: CellOperations
     let facts: CellFacts
     /// Empty if the leader runs an older release.
     let diagnostics: CellDiagnostics
+    /// Sorted by name.
+    package let servers: [ServerStatus]
+    /// The sets that were loaded, in ascending order. They may be more than were selected.
+    private(set) var sets: [SetStatus] = []
+    let hasAllSets: Bool
+    private var setIndices: [SetID: Int] = [:]
     private let indices: [ServerID: Int]
     private let homes: [DiskID: Int]
     /// The index of the last server of each lost disk.
     private let formerHomes: [DiskID: Int]
-    /// The stored bytes of stray replicas: those that are neither members nor being filled.
-    private let strays: [ServerID: UInt64]
+    private let diskSets: [DiskID: DiskSets]
+    private let ambiguousNames: Set<String>
+
+    /// What is known about the sets.
+    package enum Sets {
+        case summary(SetSummary)
+        /// The whole map.
+        case all([SetStatus])
+    }
 
     package init(
-        status: CellStatus, sets: [SetStatus], operations: CellOperations, facts: CellFacts,
+        status: CellStatus, sets: Sets, operations: CellOperations, facts: CellFacts,
         diagnostics: CellDiagnostics
     ) {
-        self.diagnostics = diagnostics
-        indices = Dictionary(zip(status.servers.map(\.id), 0...)) { first, _ in first }
-        self.facts = facts
         self.status = status
-        self.sets = sets
         self.operations = operations
+        self.facts = facts
+        self.diagnostics = diagnostics
+        servers = Self.sorted(status.servers)
+        indices = Dictionary(zip(status.servers.map(\.id), 0...)) { first, _ in first }
         var homes: [DiskID: Int] = [:]
         var formerHomes: [DiskID: Int] = [:]
+        var (names, ambiguous) = (Set<String>(), Set<String>())
         for (index, server) in status.servers.enumerated() {
             for disk in server.disks { homes[disk.disk] = index }
             for disk in server.lost { formerHomes[disk] = index }
+            if !names.insert(server.name).inserted { ambiguous.insert(server.name) }
         }
-        self.homes = homes
-        self.formerHomes = formerHomes
-        var strays: [ServerID: UInt64] = [:]
-        // A former member of an under-replicated set may rejoin it, so it is not a stray.
-        for set in sets where set.configuration.members.count >= Int(status.goal) {
-            for copy in set.copies
-            where !set.configuration.members.contains(copy.disk) && copy.disk != set.task?.to {
-                guard let home = homes[copy.disk] else { continue }
-                strays[status.servers[home].id, default: 0] += copy.stored
-            }
+        (self.homes, self.formerHomes, ambiguousNames) = (homes, formerHomes, ambiguous)
+        switch sets {
+        case .summary(let known): (summary, hasAllSets) = (known, false)
+        case .all(let all):
+            (summary, hasAllSets) = (SetSummary(of: all, goal: Int(status.goal)), true)
         }
-        self.strays = strays
+        diskSets = Dictionary(summary.disks.map { ($0.disk, $0) }) { first, _ in first }
+        if case .all(let all) = sets { replaceSets(all) }
     }
 
-    package var servers: [ServerStatus] { Self.sorted(status.servers) }
+    /// Of two entries for one set, the later one counts.
+    mutating func replaceSets(_ loaded: [SetStatus]) {
+        let ids = loaded.map(\.id)
+        let isAscending = zip(ids, ids.dropFirst()).allSatisfy { $0 < $1 }
+        sets = loaded
+        setIndices = Dictionary(zip(ids, 0...)) { $1 }
+        if !isAscending { replaceSets(setIndices.keys.sorted().compactMap { set($0) }) }
+    }
+
+    /// Nil if the set does not exist or was not loaded.
+    func set(_ id: SetID) -> SetStatus? { setIndices[id].map { sets[$0] } }
 
     var repair: RepairDiagnostics { diagnostics.repair }
 
@@ -60,7 +81,8 @@ package struct CellOverview {
 
     /// Sorts by name, with `chunkserver-2` before `chunkserver-10`.
     static func sorted(_ servers: [ServerStatus]) -> [ServerStatus] {
-        servers.sorted { ($0.name.count, $0.name) < ($1.name.count, $1.name) }
+        let keys = servers.map { ($0.name.count, $0.name) }
+        return keys.indices.sorted { keys[$0] < keys[$1] }.map { servers[$0] }
     }
 
     /// The server that has a disk.
@@ -82,7 +104,7 @@ package struct CellOverview {
             $0.name == text || "\($0.id)" == text || $0.name.hasPrefix(text + "/")
         }
         if Set(found.map(\.id.unit)).count == 1 { return found }
-        let names = servers.map(\.name).joined(separator: ", ")
+        let names = abridged(servers.map(\.name), to: 64)
         throw MartletError(
             .notFound,
             found.isEmpty
@@ -99,9 +121,7 @@ package struct CellOverview {
         }
         return server.disks.count > 1 ? "\(server.name) (disk \(disk))" : name(of: server)
     }
-    private func isDouble(_ server: ServerStatus) -> Bool {
-        status.servers.contains { $0.name == server.name && $0.id != server.id }
-    }
+    private func isDouble(_ server: ServerStatus) -> Bool { ambiguousNames.contains(server.name) }
     /// The name of a server, with its ID if the name is ambiguous.
     func name(of server: ServerStatus) -> String {
         isDouble(server) ? "\(server.name) (\(server.id))" : server.name
@@ -116,29 +136,31 @@ package struct CellOverview {
     }
 
     /// The stored bytes of the stray replicas on a server.
-    func strayBytes(on server: ServerStatus) -> UInt64 { strays[server.id] ?? 0 }
-    var strayBytes: UInt64 { strays.values.reduce(0, +) }
-    /// The stored bytes of one replica of all data.
-    var content: UInt64 { sets.reduce(0) { $0 + $1.stored } }
+    func strayBytes(on server: ServerStatus) -> UInt64 {
+        server.disks.reduce(0) { $0 + (diskSets[$1.disk]?.strayBytes ?? 0) }
+    }
+    var strayBytes: UInt64 {
+        summary.disks.reduce(0) { $0 + (homes[$1.disk] == nil ? 0 : $1.strayBytes) }
+    }
 
     func isDraining(_ server: ServerStatus) -> Bool {
         operations.draining.contains(server.id)
     }
 
-    /// The sets with a member on a server.
-    func sets(on server: ServerStatus) -> [SetStatus] {
-        sets.filter { set in
-            set.configuration.members.contains { self.server(of: $0)?.id == server.id }
-        }
+    /// The number of sets that have the disk as a member.
+    func setCount(on disk: DiskID) -> Int { Int(diskSets[disk]?.sets ?? 0) }
+    func setCount(on server: ServerStatus) -> Int {
+        server.disks.reduce(0) { $0 + setCount(on: $1.disk) }
     }
 
-    /// How many sets have a member on one of the disks.
-    func copies(on disks: [DiskID]) -> Int {
-        sets.count { $0.configuration.members.contains(where: disks.contains) }
+    /// The loaded sets that have a member on one of the disks.
+    func sets(on disks: [DiskID]) -> [SetStatus] {
+        let disks = Set(disks)
+        return sets.filter { $0.configuration.members.contains(where: disks.contains) }
     }
 
-    /// The input of the placement rules: every disk with its usage, and every set.
-    var view: ClusterView {
+    /// The input of the placement rules: every disk with its usage.
+    package var view: ClusterView {
         var view = ClusterView(
             servers: status.servers.map { server in
                 ClusterView.Server(
@@ -155,11 +177,7 @@ package struct CellOverview {
                         hasFailed: disk.hasFailed)
                 }
             },
-            sets: sets.map { set in
-                ClusterView.OpenSet(
-                    set: set.id, members: set.configuration.members,
-                    primary: set.configuration.primary, stored: set.stored, recentBytes: 0)
-            })
+            sets: [])
         let betweenServers = repair.brokenLinks.filter { $0.from != $0.to }
         view.links = LinkMap(broken: betweenServers.map { ($0.from, $0.to) })
         view.rest(facts.resting.map(\.server), goal: Int(status.goal))
@@ -177,4 +195,9 @@ package struct CellOverview {
         guard let end, end > facts.time else { return nil }
         return UInt64((end - facts.time).wholeSeconds)
     }
+}
+
+extension ServerStatus {
+    /// The sum of a value over its disks.
+    func total(_ value: (DiskReport) -> UInt64) -> UInt64 { disks.reduce(0) { $0 + value($1) } }
 }

@@ -44,8 +44,7 @@ extension CellOverview {
             }
             let other = link.from.unit == server.id.unit ? link.to : link.from
             guard peers?.contains(where: { $0.id.unit == other.unit }) ?? true,
-                let from = status.servers.first(where: { $0.id == link.from }),
-                let to = status.servers.first(where: { $0.id == link.to })
+                let from = self.server(link.from), let to = self.server(link.to)
             else { return nil }
             return "\(name(of: from)) cannot reach \(from.id == to.id ? leaderText : name(of: to))"
         }

@@ -3,6 +3,7 @@
 import Base
 import Client
 import MartletKit
+import Master
 import Wire
 
 extension CellOverview {
@@ -62,17 +63,13 @@ extension CellOverview {
     }
 
     /// A value that changes whenever any copy makes progress.
-    var copied: UInt64 {
-        sets.reduce(0) { $0 + ($1.task.map { 1 + UInt64($0.percent) } ?? 0) }
-    }
+    var copied: UInt64 { summary.progress }
 
     /// The seconds that the set's task needs if no other copy runs; nil if there is none.
     func seconds(of set: SetStatus) -> Int? {
         guard let task = set.task else { return nil }
         let left = set.stored - set.stored / 100 * UInt64(min(100, task.percent))
-        var wait = 0
-        if case .absent(let seconds)? = task.waits { wait = Int(seconds) }
-        return wait + Redundancy.seconds(toCopy: left, operations.copyRate)
+        return Int(set.repairWait ?? 0) + Redundancy.seconds(toCopy: left, operations.copyRate)
     }
 
     /// Describes whether the set can be read and written.

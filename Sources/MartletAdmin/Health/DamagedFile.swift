@@ -45,10 +45,13 @@ struct DamagedFile {
                 for place in disk.scrub.places {
                     let damage = DamagedFile(
                         place: place, disk: disk.disk, server: overview.name(of: server))
-                    if let judged = try damage.judged(overview, admin) { found.append(judged) }
+                    if let located = try damage.located(admin) { found.append(located) }
                 }
             }
         }
+        let sets = Set(found.compactMap(\.set)).sorted()
+        let overview = try overview.loading(.named(sets), from: admin)
+        for index in found.indices { found[index].judge(overview) }
         guard withPaths else { return found }
         var wanted = Set(found.map(\.place.chunk.inode))
         var paths: [InodeID: String] = [:]
@@ -80,11 +83,8 @@ struct DamagedFile {
         return found
     }
 
-    /// Adds the set, and whether another replica has the block. Returns nil if the file no longer
-    /// exists.
-    private func judged(
-        _ overview: CellOverview, _ admin: Admin
-    ) throws(MartletError) -> DamagedFile? {
+    /// Adds the set. Returns nil if the file no longer exists.
+    private func located(_ admin: Admin) throws(MartletError) -> DamagedFile? {
         let end = (UInt64(place.chunk.index) + 1) * UInt64(Limits.chunk)
         let chunks = try admin.request("health") { () throws(FileError) -> [LayoutChunk]? in
             do throws(FileError) {
@@ -96,16 +96,17 @@ struct DamagedFile {
             }
         }
         guard let chunk = chunks?.first(where: { $0.chunk == place.chunk }) else { return nil }
-        var judged = self
-        judged.set = chunk.set
-        guard let set = overview.sets.first(where: { $0.id == chunk.set }) else { return judged }
+        var located = self
+        located.set = chunk.set
+        return located
+    }
+
+    /// Determines whether another replica has the block.
+    private mutating func judge(_ overview: CellOverview) {
+        guard let set = set.flatMap(overview.set) else { return }
         let members = set.configuration.members
-        judged.absent = members.filter { overview.server(of: $0)?.isUp != true }
-        judged.isLost = !members.contains { member in
-            guard !judged.absent.contains(member) else { return false }
-            return overview.mayHave(place, member, of: set)
-        }
-        return judged
+        absent = members.filter { overview.server(of: $0)?.isUp != true }
+        isLost = !members.contains { !absent.contains($0) && overview.mayHave(place, $0, of: set) }
     }
 }
 

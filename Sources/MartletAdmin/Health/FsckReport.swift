@@ -3,6 +3,7 @@
 import Base
 import Glibc
 package import MartletKit
+import Master
 import Placement
 import Wire
 
@@ -11,7 +12,9 @@ package struct FsckReport: Report {
     private let found: [CheckFinding]
     private let left: [CheckFinding]
     private let restore: RestoreDamage
+    /// Includes at least the irregular sets.
     private let overview: CellOverview
+    private let checked: Int
     private let repair: Bool
 
     package var isClean: Bool { left.isEmpty && restore.isClean }
@@ -19,7 +22,8 @@ package struct FsckReport: Report {
 
     /// With `repairSeconds`, moves misplaced replicas and waits that long for the cell's repairs.
     package init(_ admin: Admin, repairSeconds: Int?) throws(MartletError) {
-        var overview = try admin.overview()
+        var overview = try admin.overview(with: [])
+        checked = try overview.scan(admin)
         let found = Self.findings(overview)
         var left = found
         if let repairSeconds, !found.isEmpty {
@@ -27,9 +31,12 @@ package struct FsckReport: Report {
             for _ in 0..<repairSeconds * 2
             where left.contains(where: { Self.isRepairable($0.kind) }) {
                 usleep(500_000)
-                overview = try admin.overview()
+                overview = try admin.overview(with: [.irregular])
                 left = Self.findings(overview)
             }
+            // The report also describes the sets that were corrected.
+            let corrected = Set(found.map(\.set)).filter { overview.set($0) == nil }
+            overview = try overview.loading(.named(corrected.sorted()), from: admin)
         }
         restore = try RestoreDamage(admin, all: true)
         (self.found, self.left, self.overview) = (found, left, overview)
@@ -38,7 +45,7 @@ package struct FsckReport: Report {
 
     private static func findings(_ overview: CellOverview) -> [CheckFinding] {
         CellCheck.findings(
-            overview.checkedSets, goal: Int(overview.status.goal),
+            overview.sets.map(CheckedSet.init), goal: Int(overview.status.goal),
             unknown: overview.operations.unknownSets, in: overview.view)
     }
 
@@ -56,7 +63,7 @@ package struct FsckReport: Report {
     ) throws(MartletError) {
         let moves = found.filter { $0.kind == .misplaced }.compactMap { finding -> ReplicaMove? in
             guard let from = finding.disk, let to = finding.better,
-                let set = overview.sets.first(where: { $0.id == finding.set })
+                let set = overview.set(finding.set)
             else { return nil }
             return ReplicaMove(
                 set: set.id, epoch: set.configuration.epoch, from: from, to: to, bytes: set.stored)
@@ -73,7 +80,7 @@ package struct FsckReport: Report {
         _ finding: CheckFinding, _ overview: CellOverview
     ) -> String {
         let disk = finding.disk.map { overview.name(of: $0) } ?? ""
-        let set = overview.sets.first { $0.id == finding.set }
+        let set = overview.set(finding.set)
         let members = set?.configuration.members.count ?? 0
         switch finding.kind {
         case .missing:
@@ -100,7 +107,7 @@ package struct FsckReport: Report {
     }
 
     private static func trash(_ overview: CellOverview) -> Int {
-        overview.checkedSets.filter(\.keepsTrash).reduce(0) { $0 + $1.strays.count }
+        overview.sets.filter(\.keepsTrash).reduce(0) { $0 + CheckedSet($1).strays.count }
     }
 
     package func text(_ show: NameStyle) -> String {
@@ -112,7 +119,7 @@ package struct FsckReport: Report {
             (restore.count == 0 ? "" : "; \(restore.count) files lost data")
             + (restore.progress.map { "; " + $0 } ?? "")
         let head =
-            files.joined() + "\(overview.sets.count) sets checked"
+            files.joined() + "\(checked) sets checked"
             + (trash == 0 ? "" : " (\(trash) stray replicas are retained)")
         if left.isEmpty {
             guard restore.isClean else { return head + losses }
@@ -120,7 +127,7 @@ package struct FsckReport: Report {
         }
         var rows = [["SET", "FINDING", "WHAT", "WAITS FOR"]]
         for finding in left {
-            let task = overview.sets.first { $0.id == finding.set }?.task
+            let task = overview.set(finding.set)?.task
             rows.append([
                 "\(finding.set)", finding.kind.rawValue, Self.words(finding, overview),
                 task.map { $0.waits.map(overview.text) ?? "\($0.percent) % copied" } ?? "-",
@@ -131,17 +138,18 @@ package struct FsckReport: Report {
     }
 
     package var json: JSON {
-        let all = found + left.filter { !found.contains($0) }
+        let (before, after) = (Set(found), Set(left))
+        let all = found + left.filter { !before.contains($0) }
         let list = all.map { finding in
             JSON([
                 "id": "\(finding.set)/\(finding.kind.rawValue)", "set": finding.set.rawValue,
                 "finding": finding.kind.rawValue, "disk": finding.disk.map { "\($0)" },
                 "chunkserver": finding.disk.map { overview.name(of: $0) },
-                "text": Self.words(finding, overview), "corrected": !left.contains(finding),
+                "text": Self.words(finding, overview), "corrected": !after.contains(finding),
             ])
         }
         return JSON([
-            "schema": 1, "sets": overview.sets.count, "clean": isClean,
+            "schema": 1, "sets": checked, "clean": isClean,
             "trash": Self.trash(overview), "findings": list,
             "files": (restore.lost + restore.suspect).map(\.json),
             "unchecked_files": restore.unchecked,

@@ -45,30 +45,35 @@ package struct HealthReport: PlainReport {
 
     /// Without `withPaths`, damaged files are named by inode, which avoids a walk of the tree.
     package init(_ admin: Admin, withPaths: Bool) throws(MartletError) {
-        let overview = try admin.overview()
-        let files = try DamagedFile.all(overview, admin, withPaths: withPaths)
-        self.init(
-            overview, files, try RestoreDamage(admin),
-            Self.shortMasters(overview.status, admin.target))
+        let overview = try admin.overview(with: [])
+        try self.init(
+            overview, admin, try DamagedFile.all(overview, admin, withPaths: withPaths),
+            try RestoreDamage(admin), Self.shortMasters(overview.status, admin.target))
     }
 
     /// Judges a cell without damaged records.
-    package init(_ overview: CellOverview, restore: RestoreDamage = RestoreDamage()) {
-        self.init(overview, [], restore, [])
+    package init(
+        _ overview: CellOverview, _ source: some SetSource, restore: RestoreDamage = RestoreDamage()
+    ) throws(MartletError) {
+        try self.init(overview, source, [], restore, [])
     }
 
     private init(
-        _ overview: CellOverview, _ files: [DamagedFile], _ restore: RestoreDamage,
-        _ shortMasters: [MasterID]
-    ) {
-        let words = HealthText(overview: overview, files: files, restore: restore)
-        var facts = overview.healthFacts
+        _ overview: CellOverview, _ source: some SetSource, _ files: [DamagedFile],
+        _ restore: RestoreDamage, _ shortMasters: [MasterID]
+    ) throws(MartletError) {
+        var facts = overview.healthFacts(try overview.setFaults(from: source))
         facts.shortMasters = shortMasters
         let lost = files.filter(\.isLost)
         facts.lostBlocks = Set(lost.map(\.place)).count + restore.count
         facts.lostOn = Array(Set(lost.map(\.disk)))
-        let mutes = overview.facts.muted.filter { $0.until > overview.facts.time }
         let findings = CellHealth.findings(facts)
+        // The texts describe the first set of each finding, and count the sets of lost disks.
+        let lostDisks = facts.lost.filter { overview.setCount(on: $0) > 0 }
+        let overview = try overview.loading(
+            .named(findings.compactMap(\.sets.first)) + lostDisks.map { .disk($0) }, from: source)
+        let words = HealthText(overview: overview, files: files, restore: restore)
+        let mutes = overview.facts.muted.filter { $0.until > overview.facts.time }
         let affected: [HealthFinding.Code: [JSON]] = [
             .dataLost: lost.map(\.json) + restore.lost.map(\.json),
             .damagedRecords: files.map(\.json),
@@ -76,9 +81,11 @@ package struct HealthReport: PlainReport {
         let lines = findings.filter { finding in
             !mutes.contains { $0.code == finding.code.rawValue }
         }.map { finding in
-            Line(
-                code: finding.code, severity: finding.severity, cause: words.cause(finding),
-                next: words.next(finding), subjects: words.subjects(finding),
+            let subjects = words.subjects(finding)
+            return Line(
+                code: finding.code, severity: finding.severity,
+                cause: words.cause(finding, subjects: subjects), next: words.next(finding),
+                subjects: subjects,
                 files: affected[finding.code] ?? [])
         }
         let isCritical = lines.contains { $0.severity == .critical }
@@ -166,7 +173,7 @@ package struct HealthReport: PlainReport {
 
 extension CellOverview {
     /// The input of the health rules.
-    var healthFacts: HealthFacts {
+    fileprivate func healthFacts(_ faults: [SetFault]) -> HealthFacts {
         let patience = HealthFacts.patience
         var facts = HealthFacts(
             goal: Int(status.goal),
@@ -181,44 +188,21 @@ extension CellOverview {
             },
             refused: status.servers.filter(\.isRefused).map(\.id),
             lost: status.servers.flatMap(\.lost),
-            sets: checkedSets,
-            idle: sets.filter { !$0.isServing && $0.held == nil }.map(\.id),
-            unknown: operations.unknownSets,
-            held: sets.filter { $0.held != nil }.map(\.id),
-            blocked: sets.filter { $0.task?.waits?.isBlocked ?? false }.map(\.id))
+            sets: faults.map {
+                HealthFacts.FaultySet(
+                    id: $0.set, conditions: SetConditions(rawValue: $0.conditions),
+                    repairWait: $0.repairWait)
+            }, unknown: operations.unknownSets)
         facts.refusing = status.servers.filter(\.isUp).flatMap(\.disks).filter(\.refusesData)
             .map(\.disk)
+        let down = status.servers.filter { !$0.isUp }
         facts.isLeaderNew = operations.leading < patience
-        facts.justDown = status.servers.filter { !$0.isUp && $0.silence < patience }.map(\.id)
-        // No program waits for a set without chunks, as long as new files have another one.
-        let hasAlternative = sets.contains { $0.isServing && !$0.isFull }
-        facts.justIdle = sets.filter {
-            !$0.isServing && ($0.idle < patience || $0.chunks == 0 && hasAlternative)
-        }.map(\.id)
+        facts.justDown = Set(down.filter { $0.silence < patience }.map(\.id))
+        facts.hasOpenSet = summary.openSets > 0
         facts.mastersInMaintenance = status.masters.filter { maintenanceLeft(of: $0) != nil }.map(
             \.id)
         facts.diagnosed = diagnostics.findings
-        let away = status.servers.filter { !$0.isUp && maintenanceLeft(of: $0) != nil }
-        facts.resting = away.map(\.id)
-        let waits = away.compactMap { maintenanceLeft(of: $0) }
-        facts.restingSets = sets.filter { set in
-            // The leader delays the repair until the maintenance ends.
-            guard case .absent(let seconds)? = set.task?.waits else { return false }
-            return waits.contains { max($0, UInt64(seconds)) - min($0, UInt64(seconds)) <= 3 }
-        }.map(\.id)
+        for server in down { facts.resting[server.id] = maintenanceLeft(of: server) }
         return facts
-    }
-
-    /// The sets as `fsck` and `health` check them.
-    var checkedSets: [CheckedSet] {
-        sets.map { set in
-            CheckedSet(
-                configuration: set.configuration, chunks: set.chunks,
-                copies: set.copies.map {
-                    CheckedSet.Copy(
-                        disk: $0.disk, epoch: $0.epoch,
-                        hasContent: $0.stored > 0 || $0.prepared > .none, hasRot: $0.hasRot)
-                }, learner: set.task?.to, keepsTrash: set.keepsTrash)
-        }
     }
 }

@@ -19,13 +19,13 @@ struct HealthText {
             + overview.faults(finding.code).flatMap(\.subjects).filter { seen.insert($0).inserted }
     }
     private func server(_ id: ServerID?) -> ServerStatus? { id.flatMap { overview.server($0) } }
-    private func set(_ id: SetID?) -> SetStatus? { overview.sets.first { $0.id == id } }
+    private func set(_ id: SetID?) -> SetStatus? { id.flatMap(overview.set) }
     private func service(of id: SetID?) -> String { set(id).map(overview.service) ?? "" }
 
     // MARK: Causes
 
-    func cause(_ finding: HealthFinding) -> String {
-        let who = abridged(subjects(finding))
+    func cause(_ finding: HealthFinding, subjects: [String]) -> String {
+        let who = abridged(subjects)
         switch finding.code {
         case .noQuorum: return "fewer than a majority of the masters answer"
         case .masterDown:
@@ -51,7 +51,7 @@ struct HealthText {
         case .diskFailed: return "the disk of \(who) has failed and is no longer used"
         case .diskLost:
             return "\(who): missing, and its server now has a different disk; "
-                + "\(overview.copies(on: finding.disks)) sets still list it as a member"
+                + "\(overview.sets(on: finding.disks).count) sets still list it as a member"
         case .diskWorn:
             return
                 "\(finding.count) records on \(who) were found damaged, and the limit is "
@@ -197,7 +197,7 @@ struct HealthText {
     private func nextForDown(_ servers: [ServerID]) -> String {
         let start = "start the server: " + Self.startCommand("chunkserver")
         let free = servers.compactMap { server($0) }.first {
-            $0.neededBy == nil && overview.sets(on: $0).isEmpty
+            $0.neededBy == nil && overview.setCount(on: $0) == 0
         }
         guard let free else {
             return start + "; after the repair delay, its replicas are rebuilt on other servers"

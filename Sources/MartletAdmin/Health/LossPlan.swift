@@ -16,7 +16,7 @@ package struct LossPlan {
     let former: Epoch?
 
     package init(set number: UInt64, _ overview: CellOverview) throws(MartletError) {
-        guard let set = overview.sets.first(where: { $0.id.rawValue == number }) else {
+        guard let set = overview.set(SetID(rawValue: number)) else {
             throw MartletError(.notFound, "there is no set \(number) (martlet fsck)")
         }
         try self.init(set, overview)

@@ -31,7 +31,7 @@ package struct VerifyReport: Report {
 
     package init(_ paths: [RemotePath], _ admin: Admin) throws(MartletError) {
         self.admin = admin
-        overview = try admin.overview()
+        overview = try admin.overview(with: [])
         let restore = try RestoreDamage(admin, all: true)
         for loss in restore.lost { lost[loss.inode] = loss }
         if let progress = restore.progress { Warnings.report(progress) }

@@ -28,10 +28,10 @@ package struct ExplainReport: Report {
     private let content: Content
 
     package init(_ subject: Subject, _ admin: Admin) throws(MartletError) {
-        let overview = try admin.overview()
+        let overview = try admin.overview(with: [])
         switch subject {
         case .path(let path): self.init(try FileLocations(path, admin, overview))
-        case .name(let name): try self.init(name, overview)
+        case .name(let name): try self.init(name, overview, admin)
         }
     }
 
@@ -40,9 +40,12 @@ package struct ExplainReport: Report {
         content = .file(file, sets)
     }
 
-    package init(_ name: String, _ overview: CellOverview) throws(MartletError) {
+    package init(
+        _ name: String, _ overview: CellOverview, _ source: some SetSource
+    ) throws(MartletError) {
         if let number = UInt64(name) {
-            if let set = overview.sets.first(where: { $0.id.rawValue == number }) {
+            let id = SetID(rawValue: number)
+            if let set = try overview.loading(.named([id]), from: source).set(id) {
                 content = .set(SetExplanation(set, overview))
                 return
             }
@@ -52,7 +55,9 @@ package struct ExplainReport: Report {
             }
         }
         content = .servers(
-            try overview.servers(named: [name]).map { ServerExplanation($0, overview) })
+            try overview.servers(named: [name]).map { (server) throws(MartletError) in
+                ServerExplanation(server, try overview.loading(.on([server]), from: source))
+            })
     }
 
     package func text(_ show: NameStyle) -> String {
@@ -183,12 +188,19 @@ private struct ServerExplanation {
     let server: ServerStatus
     let overview: CellOverview
     private let sets: [SetStatus]
+    /// The sets that have a task and a present or future replica on this server.
+    private let waiting: [SetStatus]
     private let obstacles: [(disk: DiskReport, obstacle: String?)]
 
     init(_ server: ServerStatus, _ overview: CellOverview) {
         self.server = server
         self.overview = overview
-        sets = overview.sets(on: server)
+        let disks = server.disks.map(\.disk)
+        sets = overview.sets(on: disks)
+        waiting = overview.sets.filter { set in
+            guard let task = set.task else { return false }
+            return disks.contains { task.to == $0 || set.configuration.members.contains($0) }
+        }
         let view = overview.view
         let isolation = view.isIsolated(server.id) ? "has no link to another chunk server" : nil
         obstacles = server.disks.map { ($0, view.obstacle($0.disk)?.text ?? isolation) }
@@ -196,14 +208,6 @@ private struct ServerExplanation {
 
     private var primaries: Int {
         sets.count { overview.server(of: $0.configuration.primary)?.id == server.id }
-    }
-    /// The sets that have a task and a present or future replica on this server.
-    private var waiting: [SetStatus] {
-        overview.sets.filter { set in
-            guard let task = set.task else { return false }
-            let here = set.configuration.members + [task.to].compactMap { $0 }
-            return here.contains { overview.server(of: $0)?.id == server.id }
-        }
     }
     private var draining: [SetStatus] { sets.filter { $0.task?.kind == .drain } }
 
@@ -261,7 +265,7 @@ private struct ServerExplanation {
                 "  \(Amounts.human(trash)) in stray replicas; martlet trash empty deletes them")
         }
         for disk in server.lost {
-            let sets = overview.copies(on: [disk])
+            let sets = overview.setCount(on: disk)
             lines.append(
                 "  disk \(disk): missing; it is forgotten when it has left its last set (\(sets) "
                     + "remain)")

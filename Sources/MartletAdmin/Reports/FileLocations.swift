@@ -32,7 +32,6 @@ package struct FileLocations {
         _ path: RemotePath, _ admin: Admin, _ overview: CellOverview
     ) throws(MartletError) {
         self.path = path.text
-        self.overview = overview
         let found = try admin.resolve(path, followLast: path.meansDirectory)
         attributes = found
         var chunks: [LayoutChunk] = []
@@ -44,7 +43,10 @@ package struct FileLocations {
         }
         var places: [SetID: [UInt32]] = [:]
         for chunk in chunks { places[chunk.set, default: []].append(chunk.chunk.index) }
-        sets = overview.sets.compactMap { set in places[set.id].map { (set, $0) } }
+        let ids = places.keys.sorted()
+        let overview = try overview.loading(.named(ids), from: admin)
+        self.overview = overview
+        sets = ids.compactMap { id in overview.set(id).map { ($0, places[id] ?? []) } }
         let known = Set(sets.map(\.set.id))
         unknown = chunks.filter { !known.contains($0.set) }.map(\.chunk.index)
     }
@@ -62,7 +64,9 @@ package struct FileLocations {
     /// The stored bytes of one replica, estimated from the compression ratio of its disks.
     private var storedEstimate: UInt64? {
         let disks = Set(sets.flatMap(\.set.configuration.members))
-        let reports = overview.status.servers.flatMap(\.disks).filter { disks.contains($0.disk) }
+        let reports = disks.compactMap { disk in
+            overview.server(of: disk)?.disks.first { $0.disk == disk }
+        }
         let stored = reports.reduce(0) { $0 + $1.stored }
         let logical = reports.reduce(0) { $0 + $1.logical }
         guard logical > 0 else { return nil }

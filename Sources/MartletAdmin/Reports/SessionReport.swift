@@ -45,7 +45,7 @@ package struct SessionReport: Report {
         let clients = try admin.clients("client list")
         let details = Dictionary(try admin.clientDetails().map { ($0.session, $0) }) { $1 }
         let needsNames = details.values.contains { !$0.unreachable.isEmpty }
-        let overview = needsNames ? try admin.overview() : nil
+        let overview = needsNames ? try admin.overview(with: []) : nil
         rows = clients.map { client in
             let detail = details[client.session]
             return Row(

@@ -12,10 +12,11 @@ package struct StatusReport: PlainReport {
     private let restore: RestoreDamage
 
     private var status: CellStatus { overview.status }
+    private var content: UInt64 { overview.summary.contentBytes }
     private var redundancy: Redundancy { Redundancy(status, overview.operations) }
 
     package init(_ admin: Admin) throws(MartletError) {
-        let overview = try admin.overview()
+        let overview = try admin.overview(with: [])
         let removed = MasterProbe.removed(admin.target, overview.status).map(\.name)
         self.init(overview, removed: removed, restore: try RestoreDamage(admin, waits: false))
     }
@@ -29,7 +30,7 @@ package struct StatusReport: PlainReport {
     }
 
     private func total(_ value: (DiskReport) -> UInt64) -> UInt64 {
-        status.servers.flatMap(\.disks).reduce(0) { $0 + value($1) }
+        status.servers.reduce(0) { $0 + $1.total(value) }
     }
 
     private var ratio: Double? {
@@ -52,16 +53,16 @@ package struct StatusReport: PlainReport {
         var servers = [
             ["CHUNK SERVER", "ADDRESS", "STATE", "USED", "CAPACITY", "STORED", "TRASH"]
         ]
-        for server in CellOverview.sorted(status.servers) {
+        for server in overview.servers {
             let failed = server.disks.contains(where: \.hasFailed)
             // The usage is unknown if the server has been down since before this leader's election.
-            let used = server.disks.reduce(0) { $0 + $1.used }
+            let used = server.total(\.used)
             servers.append([
                 overview.name(of: server), server.address.network,
                 !server.isUp ? "down" : failed ? "disk failed" : "up",
                 used == 0 && !server.isUp ? "-" : Amounts.human(used),
-                Amounts.human(server.disks.reduce(0) { $0 + $1.capacity }),
-                Amounts.human(server.disks.reduce(0) { $0 + $1.stored }),
+                Amounts.human(server.total(\.capacity)),
+                Amounts.human(server.total(\.stored)),
                 Amounts.human(overview.strayBytes(on: server)),
             ])
         }
@@ -70,6 +71,11 @@ package struct StatusReport: PlainReport {
             .compactMap { $0 }
         if restore.count > 0 {
             notes.append("restore       files that lost data: \(restore.count) (see martlet fsck)")
+        }
+        if overview.summary.uncounted > 0 {
+            notes.append(
+                "counting      the byte totals omit recent changes of "
+                    + "\(overview.summary.uncounted) sets")
         }
         notes += removed.map {
             "\($0) was removed from the cell but is still running: stop it, and remove it from the "
@@ -87,7 +93,7 @@ package struct StatusReport: PlainReport {
             redundancy    \(redundancy.text)
             content       \(status.files) files, \(status.directories) directories, \
             \(Amounts.human(status.fileBytes))
-            data          \(Amounts.human(overview.content)) compressed, ratio \(ratio); on disks \
+            data          \(Amounts.human(content)) compressed, ratio \(ratio); on disks \
             \(Amounts.human(total(\.stored))) for all replicas, including \
             \(Amounts.human(overview.strayBytes)) of stray replicas
             scrub         \(total(\.scrub.damaged)) damaged records, \
@@ -118,7 +124,7 @@ package struct StatusReport: PlainReport {
             "redundancy": redundancy.json, "files": status.files, "directories": status.directories,
             "sessions": status.sessions, "file_bytes": status.fileBytes,
             "capacity": total(\.capacity), "used": total(\.used), "logical": total(\.logical),
-            "stored": total(\.stored), "content_stored": overview.content,
+            "stored": total(\.stored), "content_stored": content,
             "trash": overview.strayBytes, "damaged": total(\.scrub.damaged),
             "disputed": total(\.scrub.disputed), "ratio": ratio,
         ])

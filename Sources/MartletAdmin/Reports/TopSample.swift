@@ -122,18 +122,18 @@ package struct TopSample: JSONConvertible {
             servers.append(row)
         }
         for (index, server) in new.status.servers.enumerated() {
-            let capacity = server.disks.reduce(0) { $0 + $1.capacity }
-            let used = server.disks.reduce(0) { $0 + $1.used }
+            let capacity = server.total(\.capacity)
+            let used = server.total(\.used)
             var row = Row(name: server.name, state: server.isUp ? "up" : "down")
             row.usedPercent = capacity == 0 ? nil : Int(used * 100 / capacity)
             if let change = change(new.status.masters.count + index) { note(change, in: &row) }
             servers.append(row)
         }
         requests = Array(byOperation.values)
+        let labels = Dictionary(new.clients.map { ("\($0.session)", $0.label) }) { $1 }
         clients = byClient.values.map { row in
             var row = row
-            let known = new.clients.first { "\($0.session)" == row.name }
-            row.name = known?.label ?? "client \(row.name)"
+            row.name = labels[row.name] ?? "client \(row.name)"
             return row
         }
     }

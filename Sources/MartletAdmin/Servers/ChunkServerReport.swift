@@ -15,7 +15,7 @@ package struct ChunkServerReport: PlainReport {
         if !server.isUp { return isDraining ? "down, draining" : "down" }
         if server.disks.contains(where: \.hasFailed) { return "disk failed" }
         guard isDraining else { return "up" }
-        return overview.sets(on: server).isEmpty ? "drained" : "draining"
+        return overview.setCount(on: server) == 0 ? "drained" : "draining"
     }
 
     private func remarks(_ server: ServerStatus) -> String {
@@ -28,13 +28,13 @@ package struct ChunkServerReport: PlainReport {
             ["CHUNK SERVER", "ID", "RACK", "STATE", "SETS", "USED", "CAPACITY", "USE", "TRASH"]
         ]
         for server in overview.servers {
-            let used = server.disks.reduce(0) { $0 + $1.used }
-            let capacity = server.disks.reduce(0) { $0 + $1.capacity }
+            let used = server.total(\.used)
+            let capacity = server.total(\.capacity)
             let percent = capacity == 0 ? 0 : Double(used) * 100 / Double(capacity)
             rows.append([
                 server.name, "\(server.id)", server.rack.isEmpty ? "-" : server.rack,
                 state(server) + remarks(server),
-                "\(overview.sets(on: server).count)",
+                "\(overview.setCount(on: server))",
                 Amounts.human(used), Amounts.human(capacity),
                 Amounts.decimal(percent, places: 1) + " %",
                 Amounts.human(overview.strayBytes(on: server)),
@@ -42,7 +42,7 @@ package struct ChunkServerReport: PlainReport {
             for disk in server.lost {
                 rows.append([
                     server.name, "disk \(disk)", "-", "lost",
-                    "\(overview.copies(on: [disk]))", "-", "-", "-", "-",
+                    "\(overview.setCount(on: disk))", "-", "-", "-", "-",
                 ])
             }
         }
@@ -54,15 +54,15 @@ package struct ChunkServerReport: PlainReport {
             JSON([
                 "id": "\(server.id)", "name": server.name, "rack": server.rack,
                 "state": state(server), "up": server.isUp, "draining": overview.isDraining(server),
-                "sets": overview.sets(on: server).count,
-                "used": server.disks.reduce(0) { $0 + $1.used },
-                "capacity": server.disks.reduce(0) { $0 + $1.capacity },
+                "sets": overview.setCount(on: server),
+                "used": server.total(\.used),
+                "capacity": server.total(\.capacity),
                 "trash": overview.strayBytes(on: server),
                 "maintenance_seconds_left": overview.maintenanceLeft(of: server),
                 "unreachable": overview.repair.unreachable.contains(server.id),
                 "lost_disks": server.lost.map { disk in
                     JSON([
-                        "id": "\(disk)", "sets": overview.copies(on: [disk]),
+                        "id": "\(disk)", "sets": overview.setCount(on: disk),
                     ])
                 },
             ])
@@ -80,19 +80,22 @@ package struct Drain {
     package var names: String { servers.names }
 
     package init(starting names: [String], _ admin: Admin) throws(MartletError) {
-        let overview = try admin.overview()
+        let overview = try admin.overview(with: [])
         self.admin = admin
         servers = try overview.servers(named: names)
-        total = servers.reduce(0) { $0 + overview.sets(on: $1).count }
+        total = servers.reduce(0) { $0 + overview.setCount(on: $1) }
         try admin.perform(on: servers) { .drain($0, isDraining: true) }
     }
 
     package func progress() throws(MartletError) -> TaskProgress {
-        let now = try admin.overview()
+        var now = try admin.overview(with: [])
         if let undone = servers.first(where: { !now.isDraining($0) }) {
             throw MartletError(.failed, "the drain of \(undone.name) was cancelled")
         }
-        let sets = servers.flatMap { now.sets(on: $0) }
+        // A server may have a new disk by now.
+        let current = servers.compactMap { now.server($0.id) }
+        now = try now.loading(.on(current), from: admin)
+        let sets = current.flatMap { now.sets(on: $0.disks.map(\.disk)) }
         return TaskProgress(
             done: total - min(total, sets.count), mark: now.copied, total: total, unit: "sets",
             blocker: now.blocker(of: sets),

@@ -26,7 +26,7 @@ package enum Maintenance {
 
     /// Ends the maintenance of the named servers, or of all. Returns their names, or nil for none.
     package static func end(_ names: [String], _ admin: Admin) throws(MartletError) -> String? {
-        let overview = try admin.overview()
+        let overview = try admin.overview(with: [])
         var targets =
             names.isEmpty
             ? MaintenanceTargets(current: overview) : try MaintenanceTargets(names, in: overview)

@@ -13,7 +13,10 @@ package struct StopReport: JSONConvertible {
     /// The sets whose reads or writes would block.
     private let problems: [StopProblem]
 
-    package init(_ overview: CellOverview, stopping servers: [ServerStatus]) {
+    package init(
+        _ overview: CellOverview, stopping servers: [ServerStatus], _ source: some SetSource
+    ) throws(MartletError) {
+        let overview = try overview.loading(.on(servers), from: source)
         self.overview = overview
         self.servers = servers
         problems = StopCheck.problems(
@@ -26,14 +29,15 @@ package struct StopReport: JSONConvertible {
         _ admin: Admin, stopping servers: (CellOverview) throws(MartletError) -> [ServerStatus]
     ) throws(MartletError) {
         let end = BootClock.now() + .seconds(2)
-        var overview = try admin.overview()
-        var report = StopReport(overview, stopping: try servers(overview))
-        while !report.problems.isEmpty, BootClock.now() < end {
+        while true {
+            let overview = try admin.overview(with: [])
+            let report = try StopReport(overview, stopping: try servers(overview), admin)
+            if report.problems.isEmpty || BootClock.now() >= end {
+                self = report
+                return
+            }
             usleep(200_000)
-            overview = try admin.overview()
-            report = StopReport(overview, stopping: try servers(overview))
         }
-        self = report
     }
 
     /// Why the servers cannot be stopped; nil if they can.
@@ -56,7 +60,7 @@ package struct StopReport: JSONConvertible {
 extension CellOverview {
     /// Whether a replica is up, at the current epoch, and undamaged.
     fileprivate func isSound(_ set: SetID, _ disk: DiskID) -> Bool {
-        guard server(of: disk)?.isUp == true, let state = sets.first(where: { $0.id == set }),
+        guard server(of: disk)?.isUp == true, let state = self.set(set),
             let copy = state.copies.first(where: { $0.disk == disk })
         else { return false }
         return copy.epoch == state.configuration.epoch && !copy.hasRot

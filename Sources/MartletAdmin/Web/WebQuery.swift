@@ -87,7 +87,7 @@ package struct WebBackend: Sendable {
         case .list: return try DirectoryListing(try RemotePath(subject), limit: listingLimit, admin)
         case .info:
             return InfoReport([
-                try FileLocations(try RemotePath(subject), admin, try admin.overview())
+                try FileLocations(try RemotePath(subject), admin, try admin.overview(with: []))
             ])
         case .explain: return try ExplainReport(try ExplainReport.Subject(subject), admin)
         case .top:

@@ -93,40 +93,40 @@ package struct CheckFinding: Hashable, Sendable {
     }
 }
 
-/// The check; see the head of this file.
-package enum CellCheck {
+/// Checks sets against the cell at one moment.
+package struct CellCheck: Sendable {
+    package let goal: Int
+    package let domains: FailureDomains
+
+    package init(goal: Int, in view: ClusterView) {
+        self.goal = goal
+        domains = FailureDomains(view)
+    }
+
     /// Everything that is wrong, by kind, set and disk.
     package static func findings(
         _ sets: [CheckedSet], goal: Int, unknown: [SetID], in view: ClusterView
     ) -> [CheckFinding] {
-        var all = unknown.map { CheckFinding(.unknown, $0) }
-        for set in sets { all += findings(set, goal, view) }
-        let ranks = CheckFinding.Kind.allCases
-        return all.sorted {
-            (ranks.firstIndex(of: $0.kind) ?? 0, $0.set, $0.disk ?? DiskID(rawValue: 0))
-                < (ranks.firstIndex(of: $1.kind) ?? 0, $1.set, $1.disk ?? DiskID(rawValue: 0))
+        let check = CellCheck(goal: goal, in: view)
+        let all = unknown.map { CheckFinding(.unknown, $0) } + sets.flatMap(check.findings)
+        let none = DiskID(rawValue: 0)
+        return CheckFinding.Kind.allCases.flatMap { kind in
+            all.filter { $0.kind == kind }.sorted {
+                ($0.set, $0.disk ?? none) < ($1.set, $1.disk ?? none)
+            }
         }
     }
 
-    private static func findings(
-        _ set: CheckedSet, _ goal: Int, _ view: ClusterView
-    ) -> [CheckFinding] {
+    package func findings(of set: CheckedSet) -> [CheckFinding] {
         let current = set.configuration
         let members = current.members
         var found: [CheckFinding] = []
         func add(_ kind: CheckFinding.Kind, _ disk: DiskID? = nil) {
             found.append(CheckFinding(kind, current.set, disk))
         }
-        func isUp(_ disk: DiskID) -> Bool {
-            view.disk(disk).flatMap { view.server($0.server) }?.isUp ?? false
-        }
-        if !members.contains(where: { member in
-            isUp(member) && set.copies.contains { $0.disk == member }
-        }) {
-            add(.missing)
-        }
+        var isReadable = false
         for member in members {
-            guard isUp(member) else {
+            guard domains.isUp(member) else {
                 add(.unavailable, member)
                 continue
             }
@@ -134,48 +134,21 @@ package enum CellCheck {
                 add(.absent, member)
                 continue
             }
+            isReadable = true
             if copy.epoch < current.epoch { add(.stale, member) }
             if copy.hasRot { add(.damaged, member) }
         }
-        for copy in set.copies {
-            if copy.epoch > current.epoch { add(.newer, copy.disk) }
-        }
+        if !isReadable { add(.missing) }
+        for copy in set.copies where copy.epoch > current.epoch { add(.newer, copy.disk) }
         if !set.keepsTrash {
-            // Of a server that is down nothing can be emptied, and nothing waits for it.
-            for copy in set.strays where isUp(copy.disk) { add(.orphan, copy.disk) }
+            // A stray replica on a server that is down cannot be deleted, and blocks nothing.
+            for copy in set.strays where domains.isUp(copy.disk) { add(.orphan, copy.disk) }
         }
         if members.count < goal { add(.under) }
         if members.count > goal { add(.over) }
-        if let (disk, better) = misplaced(members, view) {
+        if let (disk, better) = domains.misplaced(members) {
             found.append(CheckFinding(.misplaced, current.set, disk, better: better))
         }
         return found
-    }
-
-    /// A member that shares its server, host or rack with another, and a disk that would not.
-    private static func misplaced(
-        _ members: [DiskID], _ view: ClusterView
-    ) -> (DiskID, DiskID)? {
-        func place(_ disk: DiskID) -> ClusterView.Server? {
-            view.disk(disk).flatMap { view.server($0.server) }
-        }
-        let homes = members.compactMap { disk in place(disk).map { (disk, $0) } }
-        for domain in [\ClusterView.Server.unit, \.host, \.rack] {
-            let names = homes.map { $0.1[keyPath: domain] }
-            for (index, home) in homes.enumerated().reversed()
-            where !names[index].isEmpty && names[..<index].contains(names[index]) {
-                let better = view.disks.first { disk in
-                    guard !members.contains(disk.id), view.obstacle(disk.id) == nil,
-                        let server = view.server(disk.server)
-                    else { return false }
-                    let others = homes.filter { $0.0 != home.0 }.map(\.1)
-                    return !names.contains(server[keyPath: domain])
-                        && !server[keyPath: domain].isEmpty
-                        && (domain == \.unit || !others.contains { $0.host == server.host })
-                }
-                if let better { return (home.0, better.id) }
-            }
-        }
-        return nil
     }
 }

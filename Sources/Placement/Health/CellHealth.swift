@@ -3,6 +3,45 @@
 
 package import Base
 
+/// What is wrong with a set. The raw values are part of the protocol.
+package struct SetConditions: OptionSet, Hashable, Sendable {
+    package let rawValue: UInt16
+    package init(rawValue: UInt16) { self.rawValue = rawValue }
+
+    /// No running member has a replica.
+    package static let unavailable = Self(rawValue: 1 << 0)
+    /// A disk has a newer epoch than the masters.
+    package static let newer = Self(rawValue: 1 << 1)
+    package static let underReplicated = Self(rawValue: 1 << 2)
+    /// A running member has no replica, or an outdated one.
+    package static let incomplete = Self(rawValue: 1 << 3)
+    package static let misplaced = Self(rawValue: 1 << 4)
+    /// It was restored from a dump, and waits for an operator.
+    package static let held = Self(rawValue: 1 << 5)
+    /// It needs a new replica, and nothing can make one now.
+    package static let blocked = Self(rawValue: 1 << 6)
+    /// It is not serving, although it is not held.
+    package static let notServing = Self(rawValue: 1 << 7)
+    /// It has not been serving for less than `HealthFacts.patience`.
+    package static let justStopped = Self(rawValue: 1 << 8)
+    /// It is not serving, and has no chunks.
+    package static let empty = Self(rawValue: 1 << 9)
+
+    package init(_ findings: [CheckFinding]) {
+        self = []
+        for finding in findings {
+            switch finding.kind {
+            case .missing: insert(.unavailable)
+            case .newer, .unknown: insert(.newer)
+            case .under: insert(.underReplicated)
+            case .absent, .stale: insert(.incomplete)
+            case .misplaced: insert(.misplaced)
+            case .damaged, .unavailable, .over, .orphan: break
+            }
+        }
+    }
+}
+
 /// The facts that health is judged by.
 package struct HealthFacts: Sendable {
     /// A master as the leader sees it.
@@ -35,6 +74,19 @@ package struct HealthFacts: Sendable {
             self.everDamaged = everDamaged
         }
     }
+    /// A set with a fault.
+    package struct FaultySet: Hashable, Sendable {
+        package var id: SetID
+        package var conditions: SetConditions
+        /// How much longer its repair waits for a missing disk; nil if it does not.
+        package var repairWait: UInt32?
+
+        package init(id: SetID, conditions: SetConditions, repairWait: UInt32? = nil) {
+            self.id = id
+            self.conditions = conditions
+            self.repairWait = repairWait
+        }
+    }
     package var goal: Int
     package var masters: [Master]
     package var view: ClusterView
@@ -43,15 +95,12 @@ package struct HealthFacts: Sendable {
     package var refused: [ServerID]
     /// Disks that are known, and that their server, which is up, does not report.
     package var lost: [DiskID]
-    package var sets: [CheckedSet]
-    /// Sets whose primary does not serve.
-    package var idle: [SetID]
+    /// In ascending order.
+    package var sets: [FaultySet]
+    /// Some set is serving and accepts new chunks.
+    package var hasOpenSet = false
     /// Sets that disks have and the masters don't know.
     package var unknown: [SetID]
-    /// Sets that are as a dump says, and wait for an operator.
-    package var held: [SetID]
-    /// Sets whose copy is to be made, and nothing can make it now.
-    package var blocked: [SetID]
     /// Disks that refuse new data now.
     package var refusing: [DiskID] = []
     /// Blocks that no member that is up can give, and disks that should have them.
@@ -61,12 +110,10 @@ package struct HealthFacts: Sendable {
     package var shortMasters: [MasterID] = []
     /// The leader began a moment ago, and has not heard of everybody yet.
     package var isLeaderNew = false
-    /// Servers that went down, and sets that stopped serving, a moment ago.
-    package var justDown: [ServerID] = []
-    package var justIdle: [SetID] = []
-    /// Servers that are down for maintenance, and sets that lack nothing but their copies.
-    package var resting: [ServerID] = []
-    package var restingSets: [SetID] = []
+    /// Servers that went down a moment ago.
+    package var justDown: Set<ServerID> = []
+    /// The seconds of maintenance that are left for each server that is down for it.
+    package var resting: [ServerID: UInt64] = [:]
     package var mastersInMaintenance: [MasterID] = []
     /// Findings that the leader has diagnosed: network faults, stalls, clients and keys.
     package var diagnosed: [HealthFinding] = []
@@ -78,8 +125,7 @@ package struct HealthFacts: Sendable {
     /// What can't be left out; the rest is as in a cell where nothing of it is wrong.
     package init(
         goal: Int, masters: [Master], view: ClusterView, scrubbed: [Scrubbed],
-        refused: [ServerID] = [], lost: [DiskID] = [], sets: [CheckedSet], idle: [SetID],
-        unknown: [SetID], held: [SetID] = [], blocked: [SetID]
+        refused: [ServerID] = [], lost: [DiskID] = [], sets: [FaultySet], unknown: [SetID]
     ) {
         self.goal = goal
         self.masters = masters
@@ -88,10 +134,7 @@ package struct HealthFacts: Sendable {
         self.refused = refused
         self.lost = lost
         self.sets = sets
-        self.idle = idle
         self.unknown = unknown
-        self.held = held
-        self.blocked = blocked
     }
 }
 
@@ -201,9 +244,9 @@ package enum CellHealth {
         let failed = view.servers.filter { server in
             said.contains(server.id) || !server.isUp && living.contains(server.id.unit)
         }.map(\.id)
+        let explained = Set(failed + facts.refused + facts.resting.keys)
         let down = view.servers.filter { server in
-            !server.isUp && !failed.contains(server.id) && !facts.refused.contains(server.id)
-                && !facts.resting.contains(server.id)
+            !server.isUp && !explained.contains(server.id)
         }.map(\.id)
         let lists: [(HealthFinding.Code, [ServerID])] = [
             (.serverDown, down), (.serverRefused, facts.refused), (.diskFailed, failed),
@@ -227,11 +270,11 @@ package enum CellHealth {
             view.obstacle($0.id) == .isFull
         }.map(\.id)
         let nearly = present.filter {
-            !full.contains($0.id) && $0.usedPercent >= Limits.nearlyFullPercent
+            $0.usedPercent >= Limits.nearlyFullPercent && view.obstacle($0.id) != .isFull
         }.map(\.id)
         let usable = view.disks.filter { view.obstacle($0.id) == nil }
         // Those in maintenance come back.
-        let units = Set(usable.map(\.server.unit) + facts.resting.map(\.unit)).count
+        let units = Set(usable.map(\.server.unit) + facts.resting.keys.map(\.unit)).count
         var found: [HealthFinding] = []
         if !full.isEmpty { found.append(HealthFinding(code: .diskFull, disks: full)) }
         if !nearly.isEmpty { found.append(HealthFinding(code: .diskNearlyFull, disks: nearly)) }
@@ -254,28 +297,37 @@ package enum CellHealth {
     }
 
     private static func sets(_ facts: HealthFacts) -> [HealthFinding] {
-        let checked = CellCheck.findings(
-            facts.sets, goal: facts.goal, unknown: facts.unknown, in: facts.view)
-        func sets(_ kinds: Set<CheckFinding.Kind>) -> [SetID] {
-            Set(checked.filter { kinds.contains($0.kind) }.map(\.set)).sorted()
+        func sets(_ condition: SetConditions) -> [HealthFacts.FaultySet] {
+            facts.sets.filter { $0.conditions.contains(condition) }
         }
-        /// Those that last, or, where none does, those that may be over in a moment.
-        func stopped(_ code: HealthFinding.Code, _ sets: [SetID]) -> [HealthFinding] {
-            let lasting = sets.filter { !facts.isLeaderNew && !facts.justIdle.contains($0) }
+        // No program waits for a set without chunks, as long as new files have another one.
+        let passing: SetConditions = facts.hasOpenSet ? [.justStopped, .empty] : .justStopped
+        /// Lists the lasting faults or, if there are none, those that may be over in a moment.
+        func stopped(_ code: HealthFinding.Code, _ sets: [HealthFacts.FaultySet]) -> HealthFinding {
+            let lasting = sets.filter {
+                !facts.isLeaderNew && $0.conditions.isDisjoint(with: passing)
+            }
             let shown = lasting.isEmpty ? sets : lasting
-            return shown.isEmpty
-                ? [] : [HealthFinding(code: code, sets: shown, isPassing: lasting.isEmpty)]
+            return HealthFinding(code: code, sets: shown.map(\.id), isPassing: lasting.isEmpty)
         }
-        let missing = sets([.missing])
-        let lists: [(HealthFinding.Code, [SetID])] = [
-            (.setsHeld, facts.held), (.mastersLostState, sets([.newer, .unknown])),
-            (.setUnderReplicated, sets([.under]).filter { !facts.restingSets.contains($0) }),
-            (.copyIncomplete, sets([.absent, .stale])), (.copiesMisplaced, sets([.misplaced])),
-            (.copyingBlocked, facts.blocked),
-        ]
-        return stopped(.setUnavailable, missing)
-            + stopped(.setNotServing, facts.idle.filter { !missing.contains($0) })
-            + lists.filter { !$0.1.isEmpty }.map { HealthFinding(code: $0.0, sets: $0.1) }
+        let waits = Set(facts.resting.values)
+        let unplanned = sets(.underReplicated).filter { set in
+            // The leader delays the repair until the maintenance ends.
+            guard let wait = set.repairWait.map(UInt64.init) else { return true }
+            return !waits.contains { max($0, wait) - min($0, wait) <= 3 }
+        }
+        let newer = Set(sets(.newer).map(\.id) + facts.unknown).sorted()
+        return [
+            stopped(.setUnavailable, sets(.unavailable)),
+            stopped(
+                .setNotServing, sets(.notServing).filter { !$0.conditions.contains(.unavailable) }),
+            HealthFinding(code: .setsHeld, sets: sets(.held).map(\.id)),
+            HealthFinding(code: .mastersLostState, sets: newer),
+            HealthFinding(code: .setUnderReplicated, sets: unplanned.map(\.id)),
+            HealthFinding(code: .copyIncomplete, sets: sets(.incomplete).map(\.id)),
+            HealthFinding(code: .copiesMisplaced, sets: sets(.misplaced).map(\.id)),
+            HealthFinding(code: .copyingBlocked, sets: sets(.blocked).map(\.id)),
+        ].filter { !$0.sets.isEmpty }
     }
 
     private static func scrub(_ facts: HealthFacts) -> [HealthFinding] {

@@ -15,7 +15,9 @@ struct ChunkServerList: ParsableCommand {
     var json = false
 
     mutating func run() throws {
-        try cell.show("chunkserver list", asJSON: json) { ChunkServerReport(try $0.overview()) }
+        try cell.show("chunkserver list", asJSON: json) {
+            ChunkServerReport(try $0.overview(with: []))
+        }
     }
 
 }
@@ -56,7 +58,7 @@ struct ChunkServerUndrain: ParsableCommand {
     mutating func run() throws {
         let admin = try cell.admin("chunkserver undrain")
         defer { admin.close() }
-        let overview = try admin.overview()
+        let overview = try admin.overview(with: [])
         try admin.perform(on: try overview.servers(named: servers)) {
             .drain($0, isDraining: false)
         }
@@ -84,7 +86,7 @@ struct ChunkServerRemove: ParsableCommand {
         try folder?.lock()
         let admin = try cell.admin("chunkserver remove")
         defer { admin.close() }
-        let overview = try admin.overview()
+        let overview = try admin.overview(with: [])
         // Servers that were removed earlier but are still listed in cell.json.
         let leftOver = Self.members(of: folder, without: overview).map(\.name)
         let wanted = try overview.servers(named: servers.filter { !leftOver.contains($0) })
@@ -93,7 +95,7 @@ struct ChunkServerRemove: ParsableCommand {
             print("removed: \(wanted.names)")
         }
         guard let folder else { return }
-        let now = try admin.overview()
+        let now = try admin.overview(with: [])
         let gone = Set(wanted.map(\.id.unit))
         for member in Self.members(of: folder, without: now) {
             let isGone = folder.server(in: member).map { gone.contains($0.unit) } ?? false

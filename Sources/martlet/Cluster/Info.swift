@@ -19,7 +19,7 @@ struct Info: ParsableCommand {
         let paths = try paths.map { (text) throws(MartletError) in try RemotePath(text) }
         let admin = try cell.admin("info")
         defer { admin.close() }
-        let overview = try admin.overview()
+        let overview = try admin.overview(with: [])
         var files: [FileLocations] = []
         for path in paths {
             let file = try FileLocations(path, admin, overview)

@@ -75,6 +75,8 @@ struct MaintenanceStatus: ParsableCommand {
     var json = false
 
     mutating func run() throws {
-        try cell.show("maintenance status", asJSON: json) { MaintenanceReport(try $0.overview()) }
+        try cell.show("maintenance status", asJSON: json) {
+            MaintenanceReport(try $0.overview(with: []))
+        }
     }
 }

@@ -52,7 +52,7 @@ private func orderScrub(
     guard !servers.isEmpty else {
         return try admin.perform(.scrub(nil, isPaused: isPaused), what)
     }
-    let overview = try admin.overview()
+    let overview = try admin.overview(with: [])
     let wanted = try overview.servers(named: servers)
     try admin.perform(
         .together(wanted.map { .scrub($0.id, isPaused: isPaused) }, isForced: false), what)

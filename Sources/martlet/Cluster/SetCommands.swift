@@ -1,6 +1,7 @@
 // `martlet set accept-loss` (decision 0020).
 
 import ArgumentParser
+import Base
 import MartletAdmin
 import MartletKit
 
@@ -32,7 +33,7 @@ struct SetAcceptLoss: ParsableCommand {
     mutating func run() throws {
         let admin = try cell.admin("set accept-loss")
         defer { admin.close() }
-        let overview = try admin.overview()
+        let overview = try admin.overview(with: .named([SetID(rawValue: set)]))
         let plan = try LossPlan(set: set, overview)
         print(plan.text(overview))
         guard yes else {

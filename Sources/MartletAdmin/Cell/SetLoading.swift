@@ -1,0 +1,103 @@
+// Fetches the replica sets that a report needs, and no others.
+
+package import Base
+package import MartletKit
+import Master
+import Placement
+package import Wire
+
+/// Answers the queries about sets. `Admin` asks the leader.
+package protocol SetSource {
+    /// Nil if the leader runs an older release.
+    func reply(to query: CellQuery, _ what: String) throws(MartletError) -> CellReply?
+    func map(after last: SetID) throws(MartletError) -> SetMap
+}
+
+extension SetSource {
+    /// Passes each page of the map to `body`.
+    func forEachMapPage(_ body: ([SetStatus]) -> Void) throws(MartletError) {
+        var last = SetID(rawValue: 0)
+        while true {
+            let page = try map(after: last)
+            body(page.sets)
+            guard !page.isLast, let next = page.sets.last else { return }
+            last = next.id
+        }
+    }
+
+    /// Concatenates the pages of a query. `page` returns nil for a reply of the wrong kind.
+    fileprivate func pages<Item>(
+        _ query: (SetID) -> CellQuery, _ page: (CellReply) -> (items: [Item], next: SetID?)?
+    ) throws(MartletError) -> [Item] {
+        var items: [Item] = []
+        var cursor = SetID(rawValue: 0)
+        while true {
+            guard let page = try reply(to: query(cursor), "sets").flatMap(page),
+                page.next.map({ $0 > cursor }) ?? true
+            else {
+                throw MartletError(
+                    .failed,
+                    "the leader did not list the replica sets, probably because a master of an "
+                        + "older release has just taken over: run the command again")
+            }
+            items += page.items
+            guard let next = page.next else { return items }
+            cursor = next
+        }
+    }
+}
+
+extension [SetSelection] {
+    /// Selects any number of sets by ID.
+    package static func named(_ sets: [SetID]) -> [SetSelection] {
+        stride(from: 0, to: sets.count, by: Limits.mappedSets).map {
+            .named([SetID](sets[$0...].prefix(Limits.mappedSets)))
+        }
+    }
+
+    /// Selects the sets that have a present or future member on the servers.
+    package static func on(_ servers: [ServerStatus]) -> [SetSelection] {
+        servers.flatMap(\.disks).map { .disk($0.disk) }
+    }
+}
+
+extension CellOverview {
+    /// The overview with the selected sets in addition to those that it has.
+    package func loading(
+        _ selections: [SetSelection], from source: some SetSource
+    ) throws(MartletError) -> CellOverview {
+        guard !hasAllSets, !selections.isEmpty else { return self }
+        var all = sets
+        for selection in selections {
+            all += try source.pages({ .sets(selection, after: $0) }) {
+                if case .sets(let sets, let next) = $0 { (sets, next) } else { nil }
+            }
+        }
+        var loaded = self
+        loaded.replaceSets(all)
+        return loaded
+    }
+
+    /// Checks every set of the map and keeps the irregular ones. Returns the number checked.
+    mutating func scan(_ source: some SetSource) throws(MartletError) -> Int {
+        guard !hasAllSets else { return sets.count }
+        let check = check
+        var (kept, count) = ([SetStatus](), 0)
+        try source.forEachMapPage { page in
+            count += page.count
+            kept += page.filter(check.isIrregular)
+        }
+        replaceSets(kept)
+        return count
+    }
+
+    /// The faults of all sets, in ascending order.
+    func setFaults(from source: some SetSource) throws(MartletError) -> [SetFault] {
+        guard !hasAllSets else { return sets.compactMap(check.fault) }
+        return try source.pages({ .faults(after: $0) }) {
+            if case .faults(let faults, let next) = $0 { (faults, next) } else { nil }
+        }
+    }
+
+    private var check: CellCheck { CellCheck(goal: Int(status.goal), in: view) }
+}

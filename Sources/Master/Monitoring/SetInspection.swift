@@ -1,0 +1,83 @@
+// What monitoring derives from the status of a set. The leader applies these rules to the sets that
+// change. Commands apply them to the whole map for fsck, and if the leader runs an older release.
+
+import Base
+package import Placement
+package import Wire
+
+extension CheckedSet {
+    package init(_ set: SetStatus) {
+        self.init(
+            configuration: set.configuration, chunks: set.chunks,
+            copies: set.copies.map {
+                Copy(disk: $0.disk, epoch: $0.epoch, hasContent: $0.hasContent, hasRot: $0.hasRot)
+            }, learner: set.task?.to, keepsTrash: set.keepsTrash)
+    }
+}
+
+extension CopyStatus {
+    fileprivate var hasContent: Bool { stored > 0 || prepared > .none }
+}
+
+extension SetStatus {
+    /// How much longer its repair waits for a missing disk; nil if it does not.
+    package var repairWait: UInt32? {
+        if case .absent(let seconds)? = task?.waits { seconds } else { nil }
+    }
+
+    /// The replicas that are neither members nor being filled.
+    package var strays: [CopyStatus] {
+        copies.filter { !configuration.members.contains($0.disk) && $0.disk != task?.to }
+    }
+}
+
+extension CellCheck {
+    /// Whether the set has a fault, a task or a stray replica. This is true of every set for which
+    /// health or fsck has a finding.
+    package func isIrregular(_ set: SetStatus) -> Bool {
+        !isSound(set) || domains.spread(of: set.configuration.members) == .avoidable
+    }
+
+    /// Whether the set is regular, apart from its failure domains.
+    func isSound(_ set: SetStatus) -> Bool {
+        let (members, epoch) = (set.configuration.members, set.configuration.epoch)
+        guard set.isServing, !set.isFrozen, set.held == nil, set.task == nil, members.count == goal
+        else { return false }
+        var intact = 0
+        for copy in set.copies {
+            if members.contains(copy.disk) {
+                if copy.epoch == epoch, !copy.hasRot, domains.isUp(copy.disk) { intact += 1 }
+            } else if copy.hasContent || copy.epoch > epoch {
+                return false
+            }
+        }
+        return intact == goal
+    }
+
+    /// Nil if the health rules have nothing to say about the set.
+    package func fault(of set: SetStatus) -> SetFault? {
+        var conditions = SetConditions(findings(of: CheckedSet(set)))
+        if set.held != nil { conditions.insert(.held) }
+        if set.task?.waits?.isBlocked == true { conditions.insert(.blocked) }
+        if !set.isServing {
+            if set.held == nil { conditions.insert(.notServing) }
+            if set.idle < HealthFacts.patience { conditions.insert(.justStopped) }
+            if set.chunks == 0 { conditions.insert(.empty) }
+        }
+        guard !conditions.isEmpty else { return nil }
+        return SetFault(set: set.id, conditions: conditions.rawValue, repairWait: set.repairWait)
+    }
+}
+
+extension SetSummary {
+    /// Totals the whole map.
+    package init(of sets: [SetStatus], goal: Int) {
+        var totals = SetTotals()
+        var members: [DiskID: Int] = [:]
+        for set in sets {
+            totals.put(set, goal: goal)
+            for disk in set.configuration.members { members[disk, default: 0] += 1 }
+        }
+        self = totals.summary(members: members, uncounted: 0)
+    }
+}

@@ -1,0 +1,134 @@
+// Running totals over all sets.
+//
+// Invariant: each total is the sum of the stored contributions. Sums wrap, so no report of a chunk
+// server can make them trap.
+
+import Base
+import Wire
+
+struct SetTotals: Sendable {
+    /// What every set contributes.
+    private struct Entry: Sendable {
+        var stored: UInt64 = 0
+        var repairBytes: UInt64 = 0
+        /// The second at which its repair stops waiting for a disk; 0 if it does not wait.
+        var repairStart: UInt32 = 0
+        /// 0 if the set is not counted.
+        var members: UInt8 = 0
+        var progress: UInt8 = 0
+        var isOpen = false
+    }
+    /// What only few sets contribute.
+    private struct Extra: Sendable {
+        var strays: [CopyStatus]
+        var copyRate: UInt64
+        var target: DiskID?
+    }
+    /// Entries are allocated in pages, so that growth never copies them.
+    private static let pageLength = 1_024
+
+    /// By set ID. IDs are assigned consecutively.
+    private var entries: [[Entry]] = []
+    private var extras: [SetID: Extra] = [:]
+    private var contentBytes: UInt64 = 0
+    private var openSets: UInt64 = 0
+    private var progress: UInt64 = 0
+    private var setsByMembers: [UInt64] = []
+    private var strayBytes: [DiskID: UInt64] = [:]
+    private var targets: [DiskID: Set<SetID>] = [:]
+    /// The number of sets for each `Entry.repairStart`.
+    private var repairStarts: [UInt32: UInt64] = [:]
+    private(set) var repairBytes: UInt64 = 0
+    private(set) var copyRate: UInt64 = 0
+
+    /// Replaces the contribution of a set.
+    mutating func put(
+        _ set: SetStatus, goal: Int, repairBytes: UInt64 = 0, copyRate: UInt64 = 0,
+        now: Instant = .zero
+    ) {
+        let members = set.configuration.members.count
+        let entry = Entry(
+            stored: set.stored, repairBytes: repairBytes,
+            repairStart: set.repairWait.map { UInt32(clamping: Self.second(now) + Int($0)) } ?? 0,
+            members: UInt8(clamping: members), progress: set.task.map { 1 &+ $0.percent } ?? 0,
+            isOpen: set.isServing && !set.isFull)
+        // A former member of an under-replicated set may rejoin it, so it is not a stray.
+        let strays = members < goal ? [] : set.strays.filter { $0.stored > 0 }
+        let isPlain = strays.isEmpty && copyRate == 0 && set.task?.to == nil
+        let extra = isPlain ? nil : Extra(strays: strays, copyRate: copyRate, target: set.task?.to)
+        replace(set.id, entry, extra)
+    }
+
+    mutating func remove(_ set: SetID) { replace(set, Entry(), nil) }
+
+    private mutating func replace(_ set: SetID, _ entry: Entry, _ extra: Extra?) {
+        let (page, index) = Int(set.rawValue).quotientAndRemainder(dividingBy: Self.pageLength)
+        while entries.count <= page { entries.append([]) }
+        if entries[page].isEmpty {
+            entries[page] = Array(repeating: Entry(), count: Self.pageLength)
+        }
+        add(entries[page][index], sign: .max)
+        entries[page][index] = entry
+        add(entry, sign: 1)
+        if let old = extras.removeValue(forKey: set) {
+            add(old, sign: .max)
+            if let disk = old.target {
+                targets[disk]?.remove(set)
+                if targets[disk]?.isEmpty == true { targets[disk] = nil }
+            }
+        }
+        guard let extra else { return }
+        extras[set] = extra
+        add(extra, sign: 1)
+        if let disk = extra.target { targets[disk, default: []].insert(set) }
+    }
+
+    /// `sign` is 1 to add, or `.max` (-1 in wrapping arithmetic) to subtract.
+    private mutating func add(_ entry: Entry, sign: UInt64) {
+        guard entry.members > 0 else { return }
+        contentBytes &+= sign &* entry.stored
+        repairBytes &+= sign &* entry.repairBytes
+        progress &+= sign &* UInt64(entry.progress)
+        if entry.isOpen { openSets &+= sign }
+        while setsByMembers.count <= entry.members { setsByMembers.append(0) }
+        setsByMembers[Int(entry.members)] &+= sign
+        if entry.repairStart > 0 { repairStarts.add(sign, to: entry.repairStart) }
+    }
+    private mutating func add(_ extra: Extra, sign: UInt64) {
+        copyRate &+= sign &* extra.copyRate
+        for copy in extra.strays { strayBytes.add(sign &* copy.stored, to: copy.disk) }
+    }
+
+    private static func second(_ now: Instant) -> Int { Int((now - .zero).wholeSeconds) }
+
+    /// The seconds until no repair waits for a missing disk.
+    func repairWait(now: Instant) -> UInt32 {
+        UInt32(clamping: Int(repairStarts.keys.max() ?? 0) - Self.second(now))
+    }
+
+    /// The sets whose task has the disk as its target.
+    func sets(targeting disk: DiskID) -> Set<SetID> { targets[disk] ?? [] }
+
+    /// `members` is the number of sets that each disk is a member of.
+    func summary(members: [DiskID: Int], uncounted: Int) -> SetSummary {
+        let disks = Set(members.filter { $0.value > 0 }.keys).union(strayBytes.keys).sorted()
+        let sizes = setsByMembers.lastIndex { $0 > 0 }.map { $0 + 1 } ?? 0
+        return SetSummary(
+            contentBytes: contentBytes, openSets: openSets,
+            setsByMembers: Array(setsByMembers.prefix(sizes)), progress: progress,
+            uncounted: UInt64(uncounted),
+            disks: disks.prefix(SetSummary.diskLimit).map {
+                DiskSets(
+                    disk: $0, sets: UInt32(clamping: members[$0] ?? 0),
+                    strayBytes: strayBytes[$0] ?? 0)
+            })
+    }
+}
+
+extension Dictionary where Value == UInt64 {
+    /// Removes the key when its value becomes 0.
+    fileprivate mutating func add(_ amount: UInt64, to key: Key) {
+        let sum = (self[key] ?? 0) &+ amount
+        self[key] = sum == 0 ? nil : sum
+    }
+}
