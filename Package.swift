@@ -146,11 +146,13 @@ let package = Package(
         tests("ClusterTests", "Base", "MartletKit"),
         tests("ConsensusTests", "Base", "Consensus", optimized: true),
         tests("ExplorationTests", "Base", "Exploration"),
-        tests("MartletAdminTests", "Base", "Wire", "MartletKit", "MartletAdmin"),
+        tests(
+            "MartletAdminTests", "Base", "Placement", "Wire", "Master", "MartletKit", "MartletAdmin"
+        ),
         tests("MasterStateTests", "Base", "FileTree", "MasterState"),
         tests(
-            "MasterTests", "Base", "Consensus", "FileTree", "MasterState", "Store", "Wire", "Node",
-            "Master"),
+            "MasterTests", "Base", "Consensus", "FileTree", "MasterState", "Placement", "Store",
+            "Wire", "Node", "Master"),
         tests("MountTests", "Base", "Mount"),
         tests("NodeTests", "Base", "Store", "Wire", "Transport", "Node", log),
         tests("PlacementTests", "Base", "Placement", optimized: true),
