@@ -1,8 +1,10 @@
 // The summary that `martlet status` prints.
 
+import Base
 import MartletAdmin
 import MartletKit
 import Testing
+import Wire
 
 @Test("The status is healthy unless a server is down or a restore lost files")
 func statusSummary() {
@@ -11,6 +13,14 @@ func statusSummary() {
     let restore = RestoreDamage(files: [SampleCell.lostFile])
     let text = StatusReport(SampleCell().overview, restore: restore).text
     #expect(text.contains(": degraded, goal 3") && text.contains("files that lost data: 1"))
+}
+
+@Test("Totals include the sets that were created after a metadata restore")
+func totalsAfterRestore() {
+    var later = SampleCell().set
+    later.configuration.set = SetID(rawValue: Limits.loadedIDs << 8)
+    let overview = SampleCell().overview(.all([SampleCell().set, later]))
+    #expect(StatusReport(overview).text.contains("2.0 GiB compressed"))
 }
 
 @Test("The JSON of the status keeps the order of its fields")

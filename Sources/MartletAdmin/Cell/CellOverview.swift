@@ -147,6 +147,15 @@ package struct CellOverview {
         operations.draining.contains(server.id)
     }
 
+    var setCount: Int {
+        // The status is a later query, so it may include a new set that the summary does not.
+        Int(summary.uncounted == 0 ? summary.setsByMembers.reduce(0, +) : status.sets.total)
+    }
+    /// The number of sets whose number of members is in the range.
+    func setCount(members: ClosedRange<Int>) -> Int {
+        let counts = summary.setsByMembers.enumerated().filter { members.contains($0.offset) }
+        return min(setCount, counts.reduce(0) { $0 + Int($1.element) })
+    }
     /// The number of sets that have the disk as a member.
     func setCount(on disk: DiskID) -> Int { Int(diskSets[disk]?.sets ?? 0) }
     func setCount(on server: ServerStatus) -> Int {

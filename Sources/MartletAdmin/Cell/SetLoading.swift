@@ -78,6 +78,21 @@ extension CellOverview {
         return loaded
     }
 
+    /// What the first matching set of the first page of irregular sets is waiting for. The cost
+    /// does not depend on the number of such sets.
+    func blocker(
+        _ source: some SetSource, where matches: (SetStatus) -> Bool
+    ) throws(MartletError) -> String? {
+        var first = sets
+        if !hasAllSets,
+            case .sets(let page, _)? = try source.reply(
+                to: .sets(.irregular, after: SetID(rawValue: 0)), "sets")
+        {
+            first = page
+        }
+        return blocker(of: first.filter(matches))
+    }
+
     /// Checks every set of the map and keeps the irregular ones. Returns the number checked.
     mutating func scan(_ source: some SetSource) throws(MartletError) -> Int {
         guard !hasAllSets else { return sets.count }

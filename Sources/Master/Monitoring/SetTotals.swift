@@ -25,10 +25,10 @@ struct SetTotals: Sendable {
         var target: DiskID?
     }
     /// Entries are allocated in pages, so that growth never copies them.
-    private static let pageLength = 1_024
+    private static let pageLength: UInt64 = 1_024
 
-    /// By set ID. IDs are assigned consecutively.
-    private var entries: [[Entry]] = []
+    /// By set ID. IDs are consecutive, except for a large gap after each metadata restore.
+    private var pages: [UInt64: [Entry]] = [:]
     private var extras: [SetID: Extra] = [:]
     private var contentBytes: UInt64 = 0
     private var openSets: UInt64 = 0
@@ -59,16 +59,14 @@ struct SetTotals: Sendable {
         replace(set.id, entry, extra)
     }
 
-    mutating func remove(_ set: SetID) { replace(set, Entry(), nil) }
-
     private mutating func replace(_ set: SetID, _ entry: Entry, _ extra: Extra?) {
-        let (page, index) = Int(set.rawValue).quotientAndRemainder(dividingBy: Self.pageLength)
-        while entries.count <= page { entries.append([]) }
-        if entries[page].isEmpty {
-            entries[page] = Array(repeating: Entry(), count: Self.pageLength)
-        }
-        add(entries[page][index], sign: .max)
-        entries[page][index] = entry
+        let (page, index) = set.rawValue.quotientAndRemainder(dividingBy: Self.pageLength)
+        var old = entry
+        swap(
+            &old,
+            &pages[page, default: Array(repeating: Entry(), count: Int(Self.pageLength))][
+                Int(index)])
+        add(old, sign: .max)
         add(entry, sign: 1)
         if let old = extras.removeValue(forKey: set) {
             add(old, sign: .max)
