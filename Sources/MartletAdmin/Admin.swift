@@ -51,7 +51,7 @@ package struct Admin: SetSource, Sendable {
     }
 
     /// Returns nil if the leader runs an older release that does not support the request.
-    private func ifSupported<Value>(
+    package func ifSupported<Value>(
         _ what: String, _ body: () throws(FileError) -> Value
     ) throws(MartletError) -> Value? {
         try request(what) { () throws(FileError) -> Value? in

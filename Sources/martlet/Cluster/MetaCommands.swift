@@ -3,7 +3,6 @@
 import ArgumentParser
 import Base
 import Client
-import Glibc
 import MartletAdmin
 import MartletKit
 import Node
@@ -114,7 +113,7 @@ struct MetaLoad: ParsableCommand {
             )
         }
         guard dir == nil, id == nil, peers == nil, key == nil,
-            let name = cell ?? getenv("MARTLET_CELL").map({ String(cString: $0) }),
+            let name = cell ?? environmentVariable("MARTLET_CELL"),
             case .folder(let folder, _)? = try? CellChoice(name, key: nil).address
         else {
             throw MartletError(

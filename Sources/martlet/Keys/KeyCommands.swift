@@ -38,16 +38,10 @@ private func keyLifetime(_ time: String) throws(MartletError) -> UInt32 {
 extension Admin {
     /// Client keys that `key renew --for` can revive, by name. Older masters keep none.
     fileprivate func expiredKeys() throws(MartletError) -> [ClientKey] {
-        guard fileSystem.ownKey == nil else { return [] }
-        do throws(FileError) {
-            guard case .expiredKeys(let keys) = try fileSystem.admin.query(.expiredKeys) else {
-                throw .io
-            }
-            return keys.sorted { $0.name < $1.name }
-        } catch {
-            guard error == .notSupported else { throw MartletError(file: error, "keys") }
-            return []
-        }
+        guard fileSystem.ownKey == nil,
+            case .expiredKeys(let keys)? = try reply(to: .expiredKeys, "keys")
+        else { return [] }
+        return keys.sorted { $0.name < $1.name }
     }
     fileprivate func key(named name: String) throws(MartletError) -> (ClientKey, isExpired: Bool) {
         if let key = try listedKeys().first(where: { $0.name == name }) { return (key, false) }
@@ -56,11 +50,9 @@ extension Admin {
     }
     /// Keys and tokens, by name.
     func listedKeys() throws(MartletError) -> [ClientKey] {
-        do throws(FileError) {
-            return try fileSystem.admin.keys().sorted { $0.name < $1.name }
-        } catch {
-            throw error == .notSupported ? .olderMasters : MartletError(file: error, "keys")
-        }
+        let keys = try ifSupported("keys") { () throws(FileError) in try fileSystem.admin.keys() }
+        guard let keys else { throw .olderMasters }
+        return keys.sorted { $0.name < $1.name }
     }
     /// When what is made now with `--for` ends, by the masters' clock; zero: never.
     func end(after time: String?) throws(MartletError) -> Timestamp {
