@@ -78,19 +78,15 @@ extension CellOverview {
         return loaded
     }
 
-    /// What the first matching set of the first page of irregular sets is waiting for. The cost
-    /// does not depend on the number of such sets.
+    /// What the first matching set of a selection is waiting for. Only the first page is searched,
+    /// because commands poll this.
     func blocker(
-        _ source: some SetSource, where matches: (SetStatus) -> Bool
+        _ source: some SetSource, in selection: SetSelection = .irregular,
+        where matches: (SetStatus) -> Bool
     ) throws(MartletError) -> String? {
-        var first = sets
-        if !hasAllSets,
-            case .sets(let page, _)? = try source.reply(
-                to: .sets(.irregular, after: SetID(rawValue: 0)), "sets")
-        {
-            first = page
-        }
-        return blocker(of: first.filter(matches))
+        let reply = try hasAllSets ? nil : source.reply(to: .sets(selection, after: .none), "sets")
+        guard case .sets(let page, _)? = reply else { return blocker(of: sets.filter(matches)) }
+        return blocker(of: page.filter(matches))
     }
 
     /// Checks every set of the map and keeps the irregular ones. Returns the number checked.

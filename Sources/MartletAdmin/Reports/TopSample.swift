@@ -15,15 +15,16 @@ struct LoadReading {
     /// The metrics of each master, then of each chunk server; nil if it does not answer.
     let measures: [[Measure]?]
 
-    init(_ admin: Admin, _ reader: MeasureReader) throws(MartletError) {
+    init(_ admin: Admin, _ reader: MeasureReader, serverLimit: Int) throws(MartletError) {
         status = try admin.status("top")
         operations = try admin.operations("top")
         clients = try admin.clients("top")
+        let isWithinLimit = status.servers.count <= serverLimit
         let servers =
-            status.masters.map { (address: $0.address, isUp: $0.isUp) }
-            + status.servers.map { (address: $0.address, isUp: $0.isUp) }
+            status.masters.map { (address: $0.address, isRead: $0.isUp) }
+            + status.servers.map { (address: $0.address, isRead: $0.isUp && isWithinLimit) }
         measures = inParallel(servers, threads: min(32, servers.count)) { server in
-            server.isUp ? reader.read(server.address) : nil
+            server.isRead ? reader.read(server.address) : nil
         }
     }
 
@@ -169,24 +170,31 @@ package struct TopSample: JSONConvertible {
 package final class TopSampler {
     private let admin: Admin
     private let reader: MeasureReader
+    private let serverLimit: Int
     private var last: LoadReading
 
-    package init(_ admin: Admin) throws(MartletError) {
+    /// Each server takes a connection. With more than `serverLimit` chunk servers, only the masters
+    /// are sampled.
+    package init(_ admin: Admin, serverLimit: Int) throws(MartletError) {
         let reader = MeasureReader(of: admin.target)
         do throws(MartletError) {
-            last = try LoadReading(admin, reader)
+            last = try LoadReading(admin, reader, serverLimit: serverLimit)
         } catch {
             reader.close()
             throw error
         }
         self.admin = admin
         self.reader = reader
+        self.serverLimit = serverLimit
     }
+
+    /// Whether the cell has too many chunk servers to sample them.
+    package var omitsChunkServers: Bool { last.status.servers.count > serverLimit }
 
     package func close() { reader.close() }
 
     package func next() throws(MartletError) -> TopSample {
-        let now = try LoadReading(admin, reader)
+        let now = try LoadReading(admin, reader, serverLimit: serverLimit)
         defer { last = now }
         return TopSample(from: last, to: now)
     }

@@ -88,18 +88,25 @@ package struct Drain {
     }
 
     package func progress() throws(MartletError) -> TaskProgress {
-        var now = try admin.overview(with: [])
+        let now = try admin.overview(with: [])
         if let undone = servers.first(where: { !now.isDraining($0) }) {
             throw MartletError(.failed, "the drain of \(undone.name) was cancelled")
         }
         // A server may have a new disk by now.
         let current = servers.compactMap { now.server($0.id) }
-        now = try now.loading(.on(current), from: admin)
-        let sets = current.flatMap { now.sets(on: $0.disks.map(\.disk)) }
+        var (sets, bytes, blocker) = (0, UInt64(0), String?.none)
+        for server in current where now.setCount(on: server) > 0 {
+            sets += now.setCount(on: server)
+            let stored = server.total(\.stored)
+            bytes += stored - min(stored, now.strayBytes(on: server))
+            for disk in server.disks.map(\.disk) where blocker == nil {
+                blocker = try now.blocker(admin, in: .disk(disk)) {
+                    $0.configuration.members.contains(disk)
+                }
+            }
+        }
         return TaskProgress(
-            done: total - min(total, sets.count), mark: now.copied, total: total, unit: "sets",
-            blocker: now.blocker(of: sets),
-            left: TaskProgress.left(
-                bytes: sets.reduce(0) { $0 + $1.stored }, now.operations.copyRate))
+            done: total - min(total, sets), mark: now.copied, total: total, unit: "sets",
+            blocker: blocker, left: TaskProgress.left(bytes: bytes, now.operations.copyRate))
     }
 }

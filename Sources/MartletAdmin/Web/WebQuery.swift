@@ -25,6 +25,8 @@ package struct WebBackend: Sendable {
     private static let queryLimit = Interval.seconds(15)
     /// One more than the page shows, so that it can tell that a listing is incomplete.
     private static let listingLimit = 2_001
+    /// Every load query connects to each sampled chunk server, from the master's process.
+    private static let sampledServers = 256
 
     private let masters: [String]
     private let cell: CellID
@@ -91,7 +93,7 @@ package struct WebBackend: Sendable {
             ])
         case .explain: return try ExplainReport(try ExplainReport.Subject(subject), admin)
         case .top:
-            let sampler = try TopSampler(admin)
+            let sampler = try TopSampler(admin, serverLimit: sampledServers)
             defer { sampler.close() }
             usleep(500_000)
             return try sampler.next()

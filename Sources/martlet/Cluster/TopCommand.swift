@@ -37,8 +37,13 @@ struct TopCommand: ParsableCommand {
     mutating func run() throws {
         let admin = try cell.admin("top")
         defer { admin.close() }
-        let sampler = try TopSampler(admin)
+        let sampler = try TopSampler(admin, serverLimit: Self.connectionLimit())
         defer { sampler.close() }
+        if sampler.omitsChunkServers {
+            Warnings.report(
+                "the cell has more disks than this process may open connections, so only the "
+                    + "masters are sampled: raise the limit with ulimit -n")
+        }
         let screen = json || !StandardOutput.isTerminal || isatty(0) == 0 ? nil : Screen()
         defer { screen?.leave() }
         var shown = 0
@@ -71,6 +76,15 @@ struct TopCommand: ParsableCommand {
         }
     }
 
+    /// Raises the limit of open files as far as permitted, and keeps some for other uses.
+    private static func connectionLimit() -> Int {
+        let resource = __rlimit_resource_t(RLIMIT_NOFILE.rawValue)
+        var limit = rlimit()
+        guard getrlimit(resource, &limit) == 0 else { return .max }
+        var raised = rlimit(rlim_cur: limit.rlim_max, rlim_max: limit.rlim_max)
+        if setrlimit(resource, &raised) == 0 { limit = raised }
+        return Int(clamping: limit.rlim_cur) - 32
+    }
 }
 
 /// The terminal in raw mode, on its alternate screen.
