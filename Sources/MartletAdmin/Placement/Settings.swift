@@ -72,11 +72,13 @@ package struct SettingsReport: PlainReport {
     private var trashHours: UInt64? { policy.map { UInt64($0.trashTime.wholeSeconds / 3_600) } }
     private var balance: UInt8 { overview.facts.settings.balance ?? Limits.balancePercent }
     private var goal: UInt8 { overview.status.goal }
-    private var pending: Int { overview.sets.count { $0.configuration.members.count != Int(goal) } }
+    private var pending: Int {
+        overview.setCount - overview.setCount(members: Int(goal)...Int(goal))
+    }
 
     package var text: String {
         let progress =
-            " (\(overview.sets.count - pending) of \(overview.sets.count) sets have reached it)"
+            " (\(overview.setCount - pending) of \(overview.setCount) sets have reached it)"
         let values: [(SettingName, String)] = [
             (.journal, overview.operations.usesJournals ? "on" : "off"),
             (.repairDelay, Amounts.duration(delay)),
@@ -114,7 +116,7 @@ package struct GoalChange {
     package init(following goal: UInt8, _ admin: Admin) throws(MartletError) {
         self.admin = admin
         self.goal = goal
-        let view = try admin.overview().view
+        let view = try admin.overview(with: []).view
         servers = Set(view.servers.filter { $0.isUp && !$0.isDraining }.map(\.id.unit)).count
         guard servers < goal else { return }
         Warnings.report(
@@ -123,15 +125,21 @@ package struct GoalChange {
     }
 
     package func progress() throws(MartletError) -> TaskProgress {
-        let overview = try admin.overview()
+        let overview = try admin.overview(with: [])
         guard overview.status.goal == goal else {
             throw MartletError(.failed, "the goal was changed to \(overview.status.goal)")
         }
         let wanted = min(servers, Int(goal))...Int(goal)
-        let pending = overview.sets.filter { !wanted.contains($0.configuration.members.count) }
+        let done = overview.setCount(members: wanted)
+        let blocker =
+            try done == overview.setCount
+            ? nil
+            : overview.blocker(admin) {
+                !wanted.contains($0.configuration.members.count)
+            }
         return TaskProgress(
-            done: overview.sets.count - pending.count, mark: overview.copied,
-            total: overview.sets.count, unit: "sets", blocker: overview.blocker(of: pending),
+            done: done, mark: overview.copied, total: overview.setCount, unit: "sets",
+            blocker: blocker,
             left: TaskProgress.left(
                 bytes: overview.operations.repairBytes, overview.operations.copyRate))
     }

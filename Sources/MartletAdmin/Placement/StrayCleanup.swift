@@ -11,12 +11,12 @@ package struct StrayCleanup {
 
     package init(starting admin: Admin) throws(MartletError) {
         self.admin = admin
-        total = Self.copies(try admin.overview()).count
+        total = Self.copies(try admin.overview(with: [.irregular])).count
         try admin.perform(.emptyTrash, "trash empty")
     }
 
     package func progress() throws(MartletError) -> TaskProgress {
-        let left = Self.copies(try admin.overview())
+        let left = Self.copies(try admin.overview(with: [.irregular]))
         return TaskProgress(
             done: total - min(total, left.count), mark: left.reduce(0) { $0 + $1.stored },
             total: total, unit: "replicas",

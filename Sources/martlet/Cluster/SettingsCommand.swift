@@ -53,7 +53,7 @@ struct SettingsCommand: ParsableCommand {
         } else if let change, let name {
             try admin.perform(change, name.rawValue)
         }
-        print(SettingsReport(try admin.overview(), only: name), asJSON: json)
+        print(SettingsReport(try admin.overview(with: []), only: name), asJSON: json)
     }
 
     private func confirm(_ warning: String) throws(MartletError) {
