@@ -106,10 +106,25 @@ package struct ClusterView: Hashable, Sendable {
         }
     }
 
+    /// A disk's failure domains as numbers, and its state. Searches over all disks read only this.
+    struct Site: Hashable, Sendable {
+        var unit: UInt64
+        var host: Int32
+        /// 0 if the rack is unknown.
+        var rack: Int32
+        var obstacle: DiskObstacle?
+        /// The number of open sets whose primary is the disk.
+        var primaries: Int32 = 0
+    }
+
     /// In ascending order of ids.
     package let servers: [Server]
     package let disks: [Disk]
-    package let sets: [OpenSet]
+    package private(set) var sets: [OpenSet] = []
+    /// One for each element of `disks`.
+    private(set) var sites: [Site] = []
+    /// The used share of the capacity of all disks that have not failed, 0 to 100.
+    let usedPercent: Int
     /// A disk whose delay is of a higher class is much slower than most.
     package let slowestUsual: Int
     /// Nowhere is room for a new set: chunks go to sets on full disks, and who writes there is told
@@ -120,19 +135,56 @@ package struct ClusterView: Hashable, Sendable {
     /// Which servers cannot connect to each other.
     package var links = LinkMap()
     /// Servers in maintenance, where enough others are there for new data.
-    package private(set) var avoided: [ServerID] = []
+    private var avoided: Set<ServerID> = []
 
     /// Tables in any order, each id once.
     package init(servers: [Server], disks: [Disk], sets: [OpenSet]) {
         self.servers = servers.sorted { $0.id < $1.id }
         self.disks = disks.sorted { $0.id < $1.id }
-        self.sets = sets.sorted { $0.set < $1.set }
+        var total = (used: 0 as UInt128, capacity: 1 as UInt128)
+        for disk in disks where !disk.hasFailed {
+            total.used += UInt128(min(disk.used, disk.capacity))
+            total.capacity += UInt128(disk.capacity)
+        }
+        usedPercent = Int(total.used * 100 / total.capacity)
         let delays = disks.lazy.filter { !$0.hasFailed }.map(\.delayClass).sorted()
         let middle = delays.isEmpty ? 0 : delays[(delays.count - 1) / 2]
         slowestUsual = max(middle, Self.quickClass) + 2
         precondition(Self.isStrict(self.servers, \.id), "a server is in the view once")
         precondition(Self.isStrict(self.disks, \.id), "a disk is in the view once")
-        precondition(Self.isStrict(self.sets, \.set), "a set is in the view once")
+        sites = makeSites()
+        replaceSets(sets)
+    }
+
+    private func makeSites() -> [Site] {
+        var numbers: [String: Int32] = ["": 0]
+        func number(_ name: String) -> Int32 {
+            if let known = numbers[name] { return known }
+            let new = Int32(numbers.count)
+            numbers[name] = new
+            return new
+        }
+        return disks.map { disk in
+            guard let server = server(disk.server) else {
+                return Site(unit: disk.server.unit, host: -1, rack: -1, obstacle: .unknown)
+            }
+            return Site(
+                unit: server.id.unit, host: number(server.host), rack: number(server.rack),
+                obstacle: obstacle(disk, server))
+        }
+    }
+
+    /// Replaces the open sets. They may be in any order.
+    package mutating func replaceSets(_ new: [OpenSet]) {
+        sets = new.sorted { $0.set < $1.set }
+        precondition(Self.isStrict(sets, \.set), "a set is in the view once")
+        for index in sites.indices { sites[index].primaries = 0 }
+        for set in sets { countPrimary(set.primary) }
+    }
+
+    /// Counts one more open set for a primary, so that the next new set prefers another.
+    package mutating func countPrimary(_ id: DiskID) {
+        if let index = position(of: id) { sites[index].primaries += 1 }
     }
 
     /// Of disks that nobody calls slow: up to 8 ms.
@@ -146,24 +198,37 @@ package struct ClusterView: Hashable, Sendable {
 
     private static func find<Item, Key: Comparable>(
         _ items: [Item], _ wanted: Key, _ key: (Item) -> Key
-    ) -> Item? {
+    ) -> Int? {
         var low = 0
         var high = items.count
         while low < high {
             let middle = (low + high) / 2
             if key(items[middle]) < wanted { low = middle + 1 } else { high = middle }
         }
-        return low < items.count && key(items[low]) == wanted ? items[low] : nil
+        return low < items.count && key(items[low]) == wanted ? low : nil
     }
 
+    /// The index of a disk in `disks` and `sites`.
+    func position(of id: DiskID) -> Int? { Self.find(disks, id) { $0.id } }
+    /// The positions of those disks whose servers are known.
+    func positions(of ids: [DiskID]) -> [Int] {
+        ids.compactMap(position).filter { sites[$0].obstacle != .unknown }
+    }
     /// The disk, if it is known.
-    package func disk(_ id: DiskID) -> Disk? { Self.find(disks, id, \.id) }
+    package func disk(_ id: DiskID) -> Disk? { position(of: id).map { disks[$0] } }
     /// The server, if it is known.
-    package func server(_ id: ServerID) -> Server? { Self.find(servers, id, \.id) }
+    package func server(_ id: ServerID) -> Server? {
+        Self.find(servers, id) { $0.id }.map { servers[$0] }
+    }
+
+    /// Whether the disk's flushes take much longer than those of most disks.
+    package func isSlow(_ disk: Disk) -> Bool { disk.delayClass > slowestUsual }
 
     /// What speaks against the disk; nil: it may be used. `isBack`: for a set that it left.
     package func obstacle(_ id: DiskID, isBack: Bool = false) -> DiskObstacle? {
-        guard let disk = disk(id), let server = server(disk.server) else { return .unknown }
+        guard let index = position(of: id) else { return .unknown }
+        let disk = disks[index]
+        guard isBack, let server = server(disk.server) else { return sites[index].obstacle }
         return obstacle(disk, server, isBack: isBack)
     }
 
@@ -178,9 +243,21 @@ package struct ClusterView: Hashable, Sendable {
 
     /// These are in maintenance: nothing new goes there, unless it would have fewer copies then.
     package mutating func rest(_ resting: [ServerID], goal: Int) {
-        avoided = []
-        let others = disks.filter { !resting.contains($0.server) && obstacle($0.id) == nil }
-        if Set(others.map(\.server.unit)).count >= goal { avoided = resting }
+        guard !resting.isEmpty || !avoided.isEmpty else { return }
+        let wanted = Set(resting)
+        avoid([])
+        let others = disks.indices.filter {
+            sites[$0].obstacle == nil && !wanted.contains(disks[$0].server)
+        }
+        if Set(others.map { sites[$0].unit }).count >= goal { avoid(wanted) }
+    }
+
+    private mutating func avoid(_ new: Set<ServerID>) {
+        let changed = avoided.symmetricDifference(new)
+        avoided = new
+        for (index, disk) in disks.enumerated() where changed.contains(disk.server) {
+            if let server = server(disk.server) { sites[index].obstacle = obstacle(disk, server) }
+        }
     }
 
     /// Whether new chunks may go to sets with a member there.

@@ -92,8 +92,8 @@ private struct ModelCell {
             var moved: UInt64 = 0
             var rounds = 0
             while rounds < 100 {
-                var planner = RebalancePlanner(view: cell.view, sets: cell.sets, threshold: 50_000)
-                let moves = planner.run()
+                var planner = RebalancePlanner(view: cell.view, threshold: 50_000)
+                let moves = planner.run(over: SetListing(cell.sets))
                 if moves.isEmpty { break }
                 for planned in moves { cell.carryOut(planned.move) }
                 moved += moves.reduce(0) { $0 + $1.move.bytes }
@@ -116,9 +116,9 @@ private struct ModelCell {
             var cell = ModelCell(servers: 4 + Int(seed), seed: seed)
             cell.fill(toPercent: 20 + seed)
             cell.grow(by: Int(seed % 5))
-            var planner = RebalancePlanner(view: cell.view, sets: cell.sets, threshold: 20_000)
+            var planner = RebalancePlanner(view: cell.view, threshold: 20_000)
             var score = planner.scoreBefore
-            for planned in planner.run() {
+            for planned in planner.run(over: SetListing(cell.sets)) {
                 let set = cell.sets.first { $0.set == planned.move.set }!
                 cell.carryOut(planned.move)
                 let after = cell.sets.first { $0.set == planned.move.set }!
@@ -141,14 +141,14 @@ private struct ModelCell {
         cell.grow(by: 3)
         let bound: UInt64 = 1 << 40
         var planner = RebalancePlanner(
-            view: cell.view, sets: cell.sets, threshold: 50_000, maxBytes: bound)
-        let moves = planner.run()
+            view: cell.view, threshold: 50_000, maxBytes: bound)
+        let moves = planner.run(over: SetListing(cell.sets))
         #expect(!moves.isEmpty && moves.reduce(0) { $0 + $1.move.bytes } <= bound)
-        var even = RebalancePlanner(view: cell.view, sets: cell.sets, threshold: 1_000_000)
-        #expect(even.run().isEmpty)
+        var even = RebalancePlanner(view: cell.view, threshold: 1_000_000)
+        #expect(even.run(over: SetListing(cell.sets)).isEmpty)
         let one = ModelCell(servers: 1, seed: 1)
-        var alone = RebalancePlanner(view: one.view, sets: [], threshold: 10_000)
-        #expect(alone.run().isEmpty && alone.scoreBefore == 0)
+        var alone = RebalancePlanner(view: one.view, threshold: 10_000)
+        #expect(alone.run(over: SetListing([])).isEmpty && alone.scoreBefore == 0)
     }
 
     @Test("A server may be stopped while enough sound members are left")

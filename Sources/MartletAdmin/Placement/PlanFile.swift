@@ -25,6 +25,8 @@ package struct PlanFile {
     let entries: [Entry]
 
     package var isEmpty: Bool { entries.isEmpty }
+    /// Whether the plan has the most moves that a plan can have, so that more may be needed.
+    package var isPartial: Bool { entries.count >= Limits.rebalanceMoves }
 
     init(cell: CellID, scoreBefore: Double, entries: [Entry]) {
         self.cell = cell
@@ -134,10 +136,10 @@ extension PlanFile: JSONConvertible {
         _ overview: CellOverview, threshold: Double = usualThreshold, maxBytes: UInt64 = .max
     ) -> PlanFile {
         var planner = RebalancePlanner(
-            view: overview.view, sets: overview.movableSets, threshold: Int(threshold * 10_000),
+            view: overview.view, threshold: Int(threshold * 10_000),
             maxBytes: maxBytes)
         let before = Self.percent(planner.scoreBefore)
-        let entries = planner.run().map { planned in
+        let entries = planner.run(over: SetListing(overview.movableSets)).map { planned in
             let (from, to) = (planned.move.from, planned.move.to)
             let full = [planned.fromUsed, planned.toUsed].map {
                 Amounts.decimal(Self.percent($0), places: 1)
@@ -167,6 +169,9 @@ extension PlanFile: JSONConvertible {
         }
         let bytes = entries.reduce(0) { $0 + $1.move.bytes }
         let seconds = bytes / Self.assumedRate
+        let remark =
+            "\nThese are only the first moves. Without a file, martlet rebalance apply continues "
+            + "until the cell is balanced."
         return MartletAdmin.table(rows) + """
 
 
@@ -175,7 +180,7 @@ extension PlanFile: JSONConvertible {
             \(Amounts.decimal(scoreAfter, places: 2)) % after; about \(seconds) s at \
             \(Amounts.human(Self.assumedRate))/s
             Unevenness is the standard deviation of disk usage; SCORE is its value after each move.
-            """
+            """ + (isPartial ? remark : "")
     }
     /// The copy rate, in bytes per second, that the time estimate assumes.
     private static var assumedRate: UInt64 { 64 << 20 }

@@ -42,14 +42,12 @@ package struct PlaceExplanation: Hashable, Sendable {
 
     /// Explains a set.
     package init(members: [DiskID], goal: Int, in view: ClusterView) {
-        func candidate(_ id: DiskID) -> PlacementPolicy.Candidate? {
-            view.disk(id).flatMap { disk in view.server(disk.server).map { (disk, $0) } }
-        }
+        func candidate(_ id: DiskID) -> Int? { view.positions(of: [id]).first }
         func nearest(
-            _ place: PlacementPolicy.Candidate, _ others: [DiskID]
+            _ place: Int, _ others: [DiskID]
         ) -> (separation: Separation, disk: DiskID)? {
             others.compactMap { other in
-                candidate(other).map { (PlacementPolicy.separation(place, [$0]), other) }
+                candidate(other).map { (view.separation(of: place, from: [$0]), other) }
             }.min { $0 < $1 }
         }
         self.members = members.map { member in
@@ -57,7 +55,8 @@ package struct PlaceExplanation: Hashable, Sendable {
             let near = place.flatMap { nearest($0, members.filter { $0 != member }) }
             return MemberPlace(
                 disk: member, separation: near?.separation, nearest: near?.disk,
-                usedPercent: place?.disk.usedPercent ?? 0, obstacle: view.obstacle(member))
+                usedPercent: place.map { view.disks[$0].usedPercent } ?? 0,
+                obstacle: view.obstacle(member))
         }
         let worst = self.members.compactMap(\.separation).min() ?? .otherDisk
         others = view.disks.filter { !members.contains($0.id) }.map { disk in

@@ -9,6 +9,8 @@
 //  3. A disk that is much slower than most gets something only where the others can't take it.
 //  4. The primary of a new set has a link to every member. Two backups without a link are chosen
 //     only where no equally separated disk is left (C22).
+//  5. A disk with `Copysets.usual` copysets gets another one only if none of them can be used
+//     without breaking one of the rules above, or as a second repair target (decision 0045).
 
 package import Base
 
@@ -17,45 +19,116 @@ package enum PlacementPolicy {
     /// Fewer members than this are never enough for a new set.
     package static func minimum(goal: Int) -> Int { min(goal, 2) }
 
-    typealias Candidate = (disk: ClusterView.Disk, server: ClusterView.Server)
+    /// A disk that is this many points fuller than the cell is no preferred repair target.
+    private static let crowdedMargin = 10
 
     /// Members of a new set, `goal` of them (1 to `Limits.members`) or as many as there are
-    /// places for, and its primary; nil if that is fewer than `minimum`.
+    /// places for, and its primary; nil if that is fewer than `minimum`. `first` is a disk that
+    /// must be a member.
     package static func chooseMembers(
-        goal: Int, in view: ClusterView, random: inout SeededRandom
+        goal: Int, including first: DiskID? = nil, in view: ClusterView,
+        random: inout SeededRandom, isAllowed: (DiskID) -> Bool = { _ in true },
+        copysets: Copysets.Lookup = { _ in [] }
     ) -> MemberChoice? {
         precondition((1...Limits.members).contains(goal), "goal out of range")
-        let all = candidates(in: view) { _ in true }
-        var left = all
-        var chosen: [Candidate] = []
         var picks: [MemberReason.Pick] = []
-        while chosen.count < goal,
-            let (index, pick) = next(left, chosen, goal: goal, in: view, &random)
-        {
+        while picks.count < goal {
+            let members = picks.map(\.disk)
+            let required = members.isEmpty ? first.map { view.positions(of: [$0]) } : nil
+            let pick = MemberSearch(beside: members, goal: goal, in: view).pick(
+                among: required ?? Array(view.disks.indices), &random,
+                isAllowed: {
+                    isAllowed($0) && (view.links.isIntact || view.hasHub(members + [$0]))
+                },
+                penalty: { Copysets.penalty(for: copysets($0), beside: members) })
+            guard let pick else { break }
             picks.append(pick)
-            chosen.append(left.remove(at: index))
-            guard !view.links.isIntact else { continue }
-            let members = chosen.map(\.disk.id)
-            left = all.filter {
-                !members.contains($0.disk.id) && view.hasHub(members + [$0.disk.id])
+        }
+        guard picks.count >= minimum(goal: goal) else { return nil }
+        let known = copysets(picks[0].disk)
+        if known.count >= Copysets.usual,
+            let members = chooseCopyset(known, like: picks.map(\.disk), view, &random, isAllowed)
+        {
+            picks = view.positions(of: members).enumerated().map { count, position in
+                MemberSearch(beside: Array(members[..<count]), goal: goal, in: view)
+                    .describe(position, candidates: known.count)
             }
         }
-        guard chosen.count >= minimum(goal: goal) else { return nil }
-        let primary = choosePrimary(chosen.map(\.disk), view)
+        let members = picks.map(\.disk)
+        let primary = choosePrimary(members, view)
         return MemberChoice(
-            members: chosen.map(\.disk.id).sorted(), primary: primary.disk,
+            members: members.sorted(), primary: primary.disk,
             reason: MemberReason(goal: goal, picks: picks, primaries: primary.count))
+    }
+
+    /// The usable members of one of the copysets, if they are as good a place as `model`.
+    private static func chooseCopyset(
+        _ copysets: [[DiskID]], like model: [DiskID], _ view: ClusterView,
+        _ random: inout SeededRandom, _ isAllowed: (DiskID) -> Bool
+    ) -> [DiskID]? {
+        var found: [[DiskID]] = []
+        // Random draws first, then a scan, which finds even the only usable copyset.
+        for attempt in -MemberSearch.draws..<copysets.count where found.count < 3 {
+            let copyset = copysets[attempt < 0 ? random.below(copysets.count) : attempt]
+            let members = copyset.filter { view.obstacle($0) == nil && isAllowed($0) }
+            if isAsGood(members, as: model, in: view) { found.append(members) }
+        }
+        func costs(_ members: [DiskID]) -> (highest: Int, lowest: Int) {
+            let costs = members.compactMap(view.disk).map { cost($0.usedPercent, $0.loadClass) }
+            return (costs.max() ?? 0, costs.min() ?? 0)
+        }
+        return found.min { costs($0) < costs($1) }
+    }
+
+    /// Whether a set on `members` has as many replicas as one on `model`, and is no worse in its
+    /// failure domains, its links and its slow disks.
+    package static func isAsGood(_ members: [DiskID], as model: [DiskID], in view: ClusterView)
+        -> Bool
+    {
+        guard members.count == model.count else { return false }
+        let (own, other) = (view.positions(of: members), view.positions(of: model))
+        func slow(_ positions: [Int]) -> Int { positions.count { view.isSlow(view.disks[$0]) } }
+        func hubs(_ disks: [DiskID]) -> Int { disks.count { view.connects($0, to: disks) } }
+        return own.count == members.count && view.isSeparated(own, asWellAs: other)
+            && slow(own) <= slow(other) && hubs(members) >= hubs(model)
     }
 
     /// One more member for a set, of the disks that `isAllowed` lets pass; nil if there is no
     /// place. Members that the view does not know separate nothing. A disk that `isFree` rejects
     /// is returned only if all equally good ones are busy too: the caller then waits for it.
+    /// `isAllowed` is usually called for a few disks only.
     package static func chooseLearner(
         beside members: [DiskID], goal: Int, in view: ClusterView, random: inout SeededRandom,
-        isAllowed: (DiskID) -> Bool, isFree: (DiskID) -> Bool = { _ in true }
+        isAllowed: (DiskID) -> Bool, isFree: (DiskID) -> Bool = { _ in true },
+        copysets: Copysets.Lookup = { _ in [] }
     ) -> MemberReason.Pick? {
-        let left = candidates(in: view) { isAllowed($0) && !members.contains($0) }
-        return next(left, located(members, view), goal: goal, in: view, &random, isFree)?.pick
+        let search = MemberSearch(beside: members, goal: goal, in: view)
+        func pickAny(_ random: inout SeededRandom) -> MemberReason.Pick? {
+            search.pick(
+                among: Array(view.disks.indices), &random, isAllowed: isAllowed, isFree: isFree,
+                penalty: { Copysets.penalty(for: copysets($0), beside: members) })
+        }
+        guard let known = members.map(copysets).max(by: { $0.count < $1.count }),
+            known.count >= Copysets.usual
+        else { return pickAny(&random) }
+        let partners = view.positions(of: Copysets.completions(of: members, in: known)).filter {
+            view.sites[$0].obstacle == nil
+                && view.disks[$0].usedPercent <= view.usedPercent + crowdedMargin
+        }
+        guard
+            let partner = search.pick(
+                among: partners, &random, isAllowed: isAllowed, isFree: isFree)
+        else { return pickAny(&random) }
+        // A second target halves the time in which the copyset is repaired.
+        let mayWiden =
+            known.count < Copysets.limit
+            && !partners.contains {
+                view.disks[$0].id != partner.disk && isAllowed(view.disks[$0].id)
+            }
+        let rank = search.rank(of: partner.disk, isFree: !mayWiden || isFree(partner.disk))
+        guard search.mayExceed(rank), let other = pickAny(&random) else { return partner }
+        let otherRank = search.rank(of: other.disk, isFree: !mayWiden || isFree(other.disk))
+        return otherRank > rank ? other : partner
     }
 
     /// The backup to remove from a set of at least two members: one of the least separated, drawn
@@ -87,121 +160,32 @@ package enum PlacementPolicy {
     private static func separation(
         of disk: DiskID, from members: [DiskID], in view: ClusterView
     ) -> Separation {
-        let others = located(members.filter { $0 != disk }, view)
-        return located([disk], view).first.map { separation($0, others) } ?? .otherDisk
-    }
-
-    private static func located(_ disks: [DiskID], _ view: ClusterView) -> [Candidate] {
-        disks.compactMap { id in
-            view.disk(id).flatMap { disk in view.server(disk.server).map { (disk, $0) } }
-        }
+        let others = view.positions(of: members.filter { $0 != disk })
+        return view.positions(of: [disk]).first.map { view.separation(of: $0, from: others) }
+            ?? .otherDisk
     }
 
     /// Why no disk can be one more member: the first of those that are none yet.
     package static func unfit(beside members: [DiskID], in view: ClusterView) -> [UnfitDisk] {
-        view.disks.filter { !members.contains($0.id) }.prefix(WaitReason.named).map {
-            UnfitDisk(disk: $0.id, obstacle: view.obstacle($0.id))
-        }
-    }
-
-    private static func candidates(
-        in view: ClusterView, _ isAllowed: (DiskID) -> Bool
-    ) -> [Candidate] {
-        view.disks.compactMap { disk in
-            guard let server = view.server(disk.server), view.obstacle(disk, server) == nil,
-                isAllowed(disk.id)
-            else { return nil }
-            return (disk, server)
-        }
-    }
-
-    /// The better of two draws among those that are best separated from the chosen ones.
-    private static func next(
-        _ left: [Candidate], _ chosen: [Candidate], goal: Int, in view: ClusterView,
-        _ random: inout SeededRandom, _ isFree: (DiskID) -> Bool = { _ in true }
-    ) -> (index: Int, pick: MemberReason.Pick)? {
-        let separations = left.map { separation($0, chosen) }
-        guard let best = separations.max() else { return nil }
-        if best == .otherDisk, chosen.count >= minimum(goal: goal),
-            hasOtherServer(view, chosen)
-        {
-            return nil
-        }
-        let members = chosen.map(\.disk.id)
-        let indices = left.indices.filter { separations[$0] == best }
-            .preferring { view.connects(left[$0].disk.id, to: members) }
-            .preferring { isFree(left[$0].disk.id) }
-            .preferring { left[$0].disk.delayClass <= view.slowestUsual }
-        let first = draw(left, indices, &random)
-        let second = draw(left, indices, &random)
-        let costs = [first, second].map { index in
-            cost(left[index].disk.usedPercent, left[index].disk.loadClass)
-        }
-        let index = costs[1] < costs[0] ? second : first
-        let other = index == first ? second : first
-        let disk = left[index].disk
-        let pick = MemberReason.Pick(
-            disk: disk.id, separation: best, candidates: indices.count,
-            usedPercent: disk.usedPercent, loadClass: disk.loadClass,
-            preferredTo: other == index ? nil : left[other].disk.id)
-        return (index, pick)
-    }
-
-    static func separation(
-        _ candidate: Candidate, _ chosen: [Candidate]
-    ) -> Separation {
-        let server = candidate.server
-        // The first member is as far from all others as the cell can tell.
-        var separation = server.rack.isEmpty ? Separation.otherHost : .otherRack
-        for other in chosen.map(\.server) {
-            if server.id.unit == other.id.unit { return .otherDisk }
-            if server.host == other.host {
-                separation = .otherServer
-            } else if server.rack == other.rack {
-                separation = min(separation, .otherHost)
+        view.disks.prefix(WaitReason.named + members.count).filter { !members.contains($0.id) }
+            .prefix(WaitReason.named).map {
+                UnfitDisk(disk: $0.id, obstacle: view.obstacle($0.id))
             }
-        }
-        return separation
-    }
-
-    /// Whether the cell has a server without a member, even one that is down or full just now.
-    private static func hasOtherServer(_ view: ClusterView, _ chosen: [Candidate]) -> Bool {
-        view.servers.contains { server in
-            !chosen.contains { $0.server.id.unit == server.id.unit }
-        }
-    }
-
-    /// One of the candidates, each in proportion to its free space: so that unequal disks
-    /// become full at the same time.
-    private static func draw(
-        _ candidates: [Candidate], _ indices: [Int], _ random: inout SeededRandom
-    ) -> Int {
-        // In pages: capacities of all disks together stay far below 2^63.
-        func weight(_ index: Int) -> UInt64 {
-            candidates[index].disk.free / UInt64(Limits.page) + 1
-        }
-        let total = indices.reduce(0) { $0 + weight($1) }
-        var rest = UInt64.random(in: 0..<total, using: &random)
-        for index in indices {
-            if rest < weight(index) { return index }
-            rest -= weight(index)
-        }
-        preconditionFailure("the draw is below the sum of the weights")
     }
 
     /// Twice the load counts as much as 5 points of fullness: large disks may be busier than
     /// small ones, and a disk that is much busier than all others is left alone.
-    private static func cost(_ usedPercent: Int, _ loadClass: Int) -> Int {
+    static func cost(_ usedPercent: Int, _ loadClass: Int) -> Int {
         usedPercent + 5 * loadClass
     }
 
     /// The member that is primary of the fewest open sets; of several the least loaded one.
     private static func choosePrimary(
-        _ members: [ClusterView.Disk], _ view: ClusterView
+        _ members: [DiskID], _ view: ClusterView
     ) -> (disk: DiskID, count: Int) {
-        let hubs = members.preferring { view.connects($0.id, to: members.map(\.id)) }
-        let counted = hubs.map { disk in
-            (disk: disk, count: view.sets.count { $0.primary == disk.id })
+        let hubs = members.preferring { view.connects($0, to: members) }
+        let counted = view.positions(of: hubs).map {
+            (disk: view.disks[$0], count: Int(view.sites[$0].primaries))
         }
         let least = counted.min {
             ($0.count, $0.disk.recentBytes) < ($1.count, $1.disk.recentBytes)
@@ -267,7 +251,7 @@ package enum PlacementPolicy {
             reason.usedPercent = max(reason.usedPercent, disk.usedPercent)
             reason.lowestPercent = min(reason.lowestPercent, disk.usedPercent)
             reason.loadClass = max(reason.loadClass, disk.loadClass)
-            if disk.delayClass > view.slowestUsual { reason.isSlow = true }
+            if view.isSlow(disk) { reason.isSlow = true }
         }
         return reason
     }

@@ -1,32 +1,15 @@
-// Which copies should go where so that all disks are equally full. Greedy: the fullest disk gives
-// the copy that fits best to the emptiest disk that may take it, until the spread is small.
+// Plans the moves that make all disks equally full. The planner is greedy: the emptiest disk takes
+// the set that fits best from a fuller one. It prefers moves into a copyset that the emptiest disk
+// already has. A copyset then migrates as a whole, and the number of copysets does not grow.
 //
 // Invariants:
 //  1. Every move lessens the unevenness of the disks, as they are after the moves before it.
 //  2. A set is moved once, and its members are as well separated after as before: so any prefix
 //     of a plan leaves redundancy and failure domains no worse (C19).
 //  3. Nothing goes to a disk with an obstacle, or above the share that is kept free (C20).
-//
-// Fullness is counted in millionths of a disk, so that it is the same on every machine (T3).
+//  4. One step examines the copysets of one disk and its partners, so `advance` can stop soon.
 
 package import Base
-
-/// A set that may be moved.
-package struct MovableSet: Hashable, Sendable {
-    package var set: SetID
-    package var epoch: Epoch
-    package var members: [DiskID]
-    /// Stored bytes of one copy.
-    package var bytes: UInt64
-
-    /// All fields at once.
-    package init(set: SetID, epoch: Epoch, members: [DiskID], bytes: UInt64) {
-        self.set = set
-        self.epoch = epoch
-        self.members = members
-        self.bytes = bytes
-    }
-}
 
 /// A move with the reason for it.
 package struct PlannedMove: Hashable, Sendable {
@@ -39,163 +22,237 @@ package struct PlannedMove: Hashable, Sendable {
     package var score: Int
 }
 
-/// The planner; a plan is made by `run` and does nothing by itself.
-package struct RebalancePlanner {
-    private struct Place {
-        var disk: ClusterView.Disk
-        var server: ClusterView.Server
-        /// As it would be after the moves so far.
-        var used: UInt64
-        /// In millionths; capacities are never 0 here.
-        var fullness: Int { Int(UInt128(used) * 1_000_000 / UInt128(disk.capacity)) }
+/// Disks are identified by their position in the view.
+package struct RebalancePlanner: Sendable {
+    /// A copyset, and the member that a move would replace.
+    private struct Source: Hashable, Sendable {
+        let copyset: [DiskID]
+        let giver: Int
     }
+    /// A disk, and a chunk server process that can take none of its sets.
+    private struct Barrier: Hashable, Sendable {
+        let giver: Int
+        let unit: UInt64
+    }
+
+    /// A giver that continues a migration may fall this far below the mean, in millionths. That is
+    /// a little more than the share of one copyset.
+    private static let slack = 25_000
+    /// A step reads no further copyset once it has a candidate and has done this much work.
+    private static let effort = 64
+
     private let view: ClusterView
     private let threshold: Int
-    private let maxBytes: UInt64
-    private var places: [Place]
-    private var left: [MovableSet]
-    /// How many pairs of disks are looked at yet.
-    private var pairs: Int
+    private var bytesLeft: UInt64
+    /// For each disk, the bytes that it may still send or receive.
+    private var allowances: [UInt64]
+    private var usage: DiskUsage
+    private var candidates = MoveCandidates()
+    /// For a taker, the sources whose sets would land in a copyset that it has.
+    private var migrations: [Int: [Source]] = [:]
+    /// The copysets that the planned moves create, by disk.
+    private var created: [DiskID: [[DiskID]]] = [:]
+    private var barriers: Set<Barrier> = []
+    /// The disks that can take nothing more.
+    private var exhausted: Set<Int> = []
+    /// The current taker, and the number of givers that had nothing for it.
+    private var search: (taker: Int, tried: Int)?
 
+    /// The moves, in the order in which they should be made.
+    package private(set) var moves: [PlannedMove] = []
+    /// The number of sets and copysets that the planner has examined.
+    package private(set) var work = 0
     /// The unevenness as it is now: the standard deviation of how full the disks are, in
     /// millionths.
     package let scoreBefore: Int
 
-    /// `threshold`: in millionths; a plan ends when no two disks differ by more. `maxBytes`: of all
-    /// moves together. `pairs`: of disks that are looked at; then the plan is what was found.
+    /// The plan ends when no two disks differ by more than `threshold` millionths. `maxBytes` limits
+    /// all moves together. A disk takes part in no more moves once it has reached its `allowance`.
     package init(
-        view: ClusterView, sets: [MovableSet], threshold: Int, maxBytes: UInt64 = .max,
-        pairs: Int = .max
+        view: ClusterView, threshold: Int, maxBytes: UInt64 = .max,
+        allowance: (ClusterView.Disk) -> UInt64 = { _ in .max }
     ) {
-        self.pairs = pairs
         self.view = view
         self.threshold = threshold
-        self.maxBytes = maxBytes
-        left = sets.filter { $0.bytes > 0 }
-        places = view.disks.compactMap { disk in
-            guard let server = view.server(disk.server), disk.capacity > 0,
-                !view.isIsolated(disk.server),
-                view.obstacle(disk, server).map({ $0 == .isFull }) ?? true
-            else { return nil }
-            return Place(disk: disk, server: server, used: disk.used)
-        }
-        scoreBefore = Self.root(Self.variance(places))
+        bytesLeft = maxBytes
+        allowances = view.disks.map(allowance)
+        usage = DiskUsage(view)
+        scoreBefore = usage.deviation
     }
 
-    /// Whether no two disks differ by more than the threshold.
-    var isEven: Bool {
-        let levels = places.map(\.fullness)
-        return (levels.max() ?? 0) - (levels.min() ?? 0) <= threshold
-    }
+    /// Whether no two disks differ by more than the threshold after the moves so far.
+    package var isEven: Bool { usage.spread <= threshold }
 
-    private static func variance(_ places: [Place]) -> Int {
-        guard !places.isEmpty else { return 0 }
-        let mean = places.reduce(0) { $0 + $1.fullness } / places.count
-        let squares = places.reduce(0) { sum, place in
-            sum + (place.fullness - mean) * (place.fullness - mean)
-        }
-        return squares / places.count
-    }
-    /// The square root, rounded down, by Newton's method.
-    private static func root(_ number: Int) -> Int {
-        var guess = number
-        while guess > 1 {
-            let next = (guess + number / guess) / 2
-            if next >= guess { break }
-            guess = next
-        }
-        return guess
-    }
-
-    /// The moves, in the order in which they should be made.
-    package mutating func run(atMost most: Int = Limits.rebalanceMoves) -> [PlannedMove] {
-        var moves: [PlannedMove] = []
-        var bytes: UInt64 = 0
-        while moves.count < most, let (index, from, to) = next(bytes) {
-            let set = left.remove(at: index)
-            let (fromUsed, toUsed) = (places[from].fullness, places[to].fullness)
-            places = moving(set.bytes, from, to)
-            bytes += set.bytes
-            let move = ReplicaMove(
-                set: set.set, epoch: set.epoch, from: places[from].disk.id,
-                to: places[to].disk.id, bytes: set.bytes)
-            moves.append(
-                PlannedMove(
-                    move: move, fromUsed: fromUsed, toUsed: toUsed,
-                    score: Self.root(Self.variance(places))))
-        }
+    /// Completes the plan and returns its moves.
+    package mutating func run(over catalog: some SetCatalog) -> [PlannedMove] {
+        _ = advance(by: .max, over: catalog)
         return moves
     }
 
-    private func moving(_ bytes: UInt64, _ from: Int, _ to: Int) -> [Place] {
-        var places = places
-        places[from].used -= min(places[from].used, bytes)
-        places[to].used += bytes
-        return places
+    /// Plans until it has done about `budget` work. Returns true once the plan is complete.
+    package mutating func advance(by budget: Int, over catalog: some SetCatalog) -> Bool {
+        let start = work
+        while work - start < budget {
+            guard moves.count < Limits.rebalanceMoves, step(catalog) else { return true }
+        }
+        return false
     }
 
-    /// The best next move: from the fullest disk that can give to the emptiest that can take.
-    private mutating func next(_ planned: UInt64) -> (set: Int, from: Int, to: Int)? {
-        let variance = Self.variance(places)
-        let byFullness = places.indices.sorted {
-            (places[$0].fullness, places[$0].disk.id) > (places[$1].fullness, places[$1].disk.id)
+    /// Tries one giver for the emptiest disk. Returns false if no disk can take anything.
+    private mutating func step(_ catalog: some SetCatalog) -> Bool {
+        work += 1
+        guard let (taker, tried) = search else {
+            let taker = usage.order.first { allowances[$0] > 0 && !exhausted.contains($0) }
+            work += exhausted.count / Self.effort
+            guard let taker, let fullest = usage.order.last, hasGap(fullest, taker) else {
+                return false
+            }
+            if !continueMigration(to: taker, catalog) { search = (taker, 0) }
+            return true
         }
-        for from in byFullness {
-            for to in byFullness.reversed() {
-                let gap = places[from].fullness - places[to].fullness
-                guard gap > threshold, gap > 0 else { break }
-                guard pairs > 0 else { return nil }
-                pairs -= 1
-                guard let set = bestSet(from, to, planned) else { continue }
-                if Self.variance(moving(left[set].bytes, from, to)) < variance {
-                    return (set, from, to)
-                }
+        // The loop over givers ends at the taker itself at the latest.
+        let giver = usage.order[usage.order.count - 1 - tried]
+        guard hasGap(giver, taker) else {
+            exhausted.insert(taker)
+            search = nil
+            return true
+        }
+        search = startMigration(from: giver, to: taker, catalog) ? nil : (taker, tried + 1)
+        return true
+    }
+
+    private func hasGap(_ giver: Int, _ taker: Int) -> Bool {
+        usage.fullness(giver) - usage.fullness(taker) > max(0, threshold)
+    }
+
+    // MARK: Choosing a source
+
+    private mutating func continueMigration(to taker: Int, _ catalog: some SetCatalog) -> Bool {
+        if migrations[taker] == nil { migrations[taker] = findMigrations(to: taker, catalog) }
+        let floor = usage.mean - min(Self.slack, threshold / 2)
+        var sources = migrations[taker] ?? []
+        work += sources.count / 8
+        sources.removeAll { usage.fullness($0.giver) < floor || !hasGap($0.giver, taker) }
+        defer { migrations[taker] = sources }
+        while let giver = sources.map(\.giver).max(by: { usage.fullness($0) < usage.fullness($1) })
+        {
+            let copysets = sources.filter { $0.giver == giver }.map(\.copyset)
+            if moveBest(of: copysets, from: giver, to: taker, catalog) != nil { return true }
+            sources.removeAll { $0.giver == giver }
+        }
+        return false
+    }
+
+    /// The copysets that differ from one of the taker's in the taker only.
+    private mutating func findMigrations(to taker: Int, _ catalog: some SetCatalog) -> [Source] {
+        let id = view.disks[taker].id
+        var found: [Source] = []
+        var seen: Set<Source> = []
+        for own in catalog.copysets(of: id).suffix(Copysets.limit) {
+            let stay = own.filter { $0 != id }
+            let others = stay.first.map(catalog.copysets) ?? []
+            work += 1 + others.count / 8
+            for copyset in others
+            where copyset.count == own.count && stay.allSatisfy(copyset.contains) {
+                guard
+                    let giver = copyset.first(where: { !own.contains($0) }).flatMap(view.position),
+                    usage.contains(giver)
+                else { continue }
+                let source = Source(copyset: copyset, giver: giver)
+                if seen.insert(source).inserted, mayJoin(taker, source) { found.append(source) }
             }
         }
-        return nil
+        return found
     }
 
-    /// The set whose move comes closest to making two disks equally full, without making the one
-    /// that gets it the fuller one.
-    private func bestSet(_ from: Int, _ to: Int, _ planned: UInt64) -> Int? {
-        let (giver, taker) = (places[from], places[to])
-        let capacities = (UInt128(giver.disk.capacity), UInt128(taker.disk.capacity))
-        let ideal = UInt64(
-            UInt128(giver.fullness - taker.fullness) * capacities.0 * capacities.1
-                / (capacities.0 + capacities.1) / 1_000_000)
-        let room =
-            UInt128(taker.disk.capacity) * UInt128(100 - Limits.reservePercent) / 100
-        var best: (index: Int, miss: UInt64)?
-        for (index, set) in left.enumerated() where set.members.contains(giver.disk.id) {
-            guard !set.members.contains(taker.disk.id), set.bytes < ideal * 2,
-                planned + set.bytes <= maxBytes,
-                UInt128(taker.used) + UInt128(set.bytes) <= room
+    private mutating func startMigration(from giver: Int, to taker: Int, _ catalog: some SetCatalog)
+        -> Bool
+    {
+        let barrier = Barrier(giver: giver, unit: view.sites[taker].unit)
+        guard allowances[giver] > 0, !barriers.contains(barrier) else { return false }
+        let (from, to) = (view.disks[giver].id, view.disks[taker].id)
+        let all = catalog.copysets(of: from)
+        work += all.count
+        let possible = all.filter { mayJoin(taker, Source(copyset: $0, giver: giver)) }
+        if possible.isEmpty { barriers.insert(barrier) }
+        func copysets(of disk: DiskID) -> [[DiskID]] {
+            catalog.copysets(of: disk) + (created[disk] ?? [])
+        }
+        let partners = Set(copysets(of: to).suffix(Copysets.limit).joined())
+        var tiers: [[[DiskID]]] = [[], [], []]
+        for copyset in possible where !copyset.contains(to) {
+            let stay = copyset.filter { $0 != from }
+            let isAtLimit = stay.contains {
+                catalog.copysets(of: $0).count + (created[$0]?.count ?? 0) >= Copysets.limit
+            }
+            tiers[isAtLimit ? 2 : stay.contains(where: partners.contains) ? 1 : 0].append(copyset)
+        }
+        for tier in tiers {
+            guard let copyset = moveBest(of: tier, from: giver, to: taker, catalog) else {
+                continue
+            }
+            migrations[taker, default: []].append(Source(copyset: copyset, giver: giver))
+            let new = copyset.map { $0 == from ? to : $0 }.sorted()
+            guard created[to]?.contains(new) != true, !catalog.copysets(of: to).contains(new) else {
+                return true
+            }
+            for disk in new { created[disk, default: []].append(new) }
+            return true
+        }
+        return false
+    }
+
+    /// Whether links and failure domains let the taker replace the giver. The answer is the same
+    /// for all disks of the taker's process.
+    private func mayJoin(_ taker: Int, _ source: Source) -> Bool {
+        let before = view.positions(of: source.copyset)
+        return view.isSeparated(before.map { $0 == source.giver ? taker : $0 }, asWellAs: before)
+            && view.connects(view.disks[taker].id, to: source.copyset)
+    }
+
+    // MARK: Choosing a set
+
+    /// Moves the set that comes closest to making the two disks equally full, and returns its
+    /// copyset. Returns nil if no set helps.
+    private mutating func moveBest(
+        of copysets: [[DiskID]], from giver: Int, to taker: Int, _ catalog: some SetCatalog
+    ) -> [DiskID]? {
+        let ideal = usage.idealBytes(from: giver, to: taker)
+        guard ideal > 0 else { return nil }
+        // A larger move would leave the two disks further apart than they are.
+        let most = min(min(ideal, .max / 2) * 2 - 1, bytesLeft, usage.room(on: taker))
+        var best: (set: MovableSet, copyset: [DiskID])?
+        let start = work
+        for copyset in copysets where most > 0 && (best == nil || work - start < Self.effort) {
+            work += 1
+            // Any member may be the primary, which sends the data.
+            guard view.positions(of: copyset).allSatisfy({ allowances[$0] > 0 }),
+                let set = candidates.closest(
+                    to: ideal, atMost: most, in: copyset, catalog, work: &work)
             else { continue }
-            let miss = max(set.bytes, ideal) - min(set.bytes, ideal)
-            if let best, best.miss <= miss { continue }
-            guard view.connects(taker.disk.id, to: set.members) else { continue }
-            if keepsDomains(set, giver.disk.id, taker.disk.id) { best = (index, miss) }
-        }
-        return best?.index
-    }
-
-    private func keepsDomains(_ set: MovableSet, _ from: DiskID, _ to: DiskID) -> Bool {
-        let after = set.members.map { $0 == from ? to : $0 }
-        let (old, new) = (shared(set.members), shared(after))
-        return new.servers <= old.servers && new.hosts <= old.hosts && new.racks <= old.racks
-    }
-
-    /// How many pairs of members share a server, a host, a rack.
-    private func shared(_ members: [DiskID]) -> (servers: Int, hosts: Int, racks: Int) {
-        let homes = members.compactMap { view.disk($0).flatMap { view.server($0.server) } }
-        var counts = (servers: 0, hosts: 0, racks: 0)
-        for (index, one) in homes.enumerated() {
-            for other in homes[(index + 1)...] {
-                counts.servers += one.id.unit == other.id.unit ? 1 : 0
-                counts.hosts += one.host == other.host ? 1 : 0
-                counts.racks += one.rack == other.rack ? 1 : 0
+            if set.distance(to: ideal) < best?.set.distance(to: ideal) ?? .max {
+                best = (set, copyset)
             }
         }
-        return counts
+        guard let best, usage.improves(moving: best.set.bytes, from: giver, to: taker) else {
+            return nil
+        }
+        add(best.set, from: giver, to: taker)
+        return best.copyset
+    }
+
+    private mutating func add(_ set: MovableSet, from giver: Int, to taker: Int) {
+        let (fromUsed, toUsed) = (usage.fullness(giver), usage.fullness(taker))
+        usage.move(set.bytes, from: giver, to: taker)
+        candidates.remove(set)
+        bytesLeft -= set.bytes
+        for disk in view.positions(of: set.members) + [taker] {
+            allowances[disk] -= min(allowances[disk], set.bytes)
+        }
+        let move = ReplicaMove(
+            set: set.set, epoch: set.epoch, from: view.disks[giver].id, to: view.disks[taker].id,
+            bytes: set.bytes)
+        moves.append(
+            PlannedMove(move: move, fromUsed: fromUsed, toUsed: toUsed, score: usage.deviation))
     }
 }
