@@ -16,6 +16,9 @@ extension MasterState {
                 scrubs.remove(server)
             case .startRebalance(let plan):
                 try rebalancer.start(plan, replacing: settings.ownPlan, in: cluster, &events)
+            case .startBalancing(let plan, let threshold):
+                try rebalancer.start(
+                    plan, threshold: threshold, replacing: settings.ownPlan, in: cluster, &events)
             case .setRebalance(let id, let state):
                 try rebalancer.set(id, state, &events)
                 if state == .cancelled, id == settings.ownPlan { settings.suspendBalancing() }
@@ -50,11 +53,7 @@ extension MasterState {
             case .setTrashHours(let hours): try settings.setTrashHours(hours, &events)
             case .maintainMaster(let master, let seconds):
                 try settings.setMaintenance(of: master, seconds, at: time, &events)
-            default:
-                guard case .renewKey(let name, let seconds) = operation else {
-                    throw Refusal(.badSetting, 0)
-                }
-                try keys.renew(name, seconds, at: time, &events)
+            case .renewKey(let name, let seconds): try keys.renew(name, seconds, at: time, &events)
             }
             return .done
         } catch {

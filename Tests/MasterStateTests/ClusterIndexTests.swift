@@ -16,6 +16,7 @@ private func expectConsistent(_ state: MasterState, disks: [DiskID]) {
         let own = sets.filter { $0.configuration.members.contains(disk) }
         let copysets = state.cluster.copysets(of: disk)
         #expect(state.cluster.sets(on: disk) == own)
+        #expect(state.cluster.setCount(on: disk) == own.count)
         #expect(Set(copysets) == Set(own.map(\.configuration.members)))
         #expect(Set(copysets).count == copysets.count)
         #expect(

@@ -80,6 +80,7 @@ private let operations: [Operation] = [
         SetID(rawValue: 6), Epoch(rawValue: 7), members: [DiskID(rawValue: 8)],
         primary: DiskID(rawValue: 8)),
     .setRebalance(id: 7, .paused),
+    .startBalancing(Rebalance(id: 7, bytesPerSecond: 8, moves: []), threshold: 9),
     .startRebalance(
         Rebalance(
             id: 7, bytesPerSecond: 8,

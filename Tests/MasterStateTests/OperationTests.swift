@@ -143,6 +143,30 @@ extension Cell {
         cell.expectEqualTwins()
     }
 
+    @Test("A continuing plan stays open until the leader ends it, or until no move succeeds")
+    func continuingPlan() throws {
+        var cell = Cell()
+        cell.grow()
+        func plan(_ moves: [ReplicaMove]) -> Rebalance {
+            Rebalance(id: 5, bytesPerSecond: 0, moves: moves)
+        }
+        #expect(cell.operate(.startBalancing(plan([cell.move(0, 2, 4)]), threshold: 9)) == .done)
+        cell.expect(.conflict, .extendPlan(plan([])))
+        cell.give(cell.sets[0], [1, 3, 4])
+        let restored = try decode(encode(cell.metadata))
+        #expect(restored.digest() == cell.metadata.digest())
+        #expect(restored.rebalancer.awaitsMoves && restored.rebalancer.threshold == 9)
+        var balanced = cell
+        balanced.expect(.done, .extendPlan(plan([])))
+        #expect(balanced.metadata.rebalancer.plan?.state == .finished)
+        // The first move is invalid, because its source has left.
+        cell.expect(.done, .extendPlan(plan([cell.move(0, 2, 4), cell.move(1, 2, 4)])))
+        #expect(cell.moveStates == [.waiting])
+        cell.expect(.done, .skipMove(plan: 5, cell.sets[1]))
+        #expect(cell.metadata.rebalancer.plan?.state == .finished)
+        #expect(cell.metadata.rebalancer.threshold == nil)
+    }
+
     @Test("A plan is refused whole when it is stale, senseless or not the only one")
     func refusals() {
         var cell = Cell()

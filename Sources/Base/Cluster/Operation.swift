@@ -54,6 +54,9 @@ package enum Operation: Hashable, Sendable {
     case maintainMaster(MasterID, seconds: UInt32)
     /// Makes a live or expired client key valid for so long from now; 0 removes its expiry.
     case renewKey(String, seconds: UInt32)
+    /// Starts a plan that the leader extends until the usage of any two disks differs by at most
+    /// `threshold` millionths of their capacity.
+    case startBalancing(Rebalance, threshold: UInt32)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -98,6 +101,10 @@ package enum Operation: Hashable, Sendable {
         case .evict(let session):
             writer.write(12 as UInt8)
             writer.write(session)
+        case .startBalancing(let rebalance, let threshold):
+            writer.write(22 as UInt8)
+            rebalance.encode(into: &writer)
+            writer.write(threshold)
         case .configure, .rest, .mute, .allow, .revoke, .setGoal, .setTrashHours, .maintainMaster,
             .renewKey:
             encodeSetting(into: &writer)
@@ -184,6 +191,7 @@ package enum Operation: Hashable, Sendable {
         case 21:
             self = .renewKey(
                 try reader.readString(bound: ClientKey.nameLength), seconds: try reader.read())
+        case 22: self = .startBalancing(try Rebalance(from: &reader), threshold: try reader.read())
         default: throw .invalid(field: "operation", value: UInt64(tag))
         }
     }
@@ -195,7 +203,8 @@ extension Operation {
         switch self {
         case .configure, .rest, .mute: 1
         case .allow, .revoke: 2
-        case .setGoal, .setTrashHours, .maintainMaster, .renewKey: CellFacts.policyFormat
+        case .setGoal, .setTrashHours, .maintainMaster, .renewKey, .startBalancing:
+            CellFacts.policyFormat
         case .together(let operations, _): operations.map(\.format).max() ?? 0
         default: 0
         }

@@ -13,9 +13,10 @@ package struct Rebalancing {
     /// Moves that were redirected, unnecessary or abandoned, as of the last `progress`.
     package private(set) var skipped = 0
 
-    /// Starts a plan. `name` identifies it in errors; a rate of 0 is unlimited.
+    /// Starts a plan. `name` identifies it in errors; a rate of 0 is unlimited. If `continues`,
+    /// the leader extends a partial plan until the cell is balanced.
     package init(
-        starting plan: PlanFile, called name: String, bytesPerSecond: UInt64,
+        starting plan: PlanFile, called name: String, bytesPerSecond: UInt64, continues: Bool,
         _ overview: CellOverview, _ admin: Admin
     ) throws(MartletError) {
         guard overview.status.cell == plan.cell else {
@@ -26,22 +27,37 @@ package struct Rebalancing {
         self.admin = admin
         id = plan.id
         let moves = plan.entries.map(\.move)
-        try admin.perform(
-            .startRebalance(Rebalance(id: id, bytesPerSecond: bytesPerSecond, moves: moves)), name)
+        let first = Rebalance(id: id, bytesPerSecond: bytesPerSecond, moves: moves)
+        let threshold = UInt32(PlanFile.usualThreshold * 10_000)
+        let continuing = Operation.startBalancing(first, threshold: threshold)
+        guard continues, plan.isPartial else {
+            try admin.perform(.startRebalance(first), name)
+            return
+        }
+        let isSupported = overview.facts.format >= continuing.format
+        try admin.perform(isSupported ? continuing : .startRebalance(first), name)
+        if !isSupported {
+            Warnings.report(
+                "a master runs an older release, so only the first \(moves.count) moves are made: "
+                    + "run martlet rebalance apply again afterwards")
+        }
     }
 
     package mutating func progress() throws(MartletError) -> TaskProgress {
-        let now = try admin.overview()
+        var now = try admin.overview(with: [])
         guard let plan = now.operations.rebalance, plan.id == id else {
             throw MartletError(.failed, "the plan was replaced by another one")
         }
         if plan.state == .cancelled { throw MartletError(.partlyDone, "the plan was cancelled") }
+        now = try now.loading(.named(plan.setsNotMoved), from: admin)
         skipped = plan.count(.skipped)
         abandoned = now.abandonedMoves(of: plan)
         let open = plan.moves.filter { $0.state == .waiting }
-        let sets = now.sets.filter { set in open.contains { $0.set == set.id } }
+        let sets = open.compactMap { now.set($0.set) }
+        // A continuing plan is still open while the leader computes its next moves.
+        let total = plan.moves.count + (plan.state.isOpen && open.isEmpty ? 1 : 0)
         return TaskProgress(
-            done: plan.moves.count - open.count, mark: now.copied, total: plan.moves.count,
+            done: plan.moves.count - open.count, mark: now.copied, total: total,
             unit: "moves",
             blocker: plan.state == .paused ? "martlet rebalance resume" : now.blocker(of: sets),
             left: TaskProgress.left(
@@ -69,7 +85,15 @@ package struct Rebalancing {
 package struct RebalanceReport: PlainReport {
     private let overview: CellOverview
 
-    package init(_ overview: CellOverview) { self.overview = overview }
+    package init(_ admin: Admin) throws(MartletError) {
+        let overview = try admin.overview(with: [.irregular])
+        if overview.isSmall, overview.obstacleToBalancing == nil, !overview.isBalanced {
+            self.overview = try admin.overview()
+        } else {
+            let sets = overview.operations.rebalance?.setsNotMoved ?? []
+            self.overview = try overview.loading(.named(sets), from: admin)
+        }
+    }
 
     package var text: String {
         let automatic = "\nautomatic balancing: " + overview.balancing
@@ -82,7 +106,7 @@ package struct RebalanceReport: PlainReport {
     private func describe(_ plan: Rebalance) -> String {
         var rows = [["SET", "FROM", "TO", "BYTES", "STATE"]]
         for move in plan.moves where move.state == .waiting {
-            let task = overview.sets.first { $0.id == move.set }?.task
+            let task = overview.set(move.set)?.task
             let isFilling = task.map { $0.kind == .move && $0.waits == nil } ?? false
             let reason = (task?.waits).map { " for " + overview.text($0) } ?? ""
             let state = isFilling ? "copying, \(task?.percent ?? 0) %" : "waiting" + reason
@@ -126,6 +150,7 @@ package struct RebalanceReport: PlainReport {
 
 extension Rebalance {
     fileprivate func count(_ state: ReplicaMove.State) -> Int { moves.count { $0.state == state } }
+    fileprivate var setsNotMoved: [SetID] { moves.filter { $0.state != .done }.map(\.set).sorted() }
 }
 
 extension CellOverview {
@@ -144,15 +169,21 @@ extension CellOverview {
     fileprivate func abandonedMoves(of plan: Rebalance) -> Int {
         plan.moves.count { move in
             guard move.state == .skipped,
-                let members = sets.first(where: { $0.id == move.set })?.configuration.members
+                let members = set(move.set)?.configuration.members
             else { return false }
             return members.contains(move.from) && !members.contains(move.to)
         }
     }
 
-    /// Why automatic balancing does or does not start a plan.
-    fileprivate var balancing: String {
-        let percent = facts.settings.balance ?? Limits.balancePercent
+    private var percent: UInt8 { facts.settings.balance ?? Limits.balancePercent }
+    /// Whether a report can afford to fetch all sets, in order to predict the next plan.
+    fileprivate var isSmall: Bool { setCount <= 8 * Limits.mappedSets }
+    fileprivate var isBalanced: Bool {
+        AutomaticBalance.planner(for: view, percent: percent).isEven
+    }
+
+    /// Why automatic balancing does not look for moves; nil if it does.
+    fileprivate var obstacleToBalancing: String? {
         let remedy = "martlet settings balance \(Limits.balancePercent) turns it on"
         if percent == 0 { return "off; \(remedy)" }
         if facts.refusesPlans { return "off because its last plan was cancelled; \(remedy)" }
@@ -163,6 +194,16 @@ extension CellOverview {
         if !facts.resting.isEmpty { return "waiting for maintenance to end" }
         if let set = sets.first(where: { $0.task != nil || !$0.isServing }) {
             return "waiting until all sets are healthy (martlet explain \(set.id))"
+        }
+        return nil
+    }
+
+    /// Why automatic balancing does or does not start a plan.
+    fileprivate var balancing: String {
+        if let obstacleToBalancing { return obstacleToBalancing }
+        guard isSmall || isBalanced else {
+            return "usable disks differ by more than \(percent) % of their capacity; the leader "
+                + "looks for useful moves every \(Limits.balancePause.wholeSeconds) s"
         }
         switch AutomaticBalance(
             view: view, sets: movableSets, percent: percent, minimum: Limits.balanceBytes)

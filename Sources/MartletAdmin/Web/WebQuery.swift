@@ -83,7 +83,7 @@ package struct WebBackend: Sendable {
         switch query {
         case .health: return try HealthReport(admin, withPaths: true)
         case .status: return try StatusReport(admin)
-        case .rebalance: return RebalanceReport(try admin.overview())
+        case .rebalance: return try RebalanceReport(admin)
         case .clients: return try SessionReport(admin)
         case .events: return try EventReport(admin, seconds: 7 * 86_400)
         case .list: return try DirectoryListing(try RemotePath(subject), limit: listingLimit, admin)

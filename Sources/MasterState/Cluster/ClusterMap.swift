@@ -62,6 +62,8 @@ package struct ClusterMap: Sendable {
     /// The sets with a member on the disk, in ascending order.
     package func setIDs(on disk: DiskID) -> [SetID] { setTable.ids(on: disk) }
 
+    package func setCount(on disk: DiskID) -> Int { setTable.count(on: disk) }
+
     package func sets(on disk: DiskID) -> [SetRecord] { setIDs(on: disk).compactMap(set) }
 
     /// The distinct member lists of the sets on a disk. Their order may differ between masters.

@@ -74,6 +74,7 @@ struct SetRecords: Sendable {
     private(set) var packed = OrderedTable<Packed>()
     private var copysets = OrderedTable<Copyset>()
     private var copysetsByDisk: [DiskID: [[DiskID]]] = [:]
+    private var countsByDisk: [DiskID: Int] = [:]
     private var open = OrderedTable<Entry>()
     /// The sets that have unconfirmed deletions or truncations, by primary.
     private var withOrders = OrderedTable<IndexEntry<DiskID, SetID>>()
@@ -89,6 +90,7 @@ struct SetRecords: Sendable {
     /// The highest number of members or of required members of any set; 0 without sets.
     var widest: Int { widths.lastIndex { $0 > 0 } ?? 0 }
 
+    func count(on disk: DiskID) -> Int { countsByDisk[disk] ?? 0 }
     func contains(_ id: SetID) -> Bool { packed.contains(id) }
     subscript(id: SetID) -> SetRecord? { packed[id].map(unpack) }
 
@@ -120,7 +122,14 @@ struct SetRecords: Sendable {
         guard let primaryIndex = configuration.members.firstIndex(of: configuration.primary) else {
             preconditionFailure("the primary is a member")
         }
-        if let old = packed[id] {
+        let old = packed[id]
+        if old?.members != configuration.members {
+            for disk in old?.members ?? [] {
+                countsByDisk[disk] = count(on: disk) > 1 ? count(on: disk) - 1 : nil
+            }
+            for disk in configuration.members { countsByDisk[disk, default: 0] += 1 }
+        }
+        if let old {
             widths[old.width] -= 1
             if old.members != configuration.members { leaveCopyset(old) }
             if withOrders.remove(IndexEntry(owner: old.primary, item: id)) != nil {

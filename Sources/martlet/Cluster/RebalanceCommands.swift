@@ -78,9 +78,9 @@ struct RebalanceApply: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "apply", abstract: "Run a plan and wait until it finishes.",
         discussion: """
-            The plan is refused if one of its replica sets has changed since it was computed. The \
-            plan continues if this command is interrupted. To stop it, run `martlet rebalance \
-            cancel`.
+            The plan is refused if one of its replica sets has changed since it was computed. \
+            Without a file, the cell adds moves until it is balanced. The plan continues if this \
+            command is interrupted. To stop it, run `martlet rebalance cancel`.
             """)
 
     @Argument(help: "A file written by `rebalance plan -o` (default: compute a new plan).")
@@ -98,12 +98,13 @@ struct RebalanceApply: ParsableCommand {
         if let written, written.isEmpty { return print("the plan has no moves") }
         let admin = try cell.admin("rebalance apply")
         defer { admin.close() }
-        let overview = try admin.overview()
+        let overview = try written == nil ? admin.overview() : admin.overview(with: [])
         let plan = written ?? PlanFile.make(overview)
         if file == nil { print(plan.table(overview)) }
         guard !plan.isEmpty else { return }
         var run = try Rebalancing(
-            starting: plan, called: file ?? "the plan", bytesPerSecond: rate ?? 0, overview, admin)
+            starting: plan, called: file ?? "the plan", bytesPerSecond: rate ?? 0,
+            continues: file == nil, overview, admin)
         let command = "martlet rebalance status"
         guard !wait.detach else { return print("started: \(command) shows the progress") }
         try Waiting.until(wait, "rebalance apply", shownBy: command) { () throws(MartletError) in
@@ -125,7 +126,7 @@ struct RebalanceStatus: ParsableCommand {
     var json = false
 
     mutating func run() throws {
-        try cell.show("rebalance status", asJSON: json) { RebalanceReport(try $0.overview()) }
+        try cell.show("rebalance status", asJSON: json) { try RebalanceReport($0) }
     }
 
 }
