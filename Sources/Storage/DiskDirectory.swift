@@ -72,23 +72,43 @@ struct DiskDirectory {
     func inventory(limit: UInt64?) throws(StorageError) -> DiskInventory {
         var files: [DiskFileSize] = []
         var used: UInt64 = 0
-        let segmentNumbers = try Self.names(in: path + "/segments").compactMap { UInt32($0) }
-        let candidates: [DiskFile] =
-            [.superblock, .checkpoint(0), .checkpoint(1)] + segmentNumbers.map { .segment($0) }
-        for file in candidates.sorted() {
-            var status = stat()
-            guard stat(path(of: file), &status) == 0 else {
-                guard errno == ENOENT else { throw Self.failed("stat", path(of: file)) }
-                continue
+        let numbers = try Self.names(in: path + "/segments").compactMap { UInt32($0) }.sorted()
+        let segments = numbers.map { DiskFile.segment($0) }
+        let isLarge = segments.count > Self.measuredSegments
+        for file in [.superblock, .checkpoint(0), .checkpoint(1)] + (isLarge ? [] : segments) {
+            guard let (size, allocated) = try measure(file) else { continue }
+            files.append(DiskFileSize(file: file, size: size))
+            used += allocated
+        }
+        if isLarge {
+            files += segments.map { DiskFileSize(file: $0, size: DiskFileSize.unmeasured) }
+            // All segments have one size, except one whose creation was interrupted.
+            var samples: [UInt64] = []
+            for index in [0, segments.count / 2, segments.count - 1] {
+                samples.append(try measure(segments[index])?.allocated ?? 0)
             }
-            files.append(DiskFileSize(file: file, size: Int(status.st_size)))
-            used += UInt64(status.st_blocks) * 512
+            used += samples.sorted()[1] * UInt64(segments.count)
         }
         var system = statvfs()
         guard statvfs(path, &system) == 0 else { throw Self.failed("statvfs", path) }
         let free = UInt64(system.f_bavail) * UInt64(system.f_frsize)
         let most = limit ?? .max
-        return DiskInventory(files: files, capacity: min(most, free + used), limit: most)
+        return DiskInventory(
+            files: files, capacity: min(most, free + used), limit: most,
+            kind: Hardware.kind(ofDevice: space.fileSystem), hostMemory: Hardware.memory)
+    }
+
+    /// With more segments, reading all their inodes would take a hard disk too long.
+    private static let measuredSegments = 2_048
+
+    /// Returns nil if the file does not exist.
+    private func measure(_ file: DiskFile) throws(StorageError) -> (size: Int, allocated: UInt64)? {
+        var status = stat()
+        guard stat(path(of: file), &status) == 0 else {
+            guard errno == ENOENT else { throw Self.failed("stat", path(of: file)) }
+            return nil
+        }
+        return (Int(status.st_size), UInt64(status.st_blocks) * 512)
     }
 
     /// Its file system, and the bytes that are free there now; 0 and 0 if it can't be asked.

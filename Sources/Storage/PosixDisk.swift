@@ -2,7 +2,8 @@
 //
 // Changes wait in a lane for each file. A few threads take lanes in turn; a lane's thread carries
 // out all that waits in it, with one sync for all of it, and reports. Large writes are cut into
-// parts that several threads write at once. Reads have threads of their own.
+// parts that several threads write at once. Reads have threads of their own, which start
+// on demand; the store has already ordered them.
 //
 // Invariants:
 //  1. A lane is carried out by one thread at a time, in the order of issue (contract 1).
@@ -26,7 +27,6 @@ package final class PosixDisk: Sendable {
 
     /// Threads for changes: one write of a large group each.
     private static let changeThreads = 4
-    private static let readThreads = 2
     /// Operations of one lane that share a sync.
     private static let batch = 64
     /// A lone durable write up to this size needs no separate sync.
@@ -46,6 +46,9 @@ package final class PosixDisk: Sendable {
     }
     private struct Reads {
         var waiting: [DiskEffect] = []
+        /// Reads that wait or are being carried out.
+        var outstanding = 0
+        var threads = 0
         var isClosing = false
     }
     private struct Files {
@@ -89,9 +92,6 @@ package final class PosixDisk: Sendable {
             for _ in 0..<Self.changeThreads {
                 threads.append(NamedThread("disk-write") { self.change() })
             }
-            for _ in 0..<Self.readThreads {
-                threads.append(NamedThread("disk-read") { self.read() })
-            }
         }
     }
 
@@ -100,14 +100,7 @@ package final class PosixDisk: Sendable {
 
     /// Starts an operation. Operations on one file take effect in the order of the calls.
     package func perform(_ effect: DiskEffect) {
-        if case .read = effect {
-            reads.change { reads in
-                precondition(!reads.isClosing, "a closed disk")
-                reads.waiting.append(effect)
-                return 1
-            }
-            return
-        }
+        if case .read = effect { return enqueue(read: effect) }
         let file = effect.file
         changes.change { changes in
             precondition(!changes.isClosing, "a closed disk")
@@ -136,6 +129,21 @@ package final class PosixDisk: Sendable {
 
 // The threads.
 extension PosixDisk {
+    /// A hard disk has one arm; the second thread only keeps it busy between reads.
+    private var readThreads: Int { inventory.kind == .rotational ? 2 : 8 }
+
+    private func enqueue(read effect: DiskEffect) {
+        var needsThread = false
+        reads.change { reads in
+            precondition(!reads.isClosing, "a closed disk")
+            reads.waiting.append(effect)
+            reads.outstanding += 1
+            needsThread = reads.threads < min(reads.outstanding, readThreads)
+            if needsThread { reads.threads += 1 }
+            return 1
+        }
+        if needsThread { threads.withLock { $0.append(NamedThread("disk-read") { self.read() }) } }
+    }
     private func read() {
         while true {
             let effect: DiskEffect?? = reads.wait { reads in
@@ -144,7 +152,9 @@ extension PosixDisk {
             }
             guard case .read(let operation, let file, let offset, let length)? = effect ?? nil
             else { return }
-            completion(operation, read(file, offset, length))
+            let result = read(file, offset, length)
+            reads.withLock { $0.outstanding -= 1 }
+            completion(operation, result)
         }
     }
     private func read(_ file: DiskFile, _ offset: Int, _ length: Int) -> DiskResult {

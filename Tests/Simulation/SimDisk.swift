@@ -39,6 +39,8 @@ package struct SimDisk {
 
     /// Bytes that may be used.
     package var capacity: UInt64
+    /// What the inventory reports. It does not change the timing.
+    package var kind = DiskKind.solidState
     /// The next change fails like a broken device.
     package var failsNextChange = false
     /// Others have filled the file system: no file is made, and none grows.
@@ -67,7 +69,8 @@ package struct SimDisk {
         hasFailed = false
         return DiskInventory(
             files: names.map { DiskFileSize(file: $0, size: visibleSize(files[$0]!)) },
-            capacity: isCrowded ? min(capacity, UInt64(used)) : capacity, limit: capacity)
+            capacity: isCrowded ? min(capacity, UInt64(used)) : capacity, limit: capacity,
+            kind: kind)
     }
     /// Bytes of all files.
     package var used: Int { names.reduce(0) { $0 + files[$1]!.size } }

@@ -22,6 +22,8 @@ struct CheckpointWriter: Sendable {
     private var previous: UInt32 = 0
     private var sealed: [[ArraySlice<UInt8>]] = []
     private(set) var isEnded = false
+    /// Bytes of the blocks so far.
+    private(set) var size = 0
     /// Writes on their way.
     var inFlight = 0
     var isSyncing = false
@@ -106,6 +108,7 @@ struct CheckpointWriter: Sendable {
         index += 1
         let used = CheckpointBlock.headerSize + items.count
         let rest = align(used, Limits.groupAlignment) - used
+        size += used + rest
         sealed.append(
             [header.encode()[...], items.bytes[...], Array(repeating: 0, count: rest)[...]])
         items = ByteWriter(capacity: isLast ? 0 : CheckpointBlock.capacity)
@@ -144,6 +147,8 @@ struct CheckpointContent: Sendable {
     private(set) var book = SegmentBook()
     private(set) var dropped: [ChunkID: RecordNumber] = [:]
     private(set) var scrub = ScrubProgress()
+    /// Bytes of the blocks so far.
+    private(set) var size = 0
     private var slots = ChunkSlots()
     /// Of the chunks in the slots (`ChunkLookup.hash`).
     private var hashes: [UInt64] = []
@@ -170,6 +175,7 @@ struct CheckpointContent: Sendable {
         else { throw .checksum("checkpoint") }
         index += 1
         previous = header.checksum
+        size += align(CheckpointBlock.headerSize + items.count, Limits.groupAlignment)
         var reader = ByteReader(items)
         while reader.remaining > 0 {
             try add(CheckpointItem(try reader.read(), from: &reader))

@@ -1,12 +1,15 @@
 // When the index is written down, and how it is found again at the start.
 //
 //   start:  read both heads -> load the newer -> (bad: load the older) -> replay from its position
-//   later:  create the file if needed -> write the blocks -> sync -> recycle segments
+//   later:  create the file if needed -> write the blocks -> sync -> confirm it in the superblock
+//           -> recycle segments
 //
 // Invariants:
 //  1. The newest durable checkpoint is never overwritten: the two files take turns.
 //  2. A segment is recycled when nothing live is in it, this checkpoint is durable, and the one
 //     before it replays nothing of the segment either (it may be needed when this one rots).
+//  3. No segment that the confirmed checkpoint lists is recycled. A start from any other
+//     checkpoint may free such a segment, so it withdraws the confirmation first.
 
 import Base
 
@@ -33,9 +36,11 @@ struct CheckpointState: Sendable {
     var position: LogPosition?
     /// Bytes of log since then.
     var bytes = 0
+    /// Bytes of the newest durable one.
+    var size = 0
     /// When one was last seen under way.
     var seen = Instant.zero
-    /// Damage was found that none tells of.
+    /// Damage was found that none tells of, or the start was slow for lack of one.
     var isNews = false
     /// When the next is due for that, or for what it gives back to the file system.
     var tidyTime = Instant(nanoseconds: .max)
@@ -50,6 +55,10 @@ struct CheckpointState: Sendable {
     var heads: [Head] = []
     var loading: Head?
     var content: CheckpointContent?
+    /// What the loaded one says about the log, until the replay begins.
+    var start: LogStart?
+    /// The loaded one is confirmed.
+    var isConfirmed = false
     /// Of the next block that is to be taken, and to be read.
     var offset = 0
     var readOffset = 0
@@ -68,6 +77,13 @@ extension DiskStore {
     private static var tidyRate: Int64 { 8 << 20 }
     /// Before damage that was found is written down.
     private static var newsPause: Interval { .seconds(1) }
+    /// Blocks between syncs. The log's groups wait for one such step, not for the whole checkpoint.
+    private static var blocksPerSync: Int { 8 }
+    /// Bytes of log for each byte of a large checkpoint: checkpoints take 4 % of the writes.
+    private static var logRatio: UInt64 { 25 }
+    /// A start is slow if it visits so many segments, or replays the log of so many runs. The last
+    /// segment of each run has no footer.
+    private static var slowStart: (segments: Int, runs: Int) { (256, 4) }
 
     private var checkpointIdentity: SegmentIdentity {
         guard let superblock = log.superblock else { preconditionFailure("no superblock") }
@@ -101,7 +117,9 @@ extension DiskStore {
                 checkpoints.isRefused = true
                 if purpose == .create { checkpoints.files.removeLast() }
             }
-            if purpose == .sync, !checkpoints.isRefused { return checkpointDone() }
+            if purpose == .sync, !checkpoints.isRefused {
+                return take([log.confirm(checkpoint: checkpoints.sequence)])
+            }
             if purpose != .sync { checkpoints.writer?.inFlight -= 1 }
             return checkpoints.isRefused ? giveUp() : writeBlocks()
         }
@@ -111,7 +129,7 @@ extension DiskStore {
     private mutating func giveUp() -> [StoreOutput] {
         guard let writer = checkpoints.writer, writer.inFlight == 0 else { return [] }
         checkpoints.writer = nil
-        checkpoints.bytes = configuration.checkpointInterval
+        checkpoints.bytes = max(configuration.checkpointInterval, Int(payback))
         if !writer.isFinal { return [] }
         checkpoints.isStopping = false
         return [.stopped]
@@ -121,6 +139,8 @@ extension DiskStore {
 
     mutating func loadCheckpoint() -> [StoreOutput] {
         phase = .loading
+        // The head of the confirmed checkpoint may be damaged. Its sequence is not used again.
+        checkpoints.sequence = log.superblock?.checkpoint ?? 0
         checkpoints.waiting = checkpoints.files.count
         if checkpoints.files.isEmpty { return loadNext() }
         return checkpoints.files.map {
@@ -154,10 +174,7 @@ extension DiskStore {
         checkpoints.offset = 0
         checkpoints.readOffset = 0
         checkpoints.loading = checkpoints.heads.popLast()
-        guard checkpoints.loading != nil else {
-            phase = .replaying
-            return take(log.replay(from: nil))
-        }
+        guard checkpoints.loading != nil else { return beginReplay() }
         return loadBlocks()
     }
 
@@ -195,6 +212,7 @@ extension DiskStore {
         checkpoints.loading = nil
         checkpoints.arrived = [:]
         ledgers = content.ledgers
+        usage = ledgers.reduce(StoreUsage()) { $0 + $1.usage }
         chunks = content.chunks
         book = content.book
         dropped = content.dropped
@@ -202,9 +220,34 @@ extension DiskStore {
         checkpoints.isLoaded = true
         checkpoints.nextFile = 1 - head.file
         checkpoints.position = content.position
+        checkpoints.size = content.size
+        checkpoints.start = LogStart(position: content.position, segments: content.segments)
+        checkpoints.isConfirmed = head.sequence > 0 && head.sequence == log.superblock?.checkpoint
+        return beginReplay()
+    }
+
+    private mutating func beginReplay() -> [StoreOutput] {
         phase = .replaying
-        return take(
-            log.replay(from: LogStart(position: content.position, segments: content.segments)))
+        guard checkpoints.isConfirmed || log.superblock?.checkpoint == 0 else {
+            return take([log.confirm(checkpoint: 0)])
+        }
+        let start = checkpoints.start
+        checkpoints.start = nil
+        return take(log.replay(from: start, isConfirmed: checkpoints.isConfirmed))
+    }
+
+    /// The superblock's confirmation, or its withdrawal, is durable.
+    mutating func confirmationWritten() -> [StoreOutput] {
+        phase == .replaying ? beginReplay() : checkpointDone()
+    }
+
+    /// Makes the next start faster than this one, even if nothing is written in between.
+    mutating func requestCheckpointAfterSlowStart() {
+        let replayed = log.files.live(from: checkpoints.position?.generation ?? 0)
+        let runs = Set(replayed.map { $0.generation >> 24 }).count
+        checkpoints.isNews =
+            !checkpoints.isConfirmed && log.files.count >= Self.slowStart.segments
+            || payback > 0 && runs >= Self.slowStart.runs
     }
 
     // Writing
@@ -241,8 +284,17 @@ extension DiskStore {
     /// Bytes of log between two checkpoints: few on a disk with little, so that the cleaner has
     /// segments to choose from.
     private var interval: UInt64 {
-        min(UInt64(configuration.checkpointInterval), 2 * idleLimit)
+        max(min(UInt64(configuration.checkpointInterval), 2 * idleLimit), payback)
     }
+
+    /// Bytes that must be logged or freed to justify a checkpoint; 0 while checkpoints are small.
+    private var payback: UInt64 {
+        let size = checkpoints.size
+        return size > configuration.largeCheckpoint ? UInt64(size) * Self.logRatio : 0
+    }
+
+    /// Whether the room lasts well beyond the next regular checkpoint.
+    private var canPostpone: Bool { payback > 0 && log.room > shortRoom + 2 * payback }
 
     /// Whether a checkpoint is due for the segments that it frees, or lets the cleaner empty, or
     /// for damage that a restart must know of.
@@ -250,7 +302,9 @@ extension DiskStore {
         let idle = idleBytes()
         if idle >= idleLimit { return true }
         let isAhead = log.position.generation > checkpoints.position?.generation ?? 0
-        let isWanted = idle > 0 || cleaner.isHungry && isAhead || checkpoints.isNews
+        let feedsCleaner = cleaner.isHungry && isAhead && (!canPostpone || isWasteful())
+        let frees = idle > 0 && (idle >= payback || !canPostpone)
+        let isWanted = frees || feedsCleaner || checkpoints.isNews
         guard isWanted, let now else { return false }
         let cost = Interval(
             nanoseconds: Int64(indexMemory) * 1_000 / Self.tidyRate * 1_000_000)
@@ -266,6 +320,7 @@ extension DiskStore {
     private mutating func givesRoom() -> Bool {
         guard log.room < cleaningStart else { return false }
         let idle = idleBytes()
+        if canPostpone, idle < payback { return false }
         let segment = UInt64(log.superblock?.segmentSize ?? 0)
         let isUrgent = log.room < urgentRoom
         if idle >= max(segment, min(segment * 64, log.totalBytes / 64)) { return true }
@@ -280,13 +335,15 @@ extension DiskStore {
         let released = segments.filter {
             $0.generation > 0 && $0.generation < before && book.isIdle($0.number)
         }
+        let isReleased = Set(released)
+        trimRecentRecords(before: before)
         checkpoints.sequence += 1
         checkpoints.bytes = 0
         checkpoints.isNews = false
         let file = checkpoints.nextFile
         checkpoints.writer = CheckpointWriter(
             identity: checkpointIdentity, sequence: checkpoints.sequence, file: file,
-            position: position, segments: segments.filter { !released.contains($0) },
+            position: position, segments: segments.filter { !isReleased.contains($0) },
             released: released.map(\.number), ledgers: ledgers, chunks: chunks,
             scrub: scrubber.progress)
         checkpoints.writer?.isFinal = checkpoints.isStopping
@@ -298,17 +355,30 @@ extension DiskStore {
         ]
     }
 
+    /// Sets that have been idle since the generation `before` keep only their last recent record.
+    /// The list saves a search of the index during a backfill, but takes up to 64 KiB for each set.
+    private mutating func trimRecentRecords(before: UInt64) {
+        guard payback > 0 else { return }
+        for index in ledgers.indices where ledgers[index].recent.count > 1 {
+            guard let last = ledgers[index].recent.last,
+                log.files.generation(of: last.place.segment) ?? 0 < before
+            else { continue }
+            ledgers[index].recent = [last]
+        }
+    }
+
     private mutating func writeBlocks() -> [StoreOutput] {
         var outputs: [StoreOutput] = []
         guard var writer = checkpoints.writer else { return [] }
         checkpoints.writer = nil
         while writer.inFlight < Self.blocksInFlight, let block = writer.next() {
             writer.inFlight += 1
+            let endsStep = (block.offset / CheckpointBlock.stride + 1) % Self.blocksPerSync == 0
             outputs.append(
                 .disk(
                     .write(
                         issue(.write), .checkpoint(writer.file), offset: block.offset,
-                        pieces: block.pieces, durable: false)))
+                        pieces: block.pieces, durable: endsStep)))
         }
         if writer.inFlight == 0, !writer.isSyncing {
             writer.isSyncing = true
@@ -322,10 +392,12 @@ extension DiskStore {
         guard let writer = checkpoints.writer else { return [] }
         checkpoints.writer = nil
         checkpoints.position = writer.position
+        checkpoints.size = writer.size
         checkpoints.nextFile = 1 - writer.file
         cleaner.passed = []
         finders = []
-        cleaner.idle = nil
+        cleaner.idle.forget(writer.released)
+        cleaner.nextSearch = .zero
         if folds.isIncomplete { beginLook() }
         log.release(writer.released)
         var outputs: [StoreOutput] = []

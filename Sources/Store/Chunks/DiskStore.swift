@@ -39,6 +39,12 @@ package struct DiskStore: Sendable {
     var phase = Phase.new
     /// Ascending by set.
     var ledgers: [SetLedger] = []
+    /// The sum over all sets.
+    package internal(set) var usage = StoreUsage()
+    /// Includes every set with a hole or a rotten record.
+    var damagedSets: Set<SetID> = []
+    /// Bytes of memory that the index may take.
+    package private(set) var indexLimit: Int
     var chunks: ChunkTable
     var book = SegmentBook()
     /// Chunks in the ledgers' `dropped`.
@@ -66,6 +72,7 @@ package struct DiskStore: Sendable {
         log = SegmentLog(configuration.log)
         scrubber = Scrubber(configuration.scrub)
         chunks = ChunkTable(configuration.index)
+        indexLimit = configuration.index.memory
     }
 
     // What is there
@@ -88,8 +95,6 @@ package struct DiskStore: Sendable {
     package var capacity: UInt64 { log.totalBytes }
     /// Bytes that its segments take of the file system.
     package var taken: UInt64 { log.madeBytes }
-    /// What all sets hold.
-    package var usage: StoreUsage { ledgers.reduce(StoreUsage()) { $0 + $1.usage } }
 
     /// What one set holds.
     package func usage(_ set: SetID) -> StoreUsage { ledger(set)?.usage ?? StoreUsage() }
@@ -114,6 +119,10 @@ package struct DiskStore: Sendable {
     /// last may be lost, which the next epoch start will tell.
     package func hasRot(_ set: SetID) -> Bool {
         ledger(set).map { !$0.holes.isEmpty || !$0.rotten.isEmpty || $0.isTailUnknown } ?? false
+    }
+    /// The sessions whose requests a set remembers, ascending.
+    package func sessions(of set: SetID) -> [SessionID] {
+        ledgerIndex(set).map { ledgers[$0].windows.map(\.session) } ?? []
     }
     /// What the set knows of a client's request (C15).
     package func duplicate(
@@ -265,6 +274,8 @@ package struct DiskStore: Sendable {
         let share = DiskInventory(
             files: inventory.files, capacity: inventory.capacity / 100 * Self.percent)
         limit = inventory.limit
+        indexLimit = configuration.index.limit(for: inventory)
+        reads.scheduler = ReadScheduler(inventory.kind)
         return take(log.start(share))
     }
 
@@ -283,7 +294,7 @@ package struct DiskStore: Sendable {
     ) -> [StoreOutput] {
         if log.owns(operation) { return take(log.completed(operation, result, now: now)) }
         if phase == .failed { return [] }
-        if reads.owns(operation) { return readCompleted(operation, result) }
+        if reads.scheduler.owns(operation) { return readCompleted(operation, result) }
         if scrubber.part?.operation == operation { return scrubbed(result) }
         if cleaner.part?.operation == operation { return cleaned(result) }
         return checkpointCompleted(operation, result)
@@ -292,7 +303,7 @@ package struct DiskStore: Sendable {
     /// Writes what was appended; to be called at the end of each turn.
     package mutating func flush(now: Instant) -> [StoreOutput] {
         log.wanted = wantedSegments
-        let outputs = take(log.flush(now: now)) + clean(now) + checkpointIfDue(now)
+        let outputs = take(log.flush(now: now)) + issueReads() + clean(now) + checkpointIfDue(now)
         watchSpace(now)
         folds.wake = findFolds(now)
         return outputs
@@ -309,7 +320,7 @@ package struct DiskStore: Sendable {
                 taken += loadCheckpoint()
             case .replayed(let record): replay(record, isIntact: true)
             case .damaged(let damage): replay(damage)
-            case .renamed: break
+            case .renamed: taken += confirmationWritten()
             case .ready:
                 endReplay()
                 taken.append(.ready)

@@ -47,9 +47,7 @@ extension DiskStore {
     /// The set starts from nothing (C9).
     private mutating func empty(_ index: Int) {
         let set = ledgers[index].set
-        for chunk in chunks.slots.ids(of: set) {
-            chunks.remove(chunk, &ledgers[index].usage, &book)
-        }
+        for chunk in chunks.slots.ids(of: set) { remove(chunk, index) }
         for gone in ledgers[index].dropped { dropped[gone.chunk] = nil }
         ledgers[index].dropped = []
         ledgers[index].recent = []
@@ -93,10 +91,7 @@ extension DiskStore {
             if dropped[extent.chunk] != nil { return }
             let entry = ExtentEntry(
                 extent, number: record.number, epoch: record.epoch, place: place)
-            chunks.change(extent.chunk, of: set, &ledgers[index].usage, &book) {
-                chunk, usage, book in
-                chunk.insert(entry, &usage, &book)
-            }
+            change(extent.chunk, index) { $0.insert(entry, &$1, &$2) }
             notePile(set, extent)
         case .trim(let chunk, let truncation, let from):
             if truncation <= chunks[chunk]?.truncation ?? 0 { return }
@@ -109,14 +104,27 @@ extension DiskStore {
 
     private mutating func apply(_ trim: ChunkTrim, to chunk: ChunkID, _ index: Int) {
         if dropped[chunk] != nil { return }
-        chunks.change(chunk, of: ledgers[index].set, &ledgers[index].usage, &book) {
-            state, usage, book in
-            state.apply(trim, &usage, &book)
-        }
+        change(chunk, index) { $0.apply(trim, &$1, &$2) }
+    }
+
+    /// Changes a chunk of the set at `index`, and the usage of the set and the disk with it.
+    private mutating func change(
+        _ chunk: ChunkID, _ index: Int,
+        _ body: (inout ChunkState, inout StoreUsage, inout SegmentBook) -> Void
+    ) {
+        let before = ledgers[index].usage
+        chunks.change(chunk, of: ledgers[index].set, &ledgers[index].usage, &book, body)
+        usage.replace(before, with: ledgers[index].usage)
+    }
+
+    private mutating func remove(_ chunk: ChunkID, _ index: Int) {
+        let before = ledgers[index].usage
+        chunks.remove(chunk, &ledgers[index].usage, &book)
+        usage.replace(before, with: ledgers[index].usage)
     }
 
     private mutating func drop(_ chunk: ChunkID, _ number: RecordNumber, _ index: Int) {
-        chunks.remove(chunk, &ledgers[index].usage, &book)
+        remove(chunk, index)
         dropped[chunk] = number
         ledgers[index].add(DroppedChunk(chunk: chunk, number: number))
     }
@@ -133,7 +141,10 @@ extension DiskStore {
             scrubber.progress.repaired += 1
             scrubber.isUnsaved = true
         }
-        defer { ledgers[index].heal(record.number) }
+        defer {
+            ledgers[index].heal(record.number)
+            if ledgers[index].damagedRecords == 0 { damagedSets.remove(record.set) }
+        }
         var bare = record
         bare.dropPayload()
         let recent = ledgers[index].recent.firstIndex(notBelow: { $0.number < record.number })
@@ -189,10 +200,7 @@ extension DiskStore {
             for trim in chunks[extent.chunk]?.trims ?? [] where trim.number > number {
                 guard entry.clip(to: Int(trim.from)) else { return }
             }
-            chunks.change(extent.chunk, of: record.set, &ledgers[index].usage, &book) {
-                chunk, usage, book in
-                chunk.insert(entry, &usage, &book)
-            }
+            change(extent.chunk, index) { $0.insert(entry, &$1, &$2) }
         case .trim(let chunk, let truncation, let from):
             let before = (chunks[chunk]?.trims ?? []).prefix { $0.number < number }
             if before.contains(where: { $0.truncation >= truncation }) { return }
@@ -207,10 +215,7 @@ extension DiskStore {
     /// Takes the extent of a record out of the index: later records replaced it elsewhere.
     private mutating func forgetExtent(_ number: RecordNumber, _ index: Int) {
         guard let (chunk, entry) = findExtent(number, ledgers[index].set) else { return }
-        chunks.change(chunk, of: ledgers[index].set, &ledgers[index].usage, &book) {
-            state, usage, book in
-            state.remove(number, of: entry.block, &usage, &book)
-        }
+        change(chunk, index) { $0.remove(number, of: entry.block, &$1, &$2) }
     }
 
     // Replay
@@ -276,7 +281,9 @@ extension DiskStore {
 
     mutating func endReplay() {
         phase = .ready
+        damagedSets = Set(ledgers.filter { $0.damagedRecords > 0 }.map(\.set))
         locateDamage()
+        requestCheckpointAfterSlowStart()
         beginLook()
         if hasUnknownDamage {
             for index in ledgers.indices { ledgers[index].isTailUnknown = true }

@@ -47,23 +47,14 @@ struct ReadJob: Sendable {
 
 /// The reads of a store.
 struct ReadTable: Sendable {
-    /// One disk read and the records in it.
-    struct Part: Sendable {
-        var job: UInt64
-        var segment: UInt32
-        var offset: Int
-        var items: [ReadItem]
-    }
     /// Bytes between two records that are read rather than skipped.
     static let gap = 16 << 10
     /// Times that a read is planned again when its segments were recycled under it.
     static let attempts = 8
 
     var jobs: [UInt64: ReadJob] = [:]
-    var parts: [DiskOperation: Part] = [:]
+    var scheduler = ReadScheduler(.solidState)
     var lastJob: UInt64 = 0
-
-    func owns(_ operation: DiskOperation) -> Bool { parts[operation] != nil }
 }
 
 extension DiskStore {
@@ -117,19 +108,21 @@ extension DiskStore {
         if items.isEmpty { return [finish(job)] }
         reads.lastJob += 1
         let id = reads.lastJob
-        var outputs: [StoreOutput] = []
         for part in Self.parts(of: items, job: id) {
-            let operation = log.newOperation()
-            let end = part.items.reduce(0) { max($0, Int($1.place.offset) + $1.place.length) }
-            outputs.append(
-                .disk(
-                    .read(
-                        operation, .segment(part.segment), offset: part.offset,
-                        length: end - part.offset)))
-            reads.parts[operation] = part
+            reads.scheduler.add(part)
             job.waiting += 1
         }
         reads.jobs[id] = job
+        // Otherwise the parts wait for the end of the turn, so that later requests can join them.
+        return reads.scheduler.isIdle ? issueReads() : []
+    }
+
+    /// Issues waiting reads, as many as the disk takes.
+    mutating func issueReads() -> [StoreOutput] {
+        var outputs: [StoreOutput] = []
+        while let read = reads.scheduler.next(numberedBy: &log) {
+            outputs.append(.disk(read))
+        }
         return outputs
     }
 
@@ -218,25 +211,26 @@ extension DiskStore {
     }
 
     /// Joins neighbours on the disk into reads of up to 1 MiB.
-    private static func parts(of items: [ReadItem], job: UInt64) -> [ReadTable.Part] {
+    private static func parts(of items: [ReadItem], job: UInt64) -> [ReadScheduler.Part] {
         let sorted = items.sorted {
             ($0.place.segment, $0.place.offset) < ($1.place.segment, $1.place.offset)
         }
-        var parts: [ReadTable.Part] = []
-        var end = 0
+        var parts: [ReadScheduler.Part] = []
         for item in sorted {
             let offset = Int(item.place.offset)
             let itemEnd = offset + item.place.length
             if let last = parts.last, last.segment == item.place.segment,
-                offset <= end + ReadTable.gap, itemEnd - last.offset <= Limits.diskWrite
+                offset <= last.range.upperBound + ReadTable.gap,
+                itemEnd - last.range.lowerBound <= Limits.diskWrite
             {
+                let end = max(last.range.upperBound, itemEnd)
+                parts[parts.count - 1].range = last.range.lowerBound..<end
                 parts[parts.count - 1].items.append(item)
-                end = max(end, itemEnd)
             } else {
                 parts.append(
-                    ReadTable.Part(
-                        job: job, segment: item.place.segment, offset: offset, items: [item]))
-                end = itemEnd
+                    ReadScheduler.Part(
+                        job: job, segment: item.place.segment, range: offset..<itemEnd,
+                        items: [item]))
             }
         }
         return parts
@@ -245,12 +239,23 @@ extension DiskStore {
     mutating func readCompleted(
         _ operation: DiskOperation, _ result: DiskResult
     ) -> [StoreOutput] {
-        guard let part = reads.parts.removeValue(forKey: operation),
-            var job = reads.jobs.removeValue(forKey: part.job)
-        else { return [] }
+        var outputs: [StoreOutput] = []
+        if let read = reads.scheduler.completed(operation, result) {
+            for part in read.parts {
+                outputs += completed(part, in: result, from: read.range.lowerBound)
+            }
+        }
+        return outputs + issueReads()
+    }
+
+    /// `result` has the bytes of the part's segment from `offset` on.
+    private mutating func completed(
+        _ part: ReadScheduler.Part, in result: DiskResult, from offset: Int
+    ) -> [StoreOutput] {
+        guard var job = reads.jobs.removeValue(forKey: part.job) else { return [] }
         var outputs: [StoreOutput] = []
         for item in part.items {
-            let stored = result.part(item.place, of: part.offset)
+            let stored = result.part(item.place, of: offset)
             if let record = verify(item, of: job.set, stored) {
                 if case .blocks = job.purpose {
                     guard case .write(let extent) = record.body else { continue }
@@ -262,7 +267,7 @@ extension DiskStore {
             } else if isListed(item, of: job) {
                 job.mark(item)
                 outputs.append(damaged(job.set, item, job.place(of: item), \.met))
-            } else if !isGone(item, of: job) {
+            } else if !isGone(job) {
                 job.isStale = true
             }
         }
@@ -307,8 +312,8 @@ extension DiskStore {
         return record
     }
 
-    /// Whether it is a record that was overwritten since, whose segment nobody needed.
-    private mutating func isGone(_ item: ReadItem, of job: ReadJob) -> Bool {
+    /// Whether the job loads a record that has been overwritten, and whose segment was not needed.
+    private mutating func isGone(_ job: ReadJob) -> Bool {
         guard case .record(let number) = job.purpose else { return false }
         return findExtent(number, job.set) == nil && ledger(job.set)?.prepared(number) == nil
     }
@@ -345,8 +350,7 @@ extension SegmentLog {
     /// is damaged. Its payload shares the memory of `bytes`.
     func decode(_ bytes: ArraySlice<UInt8>, at place: LogPlace) -> LogRecord? {
         guard let superblock, let frame = RecordFrame(decoding: bytes),
-            let file = self.place(of: place.segment),
-            case .live(let generation) = files[file].state, bytes.count == place.length
+            let generation = files.generation(of: place.segment), bytes.count == place.length
         else { return nil }
         let identity = SegmentIdentity(
             cell: superblock.cell, disk: superblock.disk, generation: generation)

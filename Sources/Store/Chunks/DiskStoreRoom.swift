@@ -85,7 +85,7 @@ extension DiskStore {
     /// Bytes of memory that the index takes, about.
     package var indexMemory: Int { chunks.memory }
     /// The index takes all the memory it may (decision 0021).
-    package var isIndexFull: Bool { indexMemory >= configuration.index.memory }
+    package var isIndexFull: Bool { indexMemory >= indexLimit }
     /// Bytes of living records that the disk can hold: as many as there are when it refuses data.
     package var usable: UInt64 {
         let bytes = UInt64(Limits.framePayload)
@@ -101,7 +101,7 @@ extension DiskStore {
     /// short first, less, so that others get the new data in time. All of it up to half of the
     /// memory; at all of the memory what it has.
     private func reachable(of capacity: UInt64) -> UInt64 {
-        let half = configuration.index.memory / 2
+        let half = indexLimit / 2
         let beyond = min(max(0, indexMemory - half), half)
         guard beyond > 0, living < capacity else { return capacity }
         return capacity - (capacity - living) / 1_000 * UInt64(beyond * 1_000 / half)
@@ -124,7 +124,7 @@ extension DiskStore {
         func part(_ left: UInt64, ofPlenty plenty: UInt64) -> Int {
             left >= plenty ? runs : Int(left * UInt64(runs) / max(1, plenty))
         }
-        let memory = configuration.index.memory
+        let memory = indexLimit
         let bySpace = part(space, ofPlenty: log.totalBytes / 8)
         return min(
             bySpace, part(UInt64(max(0, memory - indexMemory)), ofPlenty: UInt64(memory / 8)))

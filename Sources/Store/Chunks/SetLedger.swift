@@ -167,6 +167,12 @@ struct SetLedger: Sendable {
 
     // Damage
 
+    var damagedRecords: UInt64 {
+        holes.reduce(UInt64(rotten.count)) {
+            $0 + $1.upperBound.rawValue - $1.lowerBound.rawValue + 1
+        }
+    }
+
     func isHole(_ number: RecordNumber) -> Bool { holes.contains { $0.contains(number) } }
 
     /// Whether a record's bytes, or all of it, are not known.

@@ -6,8 +6,10 @@ package import Base
 package struct StoreConfiguration: Hashable, Sendable {
     /// Of its log; `hasCheckpoints` is set and `replaysPayloads` cleared by the store.
     package var log: LogConfiguration
-    /// Bytes of log after which the index is written down.
+    /// Bytes of log between checkpoints. A large checkpoint lengthens the interval.
     package var checkpointInterval: Int
+    /// A checkpoint of more bytes is large: it is written only when it is worth its cost.
+    package var largeCheckpoint = 8 << 20
     package var scrub: ScrubConfiguration
     package var cleaner: CleanerConfiguration
     package var index: IndexConfiguration
@@ -33,6 +35,8 @@ package struct StoreConfiguration: Hashable, Sendable {
 package struct IndexConfiguration: Hashable, Sendable {
     /// Bytes at which the disk counts as full: it takes no new data.
     package var memory: Int
+    /// If set, `memory` is only the minimum, and this many disks share the host's memory.
+    private var disks: Int?
     /// Groups of 16 chunks that are unpacked at one time, and pages of 32 blocks, at least 1.
     package var openGroups: Int
     package var openPages: Int
@@ -45,6 +49,25 @@ package struct IndexConfiguration: Hashable, Sendable {
         self.memory = memory
         self.openGroups = openGroups
         self.openPages = openPages
+    }
+
+    /// The default for a process with this many disks: the limit follows the capacity of the disk
+    /// and the memory of the host.
+    package init(sharedBy disks: Int) {
+        self.init()
+        self.disks = max(1, disks)
+    }
+
+    /// Bytes of capacity for each byte of index. Blocks that compress to 40 % fill half of such an
+    /// index, which is where a disk begins to report less capacity.
+    private static let capacityRatio: UInt64 = 2_048
+
+    /// The limit for a disk. The indexes of a process take at most half of the host's memory,
+    /// unless their minimums add up to more.
+    func limit(for disk: DiskInventory) -> Int {
+        guard let disks else { return memory }
+        let share = disk.hostMemory / 2 / UInt64(disks)
+        return max(memory, Int(min(share, disk.capacity / Self.capacityRatio)))
     }
 }
 
@@ -96,6 +119,13 @@ package struct StoreUsage: Hashable, Sendable {
         StoreUsage(
             stored: left.stored + right.stored, logical: left.logical + right.logical,
             chunks: left.chunks + right.chunks)
+    }
+
+    /// Updates a total after one of its terms has changed.
+    mutating func replace(_ old: StoreUsage, with new: StoreUsage) {
+        stored = stored - old.stored + new.stored
+        logical = logical - old.logical + new.logical
+        chunks = chunks - old.chunks + new.chunks
     }
 }
 

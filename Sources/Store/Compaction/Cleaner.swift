@@ -56,6 +56,8 @@ struct Cleaner: Sendable {
 
     /// Segments that one look through the index is for.
     static let victims = 8
+    /// A fruitless search for victims pauses the next one this long for every 1,024 segments.
+    static let searchPause = Interval.milliseconds(10)
 
     /// The segment that is being emptied, and what of it is still to be read, by offset.
     var victim: LogSegment?
@@ -76,13 +78,9 @@ struct Cleaner: Sendable {
     var isStuck = false
     /// There is nothing to clean before the newest checkpoint.
     var isHungry = false
-    /// What `idleBytes` was last, and as long as what stays the same.
-    struct IdleKey: Hashable, Sendable {
-        var turns: UInt64
-        var end: UInt64
-        var unused: Int
-    }
-    var idle: (key: IdleKey, bytes: UInt64)?
+    var idle = IdleSegments()
+    /// After a search for victims found none, the next one waits until this time.
+    var nextSearch = Instant.zero
     /// The most room that it has made so far, if nobody had used any.
     var peak: UInt64 = 0
     /// Victims since then.

@@ -46,7 +46,7 @@ extension DiskStore {
                 cleaner.queue = zip(victims, scan.found).map { (segment: $0, items: $1) }
                     .reversed()
             } else {
-                let victims = chooseVictims()
+                let victims = searchVictims(now)
                 guard !victims.isEmpty else {
                     cleaner.isHungry = true
                     let begun = checkpoints.position?.generation ?? 0
@@ -83,19 +83,21 @@ extension DiskStore {
 
     /// Bytes of segments that the next checkpoint or the one after it frees.
     mutating func idleBytes() -> UInt64 {
-        let end = log.position.generation
-        let key = Cleaner.IdleKey(turns: book.turns, end: end, unused: log.unused)
-        if let known = cleaner.idle, known.key == key { return known.bytes }
-        let idle = log.files.count { file in
-            if case .live(let generation) = file.state {
-                generation > 0 && generation < end && book.isIdle(file.number)
-            } else {
-                false
-            }
+        cleaner.idle.update(log.files, end: log.position.generation, &book)
+        return UInt64(cleaner.idle.count) * UInt64(log.superblock?.segmentSize ?? 0)
+    }
+
+    /// A search visits every segment, so a large disk does not repeat a fruitless one every turn.
+    private mutating func searchVictims(_ now: Instant) -> [LogSegment] {
+        guard now >= cleaner.nextSearch else {
+            cleaner.wake = cleaner.nextSearch
+            return []
         }
-        let bytes = UInt64(idle) * UInt64(log.superblock?.segmentSize ?? 0)
-        cleaner.idle = (key, bytes)
-        return bytes
+        let victims = chooseVictims()
+        if victims.isEmpty {
+            cleaner.nextSearch = now + Cleaner.searchPause * Int64(log.segments.count / 1_024)
+        }
+        return victims
     }
 
     /// The segments with the best of what one gives, how long it will stay so, and what it costs;

@@ -38,6 +38,8 @@ struct ChunkGroup: Sendable {
     let memory: Int
     /// Chunks are of these sets, and maybe not of all between; nil without any chunk.
     private let sets: ClosedRange<SetID>?
+    /// The same for the segments that hold the chunks' records.
+    let segments: ClosedRange<UInt32>?
 
     /// Packs chunks, and their pages.
     init(_ chunks: [ChunkState?]) {
@@ -61,6 +63,13 @@ struct ChunkGroup: Sendable {
             guard let set = chunk?.set else { return sets }
             return sets.map { min($0.lowerBound, set)...max($0.upperBound, set) } ?? set...set
         }
+        var (lowest, highest) = (UInt32.max, UInt32.min)
+        for case let chunk? in chunks {
+            chunk.visitSegments {
+                (lowest, highest) = (min(lowest, $0.lowerBound), max(highest, $0.upperBound))
+            }
+        }
+        segments = lowest <= highest ? lowest...highest : nil
         self.rests = rests
         memory = rests.reduce(
             48 + MemoryLayout<ChunkGroup>.stride + bytes.count + (rests.isEmpty ? 0 : 48)

@@ -104,8 +104,14 @@ struct SegmentBook: Sendable {
     private var bytes: [Int] = []
     /// Bytes of all segments.
     private(set) var total = 0
-    /// How often a segment got its first thing, or lost its last.
-    private(set) var turns: UInt64 = 0
+    /// Segments that gained their first thing or lost their last, until `takeChanges`.
+    private var changed: Set<UInt32> = []
+
+    var hasChanges: Bool { !changed.isEmpty }
+    mutating func takeChanges() -> [UInt32] {
+        defer { changed = [] }
+        return changed.sorted()
+    }
 
     mutating func add(_ place: LogPlace) {
         let segment = Int(place.segment)
@@ -113,7 +119,7 @@ struct SegmentBook: Sendable {
             things.append(0)
             bytes.append(0)
         }
-        if things[segment] == 0 { turns += 1 }
+        if things[segment] == 0 { changed.insert(place.segment) }
         things[segment] += 1
         bytes[segment] += place.footprint
         total += place.footprint
@@ -121,14 +127,16 @@ struct SegmentBook: Sendable {
     mutating func remove(_ place: LogPlace) {
         let segment = Int(place.segment)
         things[segment] -= 1
-        if things[segment] == 0 { turns += 1 }
+        if things[segment] == 0 { changed.insert(place.segment) }
         bytes[segment] -= place.footprint
         total -= place.footprint
         precondition(
             things[segment] >= 0 && bytes[segment] >= 0, "a segment lost more than it had")
     }
-    func isIdle(_ segment: UInt32) -> Bool {
-        Int(segment) >= things.count || things[Int(segment)] == 0
+    func isIdle(_ segment: UInt32) -> Bool { records(segment) == 0 }
+    /// The number of things that live in a segment.
+    func records(_ segment: UInt32) -> Int {
+        Int(segment) < things.count ? things[Int(segment)] : 0
     }
     /// Bytes of log that a segment's living things take.
     func liveBytes(_ segment: UInt32) -> Int {

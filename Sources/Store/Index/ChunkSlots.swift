@@ -59,12 +59,23 @@ struct ChunkSlots: Sendable {
         return found
     }
     /// Calls `body` with chunks from a slot on, until nothing is left of `left`, of which each slot
-    /// takes one, and `body` more; true at the end.
+    /// takes one, and `body` more; true at the end. Skips packed groups without records in wanted
+    /// segments.
     func visit(
-        from slot: inout Int, _ left: inout Int, _ body: (ChunkState, inout Int) -> Void
+        from slot: inout Int, _ left: inout Int,
+        where isWanted: (ClosedRange<UInt32>) -> Bool = { _ in true },
+        _ body: (ChunkState, inout Int) -> Void
     ) -> Bool {
         while slot < count {
             let (group, place) = slot.quotientAndRemainder(dividingBy: ChunkGroup.size)
+            if left <= 0 { return false }
+            if case .packed(let packed) = self[group: group],
+                !(packed.segments.map(isWanted) ?? false)
+            {
+                left -= 1
+                slot += packed.count - place
+                continue
+            }
             for chunk in chunks(ofGroup: group)[place...] {
                 if left <= 0 { return false }
                 left -= 1

@@ -77,6 +77,21 @@ struct ChunkState: Sendable {
         }
     }
 
+    /// Calls `body` with ranges that together include the segments of all entries.
+    func visitSegments(_ body: (ClosedRange<UInt32>) -> Void) {
+        switch form {
+        case .none: break
+        case .one(let entry): body(entry.segment...entry.segment)
+        case .many(let pages):
+            for page in pages {
+                switch page {
+                case .packed(let packed): body(packed.head.segments)
+                case .open(let entries): entries.forEach { body($0.segment...$0.segment) }
+                }
+            }
+        }
+    }
+
     /// The entries of one block.
     func entries(_ block: Int) -> ArraySlice<ExtentEntry> {
         switch form {

@@ -151,6 +151,7 @@ struct PackedPage: Sendable {
     /// Takes one from a checkpoint, and adds its entries to none; throws unless they are in order.
     init(_ bytes: ArraySlice<UInt8>, entries: inout [ExtentEntry]) throws(DecodeError) {
         self.bytes = Array(bytes)
+        entries.reserveCapacity(IndexPage.blocks)
         var reader = ByteReader(bytes)
         let head = try Head(from: &reader)
         var previous = ExtentEntry.before(page: head.page)
@@ -228,16 +229,16 @@ extension ExtentEntry {
         else { throw .invalid(field: "extent entry", value: number.rawValue) }
     }
 
-    /// Where the next record begins, if nothing lies between; in the units of the alignment.
-    private var end: UInt64 {
-        let end = align(Int(offset) + place.length, Limits.recordAlignment)
-        return UInt64(end / Limits.recordAlignment)
-    }
+    /// Offsets are coded in units of 64 bytes, the alignment of records.
+    private static var unit: UInt64 { 64 }
+
+    /// Where the next record begins, if nothing lies between; in units.
+    private var end: UInt64 { (UInt64(offset) + UInt64(place.length) + Self.unit - 1) / Self.unit }
 
     private var isWhole: Bool { start == 0 && visible == UInt32(Limits.block) }
 
     func pack(after previous: ExtentEntry, into writer: inout ByteWriter) {
-        precondition(Int(offset) % Limits.recordAlignment == 0, "records are aligned")
+        precondition(UInt64(offset) % Self.unit == 0, "records are aligned")
         var flags: EntryFlags = []
         if block == previous.block &+ 1 { flags.insert(.nextBlock) }
         if number.rawValue == previous.number.rawValue &+ 1 { flags.insert(.nextNumber) }
@@ -258,7 +259,7 @@ extension ExtentEntry {
             writer.writeDifference(from: UInt64(previous.segment), to: UInt64(segment))
         }
         writer.writeDifference(
-            from: previous.end, to: UInt64(Int(offset) / Limits.recordAlignment))
+            from: previous.end, to: UInt64(offset) / Self.unit)
         if !flags.contains(.sameHeader) { writer.writeVarint(UInt64(headerLength)) }
         if !flags.contains(.whole) {
             writer.writeVarint(UInt64(start))
@@ -288,10 +289,10 @@ extension ExtentEntry {
             segment = UInt32(clamping: try reader.readDifference(from: UInt64(segment)))
         }
         let begin = try reader.readDifference(from: previous.end)
-        guard begin < UInt64(UInt32.max) / UInt64(Limits.recordAlignment) else {
+        guard begin < UInt64(UInt32.max) / Self.unit else {
             throw .invalid(field: "offset of an extent", value: begin)
         }
-        offset = UInt32(begin) * UInt32(Limits.recordAlignment)
+        offset = UInt32(begin * Self.unit)
         if !flags.contains(.sameHeader) { headerLength = try reader.readVarint(UInt16.self) }
         if flags.contains(.whole) {
             (start, last, visible) = (0, UInt16(Limits.block - 1), UInt32(Limits.block))

@@ -57,7 +57,7 @@ struct RecordFinder: Sendable {
 
 extension DiskStore {
     /// Sets that have one.
-    private static var finders: Int { 4 }
+    private static var finders: Int { 8 }
 
     /// What there was of a committed record when it was last looked.
     private mutating func traces(

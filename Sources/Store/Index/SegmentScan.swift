@@ -12,27 +12,27 @@ struct SegmentScan: Sendable {
     fileprivate static let step = 1 << 14
     /// At the end: what was found in each segment, by offset.
     fileprivate(set) var found: [[ScrubItem]]
-    /// The place in `found` of a segment, by its number; -1: it is none of them.
-    private var places: [Int8] = []
+    /// The segments, ascending by number, with their places in `found`.
+    private let targets: [(segment: UInt32, place: Int)]
     /// The slot that is looked at next.
     fileprivate var slot = 0
 
     fileprivate init(_ segments: [UInt32]) {
         found = segments.map { _ in [] }
-        for (place, segment) in segments.enumerated() {
-            while places.count <= Int(segment) { places.append(-1) }
-            places[Int(segment)] = Int8(place)
-        }
+        targets = segments.enumerated().map { (segment: $1, place: $0) }.sorted { $0 < $1 }
     }
 
-    fileprivate func place(_ segment: UInt32) -> Int? {
-        guard Int(segment) < places.count, places[Int(segment)] >= 0 else { return nil }
-        return Int(places[Int(segment)])
-    }
+    fileprivate func place(_ segment: UInt32) -> Int? { place(within: segment...segment) }
 
-    /// Whether one of the segments is among these; of many it is not worth the look.
+    /// Whether one of the segments is among these.
     fileprivate func mayHave(_ segments: ClosedRange<UInt32>) -> Bool {
-        segments.count > 32 || segments.contains { place($0) != nil }
+        place(within: segments) != nil
+    }
+
+    private func place(within range: ClosedRange<UInt32>) -> Int? {
+        let index = targets.firstIndex(notBelow: { $0.segment < range.lowerBound })
+        guard index < targets.count, targets[index].segment <= range.upperBound else { return nil }
+        return targets[index].place
     }
 
     fileprivate mutating func end() {
@@ -73,7 +73,8 @@ extension DiskStore {
     /// Looks at some more of the index; true at its end.
     func advance(_ scan: inout SegmentScan) -> Bool {
         var (left, slot) = (SegmentScan.step, scan.slot)
-        let isDone = chunks.slots.visit(from: &slot, &left) { chunk, left in
+        let isDone = chunks.slots.visit(from: &slot, &left, where: { scan.mayHave($0) }) {
+            chunk, left in
             left -= chunk.pageCount
             // Not `scan.mayHave` itself: what holds the scan has what was found copied.
             chunk.visit(where: { scan.mayHave($0) }) { entry in

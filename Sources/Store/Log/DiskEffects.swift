@@ -32,13 +32,23 @@ package enum DiskFile: Hashable, Comparable, Sendable {
 /// A file that is there at the start.
 package struct DiskFileSize: Hashable, Sendable {
     package var file: DiskFile
-    /// Bytes.
+    /// The size of a segment on a disk that has too many to examine each.
+    package static let unmeasured = -1
+    /// Bytes, or `unmeasured`.
     package var size: Int
     /// Both fields at once.
     package init(file: DiskFile, size: Int) {
         self.file = file
         self.size = size
     }
+}
+
+/// How the device behind a disk performs.
+package enum DiskKind: Hashable, Sendable {
+    /// A hard disk: seeks are expensive, and parallel reads gain nothing.
+    case rotational
+    /// Any other device, including one of unknown kind.
+    case solidState
 }
 
 /// What is on a disk when its process starts.
@@ -49,10 +59,18 @@ package struct DiskInventory: Hashable, Sendable {
     package var capacity: UInt64
     /// What they might be if others left more space.
     package var limit: UInt64
+    package var kind: DiskKind
+    /// Bytes of memory that the process may use; 0 if unknown.
+    package var hostMemory: UInt64
 
     /// All fields at once; without a limit, the capacity is it.
-    package init(files: [DiskFileSize], capacity: UInt64, limit: UInt64? = nil) {
+    package init(
+        files: [DiskFileSize], capacity: UInt64, limit: UInt64? = nil,
+        kind: DiskKind = .solidState, hostMemory: UInt64 = 0
+    ) {
         self.limit = limit ?? capacity
+        self.kind = kind
+        self.hostMemory = hostMemory
         self.files = files
         self.capacity = capacity
     }

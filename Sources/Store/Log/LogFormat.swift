@@ -132,9 +132,9 @@ extension Limits {
     static let sectorGap = sector - recordAlignment
 }
 
-/// Rounds up to a multiple.
+/// Rounds up to a multiple of a power of two. A division here would dominate loading the index.
 func align(_ value: Int, _ alignment: Int) -> Int {
-    (value + alignment - 1) / alignment * alignment
+    (value + alignment - 1) & -alignment
 }
 
 /// Where a segment is in the chain of segments; in its header and again in each of its groups.

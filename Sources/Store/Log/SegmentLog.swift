@@ -1,16 +1,18 @@
-// The log of one disk (docs/FORMATS.md): records are appended in memory, and written in groups with
-// one durable write each; what is appended while a group is on its way goes into the next one.
+// The write-ahead log of one disk (docs/FORMATS.md). Records are appended in memory and written in
+// groups, with one durable write per group. Records that are appended during a write join the next
+// group. Each group also records how much of the log was durable before it; an idle log writes an
+// empty group, the *mark*, for that purpose.
 //
 //   new -> readingSuperblock -> writingSuperblock -> identified -> syncing -> identifying
 //       -> scanning -> ready                       (any of them) -> failed
 //
 // Invariants:
-//  1. The incarnation is raised durably before anything else is told (S8, C10).
-//  2. One group is in flight at a time, so all before a group is durable when it is written.
-//  3. Numbers and generations are never reused: a generation holds the incarnation, and after a
-//     torn tail the log goes on in a fresh segment, with higher numbers.
-//  4. A failed write, sync or create stops the log for ever (S4); one that finds no space does not
-//     (SegmentLogSpace).
+//  1. The new incarnation is durable before the log reports anything else (S8, C10).
+//  2. One group is in flight at a time, so everything before a group is durable when it is written.
+//  3. Record numbers and segment generations are never reused. A generation includes the
+//     incarnation, and after a torn tail the log resumes in a fresh segment with higher numbers.
+//  4. A failed write, sync or create stops the log permanently (S4), unless the cause is a lack of
+//     space (SegmentLogSpace).
 
 package import Base
 
@@ -24,13 +26,15 @@ package struct SegmentLog: Sendable {
     enum Purpose: Hashable, Sendable {
         case readSuperblock
         case createSuperblock
-        /// The copies from this one on.
+        /// Writes this copy of the superblock, and then the later ones.
         case writeSuperblock(copy: Int)
         case syncSegment
         case readStart(file: UInt32)
+        /// Reads the last page of a segment whose size is not in the inventory.
+        case readEnd(file: UInt32)
         case searchSegment(file: UInt32, offset: Int)
         case scan(offset: Int)
-        /// One page of a read that failed.
+        /// Rereads one page of a failed read.
         case salvage(number: Int, page: Int)
         case createSegment(file: UInt32)
         case removeSegment(file: UInt32)
@@ -39,19 +43,6 @@ package struct SegmentLog: Sendable {
         case prewrite(file: UInt32)
         case readFooter
     }
-    /// What a segment's file is used for.
-    enum FileState: Hashable, Sendable {
-        case unknown, free, creating, removing
-        case live(generation: UInt64)
-    }
-    struct File: Hashable, Sendable {
-        var number: UInt32
-        var state: FileState
-        /// Bytes that were set aside for it; fewer than a segment has if a crash came before that.
-        var size: Int
-        /// It was made in this run and never used: nothing of it was written.
-        var isNew = false
-    }
     /// The segment that groups go to.
     struct OpenSegment: Hashable, Sendable {
         var file: UInt32
@@ -59,9 +50,9 @@ package struct SegmentLog: Sendable {
         var link: SegmentLink
         /// Where the next group starts.
         var offset: Int
-        /// Its header was not written yet.
+        /// The segment header has not been written yet.
         var isFresh: Bool
-        /// Bytes from its start that zeros or an earlier use went to.
+        /// The length of the prefix that was already written, with zeros or in an earlier use.
         var written = Int.max
     }
     struct Queued: Sendable {
@@ -71,17 +62,17 @@ package struct SegmentLog: Sendable {
         var payload: ArraySlice<UInt8>
         var checksum: Checksum
 
-        /// The most bytes that it takes.
+        /// The most bytes that the record takes in a group.
         var stride: Int {
             align(length, Limits.recordAlignment) + (isDirect ? Limits.sectorGap : 0)
         }
         var length: Int { bodyStart + payload.count }
         private var bodyStart: Int { RecordFrame.size + header.count }
-        /// Its payload is to start at a sector, so that the disk can take it from where it is.
+        /// Whether the payload is aligned to a sector, so that it can be written without a copy.
         private var isDirect: Bool {
             payload.count >= Limits.largePayload && bodyStart % Limits.recordAlignment == 0
         }
-        /// Where it starts in a group, when something before it ends at `end`.
+        /// The record's offset in a group whose previous content ends at `end`.
         func start(after end: Int) -> Int {
             let start = align(end, Limits.recordAlignment)
             return isDirect ? align(start + bodyStart, Limits.sector) - bodyStart : start
@@ -94,7 +85,7 @@ package struct SegmentLog: Sendable {
         var places: [LogPlace]
         /// The headers of its records, one after the other.
         var copies: [ArraySlice<UInt8>]
-        /// Where its write begins, and all of it.
+        /// The offset and the content of the group's write.
         var offset = 0
         var pieces: [ArraySlice<UInt8>] = []
     }
@@ -102,7 +93,7 @@ package struct SegmentLog: Sendable {
     let configuration: LogConfiguration
     /// Identity and incarnation; nil before `.identified`.
     package internal(set) var superblock: Superblock?
-    /// Every record up to this one survives the loss of power.
+    /// Every record up to this one survives a power loss.
     package internal(set) var durable = LogNumber.none
     /// The number that the next record gets.
     package internal(set) var nextNumber = LogNumber(rawValue: 1)
@@ -110,34 +101,26 @@ package struct SegmentLog: Sendable {
     var capacity: UInt64 = 0
     var operations: [DiskOperation: Purpose] = [:]
     var lastOperation: UInt64 = 0
-    var pendingOperations = 0
-    /// Ascending by number.
-    var files: [File] = []
-    /// Files that are free, or being made.
-    var unused = 0
-    /// Files that are being removed.
-    var removing = 0
-    /// When segments were begun lately, the oldest first.
+    var files = SegmentTable()
+    /// The times at which recent segments were started, oldest first.
     var begun: [Instant] = []
-    /// Writes for which there was no space.
+    /// The writes that failed for lack of space.
     var refusal: Refusal?
     var open: OpenSegment?
     /// Where the log ends while no segment is open.
     var end = LogPosition.start
     var segmentsThisRun: UInt64 = 0
-    /// One is being made.
-    var isCreating = false
-    /// A create failed for want of space: until one succeeds there are the segments that there
-    /// are; one is tried at this time.
+    /// The time to retry a create that failed for lack of space. Until one succeeds, the log is
+    /// limited to its existing segments.
     var retryAt: Instant?
-    /// Segments that its user wants to exist, if there is space.
+    /// The number of segments that the log's owner wants to exist, if there is space.
     var wanted = 0
     var queue: [Queued] = []
     var queued = 0
     var inFlight: Group?
     /// Headers of the last group's records, until a later group has copied them.
     var copies: [ArraySlice<UInt8>] = []
-    /// Something durable that no later `syncedThrough` covers.
+    /// Some durable record is not yet covered by the `syncedThrough` of a later group.
     var isUnmarked = false
     var lastGroup = Instant.zero
     var prewriting = Prewriting()
@@ -150,18 +133,18 @@ package struct SegmentLog: Sendable {
 
     /// Whether `append` is allowed.
     package var isReady: Bool { phase == .ready }
-    /// Whether something is on its way to the disk, or waits for it.
+    /// Whether any record is queued or being written.
     package var isWriting: Bool { inFlight != nil || !queue.isEmpty }
-    /// Whether it stopped for ever (S4).
+    /// Whether the log has stopped permanently (S4).
     package var hasFailed: Bool { phase == .failed }
-    /// When `flush` wants to be called although nothing happened.
+    /// The time at which `flush` must be called, even without other events.
     package var wakeTime: Instant {
         let isIdle = phase == .ready && isUnmarked && inFlight == nil && queue.isEmpty
         let mark = isIdle ? lastGroup + Limits.markDelay : Instant(nanoseconds: .max)
         let retry = phase == .ready && canGrow ? retryAt : nil
         return min(mark, prewriteTime, retry ?? mark, spaceTime)
     }
-    /// Where a replay that needs nothing up to `durable` may begin.
+    /// The position from which a replay finds all records after `durable`.
     package var position: LogPosition {
         guard let open else { return end }
         if open.isFresh { return open.link.previous }
@@ -169,52 +152,47 @@ package struct SegmentLog: Sendable {
             generation: open.identity.generation, offset: UInt32(open.offset), number: durable)
     }
     /// Segments with content, ascending by generation.
-    package var segments: [LogSegment] {
-        files.compactMap { file in
-            guard case .live(let generation) = file.state else { return nil }
-            return LogSegment(number: file.number, generation: generation)
-        }.sorted { $0.generation < $1.generation }
-    }
-    /// Bytes that can still be appended, with what recycled and new segments will give.
+    package var segments: [LogSegment] { files.live }
+    /// The bytes that can still be appended, including those of recycled and future segments.
     package var room: UInt64 {
         guard let size = superblock?.segmentSize, refusal == nil else { return 0 }
-        let segments = unused - (isCreating ? 1 : 0) + max(0, segmentLimit - made)
+        let segments = files.unused - (files.isCreating ? 1 : 0) + max(0, segmentLimit - made)
         let rest = open.map { max(0, size - (inFlight?.end ?? $0.offset)) } ?? 0
         return UInt64(max(0, segments * (size - SegmentHeader.pageSize) + rest - queued))
     }
-    /// Bytes that were written to segments since they were begun, but to free ones.
+    /// The bytes written to the segments that are in use.
     var writtenBytes: UInt64 {
         guard let size = superblock?.segmentSize else { return 0 }
         let rest = open.map { size - $0.offset } ?? 0
-        return UInt64(max(0, (files.count - unused - removing) * size - rest))
+        return UInt64(max(0, (files.count - files.unused - files.removing) * size - rest))
     }
     /// Bytes that the log may use in all.
     package var totalBytes: UInt64 {
         guard let size = superblock?.segmentSize else { return 0 }
         return UInt64(segmentLimit) * UInt64(size)
     }
-    /// How many segments there may be.
+    /// The maximum number of segments.
     var segmentLimit: Int {
         guard let size = superblock?.segmentSize else { return 0 }
         return retryAt == nil ? max(made, Int(capacity / UInt64(size))) : made
     }
-    /// No space is left for another segment, and the last one is half full: what it still takes is
-    /// for what must go on (C20).
+    /// Whether there is no space for another segment and the last one is half full. The rest is
+    /// reserved for essential writes (C20).
     package var isShort: Bool {
         guard let size = superblock?.segmentSize, phase == .ready else { return false }
         if refusal != nil { return true }
-        return unused == (isCreating ? 1 : 0) && (retryAt != nil || !canGrow)
+        return files.unused == (files.isCreating ? 1 : 0) && (retryAt != nil || !canGrow)
             && open.map { $0.offset > size / 2 } ?? true
     }
-    /// So many bytes are free on the file system: what others gave back may be used, up to a limit
-    /// in all, of which the segments get a part.
+    /// Raises the capacity when others have freed space on the file system. The segments may use
+    /// `percent` of their own and the `free` bytes, or of `limit` if that is lower.
     package mutating func learn(free: UInt64, limit: UInt64, percent: UInt64) {
         capacity = max(capacity, min(limit, madeBytes + free) / 100 * percent)
     }
-    /// Segments that there are.
-    private var made: Int { files.count - (isCreating ? 1 : 0) }
+    /// The number of existing segments.
+    private var made: Int { files.count - (files.isCreating ? 1 : 0) }
     package var madeBytes: UInt64 { UInt64(made) * UInt64(superblock?.segmentSize ?? 0) }
-    /// Whether more segments may be made, if there is space.
+    /// Whether the capacity allows another segment.
     var canGrow: Bool {
         UInt64(files.count + 1) * UInt64(superblock?.segmentSize ?? 0) <= capacity
     }
@@ -226,24 +204,18 @@ package struct SegmentLog: Sendable {
     /// Bytes of record headers in one group, so that the next one can hold their copies.
     var groupHeaderBytes: Int { groupBytes / 4 }
 
-    /// Numbers an operation of the user's own on the same disk.
+    /// Allocates an operation number for the owner's own I/O on the same disk.
     package mutating func newOperation() -> DiskOperation {
         lastOperation += 1
         return DiskOperation(rawValue: lastOperation)
     }
-    /// Whether the log itself issued the operation and has not heard of it yet.
+    /// Whether the log issued this operation and still waits for its result.
     package func owns(_ operation: DiskOperation) -> Bool { operations[operation] != nil }
 
     mutating func issue(_ purpose: Purpose) -> DiskOperation {
         let operation = newOperation()
         operations[operation] = purpose
         return operation
-    }
-
-    /// The place of a segment's file in `files`: with none missing, its number.
-    func place(of number: UInt32) -> Int? {
-        if Int(number) < files.count, files[Int(number)].number == number { return Int(number) }
-        return files.firstIndex { $0.number == number }
     }
 
     mutating func fail(_ failure: LogFailure) -> [LogOutput] {
@@ -284,8 +256,8 @@ package struct SegmentLog: Sendable {
         return segmentSize - SegmentHeader.pageSize - overhead - footer - Limits.groupAlignment
     }
 
-    /// Writes the next group if none is on its way, or the mark of an idle log that is due. To be
-    /// called at the end of each turn.
+    /// Writes the next group if none is in flight, or the mark of an idle log if it is due. Call it
+    /// at the end of each loop iteration.
     package mutating func flush(now: Instant) -> [LogOutput] {
         let again = writeAgain(now)
         guard phase == .ready else { return again }
@@ -326,7 +298,7 @@ package struct SegmentLog: Sendable {
         return outputs
     }
 
-    /// A disk operation ended. Tells what follows from it; `flush` comes at the end of the turn.
+    /// Handles the result of a disk operation. Call `flush` at the end of the loop iteration.
     package mutating func completed(
         _ operation: DiskOperation, _ result: DiskResult, now: Instant
     ) -> [LogOutput] {
@@ -343,7 +315,7 @@ package struct SegmentLog: Sendable {
         case .createSegment(let file):
             return segmentCreated(file, result, now)
         case .footer(let file):
-            // A segment without one is scanned.
+            // A footer is optional: recovery scans a segment that has none.
             if case .failed(let why) = result, why != .noSpace {
                 return fail(.disk(.segment(file), why))
             }
@@ -351,15 +323,14 @@ package struct SegmentLog: Sendable {
         case .prewrite(let file):
             return prewritten(file, result)
         case .removeSegment(let file):
-            removing -= 1
             if case .failed(let why) = result { return fail(.disk(.segment(file), why)) }
-            files.removeAll { $0.number == file }
+            files.endRemoving(file)
             return []
         case .readSuperblock, .createSuperblock, .writeSuperblock:
             if case .failed(let why) = result, refuses(purpose, why, now) { return [] }
             if case .writeSuperblock = purpose { endRefusal() }
             return superblockStep(purpose, result)
-        case .syncSegment, .readStart, .searchSegment, .scan, .salvage, .readFooter:
+        case .syncSegment, .readStart, .readEnd, .searchSegment, .scan, .salvage, .readFooter:
             return recoveryStep(purpose, result, now: now)
         }
     }

@@ -5,6 +5,9 @@
 //  2. A segment whose header is lost is searched before it counts as free.
 //  3. Of the segments only those count that the newest one's chain of predecessors names, or that
 //     the checkpoint lists: the rest of a torn roll is recycled.
+//  4. The segments before a confirmed checkpoint's position are not visited. Their records were
+//     durable when it was written, and every read verifies the identity of its record (S5). Any
+//     other checkpoint may list a file that has since been reused for the end of the log.
 
 package import Base
 
@@ -61,11 +64,7 @@ extension SegmentLog {
     package mutating func start(_ inventory: DiskInventory) -> [LogOutput] {
         precondition(phase == .new, "a log starts once")
         capacity = inventory.capacity
-        for file in inventory.files {
-            if case .segment(let number) = file.file {
-                files.append(File(number: number, state: .unknown, size: file.size))
-            }
-        }
+        files = SegmentTable(inventory.files)
         let size = Superblock.copies * Superblock.copySize
         if inventory.files.contains(where: { $0.file == .superblock }) {
             phase = .readingSuperblock
@@ -89,7 +88,7 @@ extension SegmentLog {
             return [writeSuperblock()]
         case (.createSuperblock, _): return [writeSuperblock()]
         case (.writeSuperblock(copy: 0), _): return [writeCopies(from: Superblock.copies / 2)]
-        case (.writeSuperblock, _) where phase == .ready: return [.renamed]
+        case (.writeSuperblock, _) where phase != .writingSuperblock: return [.renamed]
         case (.writeSuperblock, _):
             guard let superblock else { preconditionFailure("no superblock") }
             phase = .identified
@@ -122,6 +121,14 @@ extension SegmentLog {
         return writeCopies(from: 0)
     }
 
+    /// Names the confirmed checkpoint in the superblock, or none for 0. `.renamed` follows when
+    /// this is durable.
+    mutating func confirm(checkpoint sequence: UInt64) -> LogOutput {
+        superblock?.checkpoint = sequence
+        superblock?.sequence += 1
+        return writeCopies(from: 0)
+    }
+
     mutating func writeCopies(from copy: Int) -> LogOutput {
         guard let page = superblock?.encode() else { preconditionFailure("no superblock") }
         return .disk(
@@ -132,15 +139,21 @@ extension SegmentLog {
     }
 
     /// Begins to replay, after `.identified`, if the configuration has checkpoints. nil: all.
-    package mutating func replay(from start: LogStart?) -> [LogOutput] {
+    /// `isConfirmed`: no segment that `start` lists has been reused (invariant 4).
+    package mutating func replay(from start: LogStart?, isConfirmed: Bool = false) -> [LogOutput] {
         precondition(phase == .identified, "replay out of order")
         let position = start?.position ?? .start
         end = position
         recovery = LogRecovery(start: start, sequencer: Sequencer(after: position.number))
-        recovery?.waiting = files.count
+        if isConfirmed, let start {
+            files.keep(
+                start.segments.filter { $0.generation > 0 && $0.generation < position.generation })
+        }
+        let unknown = files.unknown
+        recovery?.waiting = unknown.count
         phase = .syncing
-        if files.isEmpty { return planReplay(now: .zero) }
-        return files.map { .disk(.sync(issue(.syncSegment), .segment($0.number))) }
+        if unknown.isEmpty { return planReplay(now: .zero) }
+        return unknown.map { .disk(.sync(issue(.syncSegment), .segment($0))) }
     }
 
     mutating func recoveryStep(
@@ -153,6 +166,10 @@ extension SegmentLog {
             if case .failed(let why) = result { return fail(.disk(.segment(0), why)) }
             return synced()
         case .readStart(let file): return identify(file, bytes, now: now)
+        case .readEnd(let file):
+            let isComplete = bytes.count == SegmentHeader.pageSize
+            files.measure(file, size: isComplete ? superblock?.segmentSize ?? 0 : 0)
+            return identified(now: now)
         case .searchSegment(let file, let offset):
             return search(file, offset: offset, bytes, now: now)
         case .salvage(let number, let page):
@@ -215,13 +232,20 @@ extension SegmentLog {
         recovery?.waiting -= 1
         guard recovery?.waiting == 0 else { return [] }
         phase = .identifying
-        recovery?.waiting = files.count
-        return files.map {
-            .disk(
-                .read(
-                    issue(.readStart(file: $0.number)), .segment($0.number), offset: 0,
-                    length: Self.startBytes))
+        let page = SegmentHeader.pageSize
+        let lastPage = (superblock?.segmentSize ?? page) - page
+        // The size matters only if a file may turn out to be free.
+        let listed = Set(recovery?.start?.segments.map(\.number) ?? [])
+        var reads: [DiskEffect] = []
+        for file in files.unknown {
+            let start = issue(.readStart(file: file))
+            reads.append(.read(start, .segment(file), offset: 0, length: Self.startBytes))
+            if files.isMeasured(file) || listed.contains(file) { continue }
+            let end = issue(.readEnd(file: file))
+            reads.append(.read(end, .segment(file), offset: lastPage, length: page))
         }
+        recovery?.waiting = reads.count
+        return reads.map { .disk($0) }
     }
 
     // Which segment is in which file
@@ -253,6 +277,10 @@ extension SegmentLog {
                 recovery?.suspects.append(file)
             }
         }
+        return identified(now: now)
+    }
+
+    private mutating func identified(now: Instant) -> [LogOutput] {
         recovery?.waiting -= 1
         return recovery?.waiting == 0 ? searchNext(now: now) : []
     }
@@ -305,36 +333,18 @@ extension SegmentLog {
 
     private mutating func planReplay(now: Instant) -> [LogOutput] {
         guard var recovery else { return [] }
-        let all = recovery.candidates.sorted { $0.generation < $1.generation }
         let position = recovery.start?.position ?? .start
-        for candidate in all {
-            let isSkipped = all.contains {
-                $0.generation > candidate.generation
-                    && $0.link?.previous.generation ?? .max < candidate.generation
-            }
-            if candidate.generation < position.generation {
-                let segment = LogSegment(
-                    number: candidate.file, generation: candidate.generation)
-                if recovery.start?.segments.contains(segment) ?? false { keep(candidate) }
-            } else if !isSkipped {
-                recovery.chain.append(candidate)
-                keep(candidate)
-            }
-        }
-        for index in files.indices where files[index].state == .unknown {
-            let number = files[index].number
-            let listed = recovery.start?.segments.first { $0.number == number }
-            // What cannot be read is never overwritten.
-            let isKept = listed != nil || recovery.unreadable.contains(number)
-            files[index].state = isKept ? .live(generation: listed?.generation ?? 0) : .free
-        }
+        recovery.chain = Self.chain(
+            of: recovery.candidates.filter { $0.generation >= position.generation })
+        recovery.candidates = []
+        // The first entry for a file counts. What cannot be read is never overwritten.
+        files.keep(
+            recovery.chain.map { LogSegment(number: $0.file, generation: $0.generation) }
+                + (recovery.start?.segments ?? [])
+                + recovery.unreadable.map { LogSegment(number: $0, generation: 0) })
         // A crash came while it was made: a write to it could still find no space.
-        var outputs: [LogOutput] = []
-        for index in files.indices
-        where files[index].state == .free && files[index].size < superblock?.segmentSize ?? 0 {
-            outputs.append(removeSegment(index))
-        }
-        unused = files.count { $0.state == .free }
+        let short = files.freeUnknown(size: superblock?.segmentSize ?? 0)
+        var outputs = short.map { removeSegment($0) }
         if !recovery.unreadable.isEmpty {
             let lost = position.number.next
             outputs.append(.damaged(LogDamage(numbers: lost...lost, records: [])))
@@ -349,10 +359,21 @@ extension SegmentLog {
         return outputs + beginScan(now: now)
     }
 
-    private mutating func keep(_ candidate: LogRecovery.Candidate) {
-        if let index = place(of: candidate.file) {
-            files[index].state = .live(generation: candidate.generation)
+    /// Sorts candidates by generation, without those that a later segment's link skips.
+    private static func chain(of candidates: [LogRecovery.Candidate]) -> [LogRecovery.Candidate] {
+        let sorted = candidates.sorted { $0.generation < $1.generation }
+        var chain: [LogRecovery.Candidate] = []
+        // The lowest predecessor that the candidates from `later` on name.
+        var lowest = UInt64.max
+        var later = sorted.count
+        for candidate in sorted.reversed() {
+            while sorted[later - 1].generation > candidate.generation {
+                later -= 1
+                lowest = min(lowest, sorted[later].link?.previous.generation ?? .max)
+            }
+            if lowest >= candidate.generation { chain.append(candidate) }
         }
+        return chain.reversed()
     }
 
     /// Begins with the segment at `index` of the chain, or ends the replay.

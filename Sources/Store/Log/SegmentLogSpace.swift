@@ -46,13 +46,9 @@ extension SegmentLog {
 
     /// Nothing in these segments is needed any more, by word of a durable checkpoint.
     package mutating func release(_ segments: [UInt32]) {
-        for number in segments {
-            guard phase == .ready, number != open?.file,
-                let index = place(of: number), case .live = files[index].state
-            else { continue }
-            files[index].state = .free
-            unused += 1
-        }
+        guard phase == .ready else { return }
+        let current = open?.file
+        files.release(segments.filter { $0 != current })
     }
 
     /// The open segment is so full that another is to be there.
@@ -69,34 +65,31 @@ extension SegmentLog {
     /// Free segments beside the one that comes next and those that are wanted, if `kept` stay.
     private func surplus(keeping kept: Int) -> Int {
         let next = open == nil || isHalfFull ? 1 : 0
-        if refusal != nil { return unused - next }
-        return min(unused - max(kept, next), files.count - removing - wanted - 1)
+        if refusal != nil { return files.unused - next }
+        return min(files.unused - max(kept, next), files.count - files.removing - wanted - 1)
     }
 
     /// Removes free segments that nothing will need soon.
     mutating func giveBack(_ now: Instant) -> [LogOutput] {
         while let first = begun.first, first + Self.spareTime <= now { begun.removeFirst() }
         var outputs: [LogOutput] = []
-        while removing < Self.removals, surplus(keeping: begun.count) > 0,
-            let index = files.lastIndex(where: { $0.state == .free })
+        while files.removing < Self.removals, surplus(keeping: begun.count) > 0,
+            let number = files.highestFree
         {
-            unused -= 1
-            outputs.append(removeSegment(index))
+            outputs.append(removeSegment(number))
         }
         return outputs
     }
 
-    mutating func removeSegment(_ index: Int) -> LogOutput {
-        let number = files[index].number
-        files[index].state = .removing
-        removing += 1
+    mutating func removeSegment(_ number: UInt32) -> LogOutput {
+        files.beginRemoving(number)
         return .disk(.remove(issue(.removeSegment(file: number)), .segment(number)))
     }
 
     /// When a segment may be removed, or a write is issued again, although nothing happened.
     var spaceTime: Instant {
         if let refusal, !refusal.writes.isEmpty { return refusal.again }
-        guard phase == .ready, removing < Self.removals, let first = begun.first,
+        guard phase == .ready, files.removing < Self.removals, let first = begun.first,
             surplus(keeping: 0) > 0
         else { return Instant(nanoseconds: .max) }
         return first + Self.spareTime

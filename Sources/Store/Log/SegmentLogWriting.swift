@@ -21,26 +21,24 @@ extension SegmentLog {
     mutating func makeRoom(for length: Int, headers: Int, _ now: Instant) -> [LogOutput] {
         if hasRoom(for: length, headers: headers) { return [] }
         let previous = position
-        if let file = files.firstIndex(where: { $0.state == .free }) {
+        if let file = files.lowestFree {
             guard let superblock else { preconditionFailure("a log without identity") }
             let outputs = closeSegment()
             footer = configuration.hasFooters ? FooterBuilder() : nil
             segmentsThisRun += 1
             note(begun: now)
             let generation = superblock.incarnation.rawValue << 24 | segmentsThisRun
-            files[file].state = .live(generation: generation)
-            unused -= 1
+            let isNew = files.open(LogSegment(number: file, generation: generation))
             open = OpenSegment(
-                file: files[file].number,
+                file: file,
                 identity: SegmentIdentity(
                     cell: superblock.cell, disk: superblock.disk, generation: generation),
                 link: SegmentLink(first: queue.first?.number ?? nextNumber, previous: previous),
                 offset: SegmentHeader.pageSize, isFresh: true,
-                written: files[file].isNew ? 0 : .max)
-            files[file].isNew = false
+                written: isNew ? 0 : .max)
             return outputs
         }
-        if files.contains(where: { $0.state == .creating || $0.state == .removing }) { return [] }
+        if files.isCreating || files.removing > 0 { return [] }
         if files.count < segmentLimit { return [createSegment()] }
         return configuration.waitsForRoom ? [] : fail(.full)
     }
@@ -48,21 +46,15 @@ extension SegmentLog {
     /// Makes the next segment while the open one still has room, and those that are wanted; after
     /// a refusal one from time to time.
     mutating func createAhead(_ now: Instant) -> [LogOutput] {
-        guard canGrow, !isCreating else { return [] }
-        let isWanted = isHalfFull && unused == 0 || open != nil && files.count < wanted
+        guard canGrow, !files.isCreating else { return [] }
+        let isWanted = isHalfFull && files.unused == 0 || open != nil && files.count < wanted
         let isDue = retryAt.map { $0 <= now } ?? isWanted
         return isDue ? [createSegment()] : []
     }
 
     private mutating func createSegment() -> LogOutput {
         guard let size = superblock?.segmentSize else { preconditionFailure("no identity") }
-        // The lowest number that is not in use; `files` is ascending.
-        var number: UInt32 = 0
-        for file in files where file.number == number { number += 1 }
-        let place = files.firstIndex { $0.number > number } ?? files.count
-        files.insert(File(number: number, state: .creating, size: size), at: place)
-        unused += 1
-        isCreating = true
+        let number = files.beginCreating(size: size)
         return .disk(
             .create(issue(.createSegment(file: number)), .segment(number), size: size))
     }
@@ -70,19 +62,13 @@ extension SegmentLog {
     mutating func segmentCreated(
         _ number: UInt32, _ result: DiskResult, _ now: Instant
     ) -> [LogOutput] {
-        guard let index = place(of: number) else {
-            preconditionFailure("an unknown segment was made")
-        }
-        isCreating = false
         switch result {
         case .done, .bytes:
-            files[index].state = .free
-            files[index].isNew = true
+            files.endCreating(number, exists: true)
             retryAt = nil
         case .failed(.noSpace):
             // Others filled the file system: go on with what there is (C20).
-            files.remove(at: index)
-            unused -= 1
+            files.endCreating(number, exists: false)
             retryAt = now + Self.retryPause
         case .failed(let why): return fail(.disk(.segment(number), why))
         }

@@ -19,6 +19,9 @@ package struct Superblock: Hashable, Sendable {
     /// Under which name its master votes (M18): the disk's own, or a later one where the log was
     /// found damaged.
     package var vote: DiskID
+    /// The sequence of the *confirmed* checkpoint: no segment that it lists has been reused or
+    /// removed. 0 if there is none. Earlier releases ignore this field and reset it to 0.
+    var checkpoint: UInt64 = 0
 
     static let magic: UInt32 = 0x4253_4C4D  // MLSB
     static let version: UInt16 = 1
@@ -44,6 +47,7 @@ package struct Superblock: Hashable, Sendable {
         writer.write(sequence)
         writer.write(UInt64(segmentSize))
         writer.write(vote == disk ? .none : vote)
+        writer.write(checkpoint)
         writer.appendZeros(Self.copySize - 4 - writer.count)
         writer.write(Checksum(of: writer.bytes).value)
         return writer.bytes
@@ -79,6 +83,7 @@ package struct Superblock: Hashable, Sendable {
         segmentSize = Int(size)
         let vote = try reader.read(DiskID.self)
         self.vote = vote == .none ? disk : vote
+        checkpoint = try reader.read()
     }
 
     init(

@@ -27,11 +27,7 @@ extension DiskStore {
     var scrubbedBytes: UInt64 { usage.stored * 2 }
     /// Records that are damaged now.
     package var damaged: UInt64 {
-        ledgers.reduce(0) { sum, ledger in
-            ledger.holes.reduce(sum + UInt64(ledger.rotten.count)) { sum, hole in
-                sum + hole.upperBound.rawValue - hole.lowerBound.rawValue + 1
-            }
-        }
+        damagedSets.reduce(0) { $0 + (ledger($1)?.damagedRecords ?? 0) }
     }
 
     /// Where a damaged record is in its file, if that is known.
@@ -69,11 +65,15 @@ extension DiskStore {
             scrubber.begin(wall, through: log.position.generation)
         }
         while true {
-            if var scan = scrubber.scan {
-                let isDone = advance(&scan)
-                scrubber.scan = isDone ? nil : scan
-                guard isDone else { return [] }
-                scrubber.items = scan.found[0][...]
+            if case (let segments, var scan)? = scrubber.scan {
+                // The only reference, so that the scan appends in place.
+                scrubber.scan = nil
+                guard advance(&scan) else {
+                    scrubber.scan = (segments, scan)
+                    return []
+                }
+                scrubber.queue = zip(segments, scan.found).map { (segment: $0, items: $1) }
+                    .reversed()
             }
             scrubber.items = scrubber.items.drop { !isListed($0) }
             if !scrubber.items.isEmpty { return [readScrubbed(now)] }
@@ -91,13 +91,24 @@ extension DiskStore {
             scrubber.progress.cursor = done.generation
             scrubber.isUnsaved = true
         }
-        let progress = scrubber.progress
-        scrubber.segment = log.segments.first {
-            $0.generation > progress.cursor && $0.generation <= progress.through
-                && !book.isIdle($0.number)
+        scrubber.segment = nil
+        if let next = scrubber.queue.popLast() {
+            scrubber.segment = next.segment
+            scrubber.items = next.items[...]
+            return true
         }
-        guard let segment = scrubber.segment else { return false }
-        scrubber.scan = scan([segment.number])
+        var segments: [LogSegment] = []
+        var records = 0
+        for segment in log.files.live(from: min(scrubber.progress.cursor, .max - 1) + 1) {
+            guard segment.generation <= scrubber.progress.through,
+                segments.count < Scrubber.scannedSegments, records < Scrubber.scannedRecords
+            else { break }
+            if book.isIdle(segment.number) { continue }
+            segments.append(segment)
+            records += book.records(segment.number)
+        }
+        guard !segments.isEmpty else { return false }
+        scrubber.scan = (segments, scan(segments.map(\.number)))
         return true
     }
 
@@ -168,6 +179,7 @@ extension DiskStore {
         }
         if let index = ledgerIndex(set), !ledgers[index].rotten.contains(item.number) {
             ledgers[index].addRotten(item.number)
+            damagedSets.insert(set)
             checkpoints.isNews = true
             scrubber.progress[keyPath: count] += 1
             scrubber.isUnsaved = true

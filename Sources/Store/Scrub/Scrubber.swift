@@ -55,14 +55,19 @@ struct Scrubber: Sendable {
     static let patience = Interval.milliseconds(100)
     /// Progress is logged this often, at the most.
     static let savePause = Interval.seconds(1)
+    /// One scan of the index collects the records of several segments, up to these limits.
+    static let scannedSegments = 64
+    static let scannedRecords = 1 << 17
 
     let configuration: ScrubConfiguration
     var progress = ScrubProgress()
     /// The segment that is being verified, and what of it is still to be read, by offset.
     var segment: LogSegment?
     var items: ArraySlice<ScrubItem> = []
-    /// Looks for what is in the segment.
-    var scan: SegmentScan?
+    /// The segments after it, with their records; the next one is last.
+    var queue: [(segment: LogSegment, items: [ScrubItem])] = []
+    /// Looks for what is in the next segments.
+    var scan: (segments: [LogSegment], scan: SegmentScan)?
     var part: Part?
     /// When the next read is due; nil until it is planned.
     var due: Instant?
@@ -91,6 +96,7 @@ struct Scrubber: Sendable {
             progress.isComparing = false
             progress.isUrgent = true
             items = []
+            queue = []
             scan = nil
             segment = nil
             due = now
