@@ -11,8 +11,8 @@ package import Store
 
 /// Computes when disk operations complete, and counts the work.
 package struct HardDisk: Sendable {
-    /// Inodes that one seek fetches when the directory is listed.
-    private static let inodesPerSeek = 64
+    /// Names in a directory block. Each block of a listing costs a seek.
+    private static let namesPerSeek = 256
 
     /// The average seek, including the rotational delay.
     package let seekTime: Interval
@@ -57,10 +57,10 @@ package struct HardDisk: Sendable {
         return busyUntil
     }
 
-    /// Returns the time at which a cold listing of the disk's files, with their sizes, completes.
+    /// Returns the time at which a cold listing of the disk's files completes.
     package mutating func completion(ofListing files: Int, at now: Instant) -> Instant {
         busyUntil = max(busyUntil, now)
-        for _ in stride(from: 0, to: files, by: Self.inodesPerSeek) { seek() }
+        for _ in stride(from: 0, to: files, by: Self.namesPerSeek) { seek() }
         return busyUntil
     }
 

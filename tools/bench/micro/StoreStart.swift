@@ -1,9 +1,11 @@
 // bench store-start: how long the store of a disk takes to start, and what its index costs.
 //
 // Makes the index of a disk in DIR, which must not be there, with so much stored data (100 GB) in
-// blocks (64 KiB) of files (64 MiB), and MIB of log (1,024, the most there is) after the last
+// blocks (64 KiB) of files (64 MiB), and MIB of log (1,024) after the last
 // checkpoint. Then starts it twice, as after a crash and as after a stop, and removes DIR. What
 // records hold is left out but for the tail: the files have holes there.
+//
+// With --hard-disk in place of DIR, it runs `HardDiskStart` instead.
 
 import Base
 import Glibc
@@ -21,6 +23,7 @@ struct StoreStart {
     private var folder = ""
     /// DIR was made by the process that this one replaced: nothing of its memory is left.
     private var isMade = false
+    private var isModelled = false
 
     init?(_ words: ArraySlice<String>) {
         var rest = words
@@ -44,12 +47,14 @@ struct StoreStart {
                 guard let bytes = value(1 << 20, in: 0...1_024) else { return nil }
                 tail = bytes
             case "--made": isMade = true
+            case "--hard-disk": isModelled = true
             default:
                 guard folder.isEmpty, !word.hasPrefix("-") else { return nil }
                 folder = word
             }
         }
-        guard !folder.isEmpty, block <= file, file / block <= Limits.blocksPerChunk else {
+        guard folder.isEmpty == isModelled, block <= file, file / block <= Limits.blocksPerChunk
+        else {
             return nil
         }
     }
@@ -63,6 +68,7 @@ struct StoreStart {
     }
 
     func run() {
+        if isModelled { return HardDiskStart.run(stored: stored) }
         guard isMade else {
             var maker = IndexMaker(folder, block: block, file: file)
             maker.make(stored: stored, tail: tail)
