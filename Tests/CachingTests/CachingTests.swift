@@ -225,7 +225,7 @@ import Testing
             }
             offset += 128 << 10
             #expect(fetched >= min(offset, size))
-            #expect(fetched <= offset + ReadAhead.largest)
+            #expect(fetched <= offset + ReadAhead.standard)
         }
         #expect(habit.isStreaming)
     }

@@ -13,16 +13,21 @@ import Wire
 /// One listener; `handle` gives the replies to a frame.
 private final class FakeServer: LinkOwner {
     private let handle: @Sendable (Frame) -> [Frame]
+    private let delay: @Sendable (Frame) -> Interval?
     private let loop: any EventLoop
-    init(on loop: any EventLoop, _ handle: @escaping @Sendable (Frame) -> [Frame]) {
+    init(
+        on loop: any EventLoop, delay: @escaping @Sendable (Frame) -> Interval?,
+        _ handle: @escaping @Sendable (Frame) -> [Frame]
+    ) {
         self.loop = loop
+        self.delay = delay
         self.handle = handle
     }
     func admit(_ peer: ProvenPeer) -> Refused? { nil }
     func linkOpened(_ link: Link) {}
     func linkReceived(_ frame: Frame, on link: Link) {
-        guard FakeCell.isParked(frame) else { return answer(frame, on: link) }
-        loop.scheduleTask(in: .milliseconds(20)) { self.answer(frame, on: link) }
+        guard let delay = delay(frame) else { return answer(frame, on: link) }
+        loop.scheduleTask(in: .nanoseconds(delay.nanoseconds)) { self.answer(frame, on: link) }
     }
     private func answer(_ frame: Frame, on link: Link) {
         for var reply in handle(frame) {
@@ -44,6 +49,8 @@ struct Faults {
     var read: (@Sendable (Int, ReadRequest) -> ChunkStatus?)?
     /// Never answers a read.
     var ignoresRead: (@Sendable (Int) -> Bool)?
+    /// The time that a disk needs for a read or write. Its server then answers probes at once.
+    var diskLatency: Interval?
     /// Whether the masters believe a server to be down.
     var isDown: (@Sendable (Int) -> Bool)?
     /// The epoch of every set, in place of the state's.
@@ -106,6 +113,9 @@ struct FakeState {
     var changes: [Change] = []
     var reads = 0
     var writes = 0
+    var writeRequests = 0
+    /// The reads of data, with the index of their server.
+    var dataReads: [(server: Int, request: ReadRequest)] = []
 }
 
 final class FakeCell: Sendable {
@@ -128,8 +138,9 @@ final class FakeCell: Sendable {
             _ handle: @escaping @Sendable (FakeCell, Frame) -> [Frame]
         ) throws -> Listener {
             let identity = PeerIdentity(cell: cell, role: role, node: node)
-            let server = FakeServer(on: loop) { frame in shared.cell.map { handle($0, frame) } ?? []
-            }
+            let server = FakeServer(
+                on: loop, delay: { shared.cell?.delay(of: $0) },
+                { frame in shared.cell.map { handle($0, frame) } ?? [] })
             return try Listener.open(
                 network: "", socket: "\(folder)/\(name)",
                 credentials: Credentials(identity: identity, keys: KeyRing(key)), owner: server,
@@ -176,6 +187,11 @@ final class FakeCell: Sendable {
                 deadline: deadline))
         try client.connect()
         return client
+    }
+    private func delay(of frame: Frame) -> Interval? {
+        if Self.isParked(frame) { return .milliseconds(20) }
+        let usesDisk = frame.kind == .writeRequest || (try? ReadRequest(frame))?.count ?? 0 > 0
+        return usesDisk ? state.withLock { $0.faults.diskLatency } : nil
     }
     func setFaults(_ change: (inout Faults) -> Void) {
         state.withLock { change(&$0.faults) }

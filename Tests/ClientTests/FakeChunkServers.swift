@@ -10,20 +10,30 @@ extension FakeCell {
         case .writeRequest:
             guard let request = try? WriteRequest(frame) else { return [] }
             return state.withLock { state in
+                state.writeRequests += 1
                 let status = write(index, request, &state)
                 if state.faults.losesWriteReply?(request) == true { return [] }
                 let epoch = state.epochs[request.context.set] ?? Epoch(rawValue: 1)
                 return [WriteReply(status: status, epoch: epoch, number: .none).frame()]
             }
         case .readRequest:
-            guard let request = try? ReadRequest(frame) else { return [] }
+            guard let request = try? ReadRequest(frame) else {
+                guard state.withLock({ $0.faults.diskLatency }) != nil else { return [] }
+                return [Self.refusal(.invalid, .none)]
+            }
             return state.withLock { state in
                 state.reads += 1
+                if request.count > 0 { state.dataReads.append((index, request)) }
                 if state.faults.ignoresRead?(index) == true { return [] }
                 return read(index, request, &state)
             }
         default: return []
         }
+    }
+
+    private static func refusal(_ status: ChunkStatus, _ epoch: Epoch) -> Frame {
+        ReadReply(status: status, epoch: epoch, number: .none, blocks: 0, isLast: true, pieces: [])
+            .frame()
     }
 
     private func write(
@@ -60,12 +70,7 @@ extension FakeCell {
     ) -> [Frame] {
         let configuration = view(request.context.set, state).configuration
         func refuse(_ status: ChunkStatus) -> [Frame] {
-            [
-                ReadReply(
-                    status: status, epoch: configuration.epoch, number: .none, blocks: 0,
-                    isLast: true, pieces: []
-                ).frame()
-            ]
+            [Self.refusal(status, configuration.epoch)]
         }
         if let status = state.faults.read?(index, request) { return refuse(status) }
         guard request.context.epoch == configuration.epoch else { return refuse(.staleEpoch) }
@@ -108,7 +113,8 @@ extension FakeCell {
         }
         frames.append(
             ReadReply(
-                status: .done, epoch: configuration.epoch, number: .none, blocks: answered,
+                status: .done, epoch: configuration.epoch,
+                number: RecordNumber(rawValue: UInt64(state.writes)), blocks: answered,
                 isLast: true, pieces: pieces
             ).frame())
         return frames

@@ -29,13 +29,15 @@ final class EchoServer: LinkOwner, Sendable {
     func listen(
         network: String = "127.0.0.1:0", socket: String = "",
         versions: ClosedRange<UInt16> = Hello.versions, keys: KeyRing = KeyRing(key),
-        pages: WebPages? = nil, resolver: HostResolver = .system
+        pages: WebPages? = nil, resolver: HostResolver = .system,
+        connectionLimit: Int = Limits.connections
     ) throws -> PeerAddress {
         let credentials = Credentials(
             identity: identity(.master, 1), keys: keys, versions: versions)
         let listener = try Listener.open(
             network: network, socket: socket, credentials: credentials, owner: self,
-            counters: counters, on: group.next(), pages: pages, resolver: resolver)
+            counters: counters, on: group.next(), pages: pages, resolver: resolver,
+            connectionLimit: connectionLimit)
         self.listener.withLock { $0 = listener }
         return listener.address
     }

@@ -1,6 +1,7 @@
 // Blocks that were read, kept for the next read of them, in the memory they may use.
 // Invariants:
-//  1. The bytes held, with a fixed share for each entry, never exceed the bound.
+//  1. The bytes held, with a fixed share for each entry, never exceed the bound, less what is
+//     reserved for read-ahead.
 //  2. A block comes back only under the tag it was put in with: whoever opens a file that was
 //     changed since has another tag (close-to-open).
 //  3. When room is needed, the block that was not used for the longest time goes first.
@@ -42,6 +43,7 @@ package struct BlockCache: Sendable {
     }
 
     private let bound: Int
+    private var reserved = 0
     /// Bytes held, overhead included.
     package private(set) var used = 0
     private var places: [Key: Int] = [:]
@@ -85,11 +87,8 @@ package struct BlockCache: Sendable {
     ) {
         remove(inode, block)
         let cost = content.count + Self.overhead
-        guard cost <= bound else { return }
-        while used + cost > bound {
-            let oldest = slots[slots[0].newer].key
-            remove(oldest.inode, oldest.block)
-        }
+        guard cost <= bound - reserved else { return }
+        evict(downTo: bound - reserved - cost)
         let key = Key(inode: inode, block: block)
         let slot = Slot(key: key, tag: tag, content: content, newer: 0, older: 0)
         let place: Int
@@ -103,6 +102,19 @@ package struct BlockCache: Sendable {
         places[key] = place
         used += cost
         linkNewest(place)
+    }
+
+    /// Leaves `bytes` of the bound to read-ahead, in place of the previous reservation.
+    package mutating func reserve(_ bytes: Int) {
+        reserved = min(bytes, bound)
+        evict(downTo: bound - reserved)
+    }
+
+    private mutating func evict(downTo limit: Int) {
+        while used > limit {
+            let oldest = slots[slots[0].newer].key
+            remove(oldest.inode, oldest.block)
+        }
     }
 
     /// Forgets a block, because it is written to.

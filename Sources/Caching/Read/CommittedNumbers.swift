@@ -14,7 +14,12 @@ package struct CommittedNumbers: Sendable {
         /// Of the last question that was answered with a number.
         var asked = Instant.zero
     }
-    private var known: [SetID: Known] = [:]
+    /// The number of sets after which the older half of the table should be dropped.
+    package static let generation = 16_384
+
+    private var recent: [SetID: Known] = [:]
+    /// The sets that were not used since the last `forgetOldest`.
+    private var older: [SetID: Known] = [:]
     /// Of these, what was written here and the masters do not know.
     private var unannounced: [SetID: RecordNumber] = [:]
 
@@ -25,19 +30,30 @@ package struct CommittedNumbers: Sendable {
     package mutating func learn(
         _ set: SetID, _ number: RecordNumber, asked: Instant = .zero
     ) {
-        let old = known[set] ?? Known()
-        known[set] = Known(number: max(old.number, number), asked: max(old.asked, asked))
+        let old = known(set) ?? Known()
+        recent[set] = Known(number: max(old.number, number), asked: max(old.asked, asked))
     }
     /// The same of a write of this client.
     package mutating func wrote(_ set: SetID, _ number: RecordNumber) {
-        if number > known[set]?.number ?? .none { unannounced[set] = number }
+        if number > known(set)?.number ?? .none { unannounced[set] = number }
         learn(set, number)
     }
 
     /// Who has this committed can answer for all that this client heard up to some time; nil: the
     /// masters have to be asked for the set first.
     package func number(of set: SetID, heard: Instant) -> RecordNumber? {
-        known[set].flatMap { $0.asked > heard ? $0.number : nil }
+        known(set).flatMap { $0.asked > heard ? $0.number : nil }
+    }
+
+    private func known(_ set: SetID) -> Known? { recent[set] ?? older[set] }
+
+    /// Whether `forgetOldest` is due.
+    package var isFull: Bool { recent.count >= Self.generation }
+    /// Drops the sets that were not used since the previous call. The masters must have committed
+    /// all numbers that were announced before that call, so that a new query returns them.
+    package mutating func forgetOldest() {
+        (recent, older) = ([:], recent)
+        for set in unannounced.keys.sorted() { recent[set] = older[set] }
     }
 
     /// What the next extend tells, by ascending set; see `announced`.

@@ -1,53 +1,86 @@
-// Which bytes of an open file to fetch before they are asked for.
+// Which bytes of an open file to fetch before they are requested.
 //
-//  state        a read at the expected place          a read elsewhere
+//  state        a read at the expected offset         a read elsewhere
 //  random       window 128 KiB, sequential            random
 //  sequential   window doubles up to 2 MiB            random, nothing fetched ahead
 //
-// The kernel's own read-ahead asks out of order, so a place within a window of the expected one
+// The kernel's own read-ahead is out of order, so an offset within a window of the expected one
 // counts as expected.
+//
+// A stream that still has to wait extends its window, up to 16 MiB and within the client's
+// `ReadAheadBudget`. A hard disk then reads several MiB for each seek.
 
-import Base
+package import Base
 
-/// The reading habit of one open file.
+/// The access pattern of one handle.
 package struct ReadAhead: Hashable, Sendable {
-    /// The first window of a sequence, in bytes.
+    /// The first window of a stream, in bytes.
     package static let smallest: UInt64 = 128 << 10
-    /// The widest window, in bytes.
-    package static let largest: UInt64 = 2 << 20
+    /// The largest window that needs no share of the budget.
+    package static let standard: UInt64 = 2 << 20
+    /// The largest extended window.
+    package static let largest: UInt64 = 16 << 20
+    /// A read that takes this long has waited for a disk or the network.
+    package static let stall = Interval.milliseconds(5)
 
     private var expected: UInt64 = 0
-    /// Whether the last read was at no expected place.
-    package var isRandom: Bool { window == 0 }
     /// 0: random.
     private var window: UInt64 = 0
-    /// All before it was read or is being fetched.
+    /// Everything before this offset was read or is being fetched.
     private var fetched: UInt64 = 0
+    /// The bytes read since the stream began, and since it last stalled.
+    private var streamed: UInt64 = 0
+    private var sinceStall: UInt64 = 0
+    /// The bytes by which the stream wants to extend its window.
+    package private(set) var demand: UInt64 = 0
 
-    /// A read of the file's start counts as expected.
+    /// A read at the start of the file counts as expected.
     package init() {}
 
-    /// Whether the last reads went on from each other for long enough that caching them is vain.
-    package var isStreaming: Bool { window >= Self.largest }
+    /// Whether the last read was at an unexpected offset.
+    package var isRandom: Bool { window == 0 }
+    /// Whether the reads have been sequential for so long that caching them is useless.
+    package var isStreaming: Bool { window >= Self.standard }
+    /// The bytes that are fetched ahead beyond the standard window.
+    package var outstanding: UInt64 { max(fetched - expected, Self.standard) - Self.standard }
 
-    /// Notes a read and returns what to fetch ahead, below `size`; nil for nothing.
-    package mutating func note(offset: UInt64, count: Int, size: UInt64) -> Range<UInt64>? {
+    /// Records a read. Returns the range to fetch ahead, below `size`. `share` is the part of
+    /// `demand` that the budget has granted.
+    package mutating func note(
+        offset: UInt64, count: Int, size: UInt64, share: UInt64 = 0
+    ) -> Range<UInt64>? {
         let end = offset + UInt64(count)
         guard offset <= expected + window, offset + window >= expected else {
-            window = 0
-            expected = end
-            fetched = end
+            self = ReadAhead()
+            (expected, fetched) = (end, end)
             return nil
         }
-        if end > expected { window = min(max(window * 2, Self.smallest), Self.largest) }
+        if end > expected { window = min(max(window * 2, Self.smallest), Self.standard) }
+        streamed += UInt64(count)
+        sinceStall += UInt64(count)
         expected = max(expected, end)
         fetched = max(fetched, expected)
-        // Half a window is left until more is asked for, so that requests stay large.
-        guard fetched - expected <= window / 2 else { return nil }
-        let target = min(expected + window, size)
+        let reach = window + min(share, demand)
+        // More is requested when half a window is left, so that adjacent requests arrive together.
+        guard fetched - expected <= reach / 2 else { return nil }
+        let target = min(expected + reach, size)
         guard target > fetched else { return nil }
         defer { fetched = target }
         return fetched..<target
+    }
+
+    /// Records how long the last read took. The window is at most twice what the stream has read,
+    /// which limits the waste if the stream ends early.
+    package mutating func noteDuration(_ duration: Interval) {
+        guard isStreaming else { return }
+        let reach = Self.standard + demand
+        if duration >= Self.stall {
+            sinceStall = 0
+            if streamed >= reach { demand = min(reach * 2, Self.largest) - Self.standard }
+        } else if sinceStall >= reach * 8 {
+            sinceStall = 0
+            demand = max(reach / 2, Self.standard) - Self.standard
+        }
     }
 }
 

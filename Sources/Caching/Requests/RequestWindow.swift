@@ -11,16 +11,17 @@ package import Base
 package struct RequestWindow: Hashable, Sendable {
     private let bound: Int
     /// The oldest number without an answer; the next to be given if all have one.
-    package private(set) var first = RequestNumber(rawValue: 1)
+    package private(set) var first: RequestNumber
     /// For each number from `first` on that was given: whether it has its answer. A ring.
     private var answered: [Bool]
     private var head = 0
     private var count = 0
 
     /// At most `bound` numbers from the oldest unanswered one on.
-    package init(bound: Int) {
+    package init(bound: Int, first: RequestNumber = RequestNumber(rawValue: 1)) {
         precondition(bound > 0, "a window without numbers")
         self.bound = bound
+        self.first = first
         answered = Array(repeating: false, count: bound)
     }
     /// Numbers that can be taken now.

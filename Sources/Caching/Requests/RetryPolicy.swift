@@ -26,3 +26,10 @@ package struct RetryPolicy: Hashable, Sendable {
         return pause
     }
 }
+
+extension Interval {
+    /// Between 3/4 and 5/4 of this pause, so that clients that failed together retry apart.
+    package func jittered(by random: UInt64) -> Interval {
+        self * (768 + Int64(random >> 55)) / 1_024
+    }
+}

@@ -93,10 +93,10 @@ final class ChunkCopier: Sendable {
         _ primary: DiskLocation, _ request: CopyRequest, _ deadline: Deadline
     ) throws(FileError) -> RecordNumber? {
         let answer = Monitor<Result<Frame, TransportError>?>(nil)
-        pool.start(
-            request.frame(), to: primary, for: .writing,
-            timeout: deadline.bounded(Limits.requestTimeout)
-        ) { result in answer.update { $0 = result } }
+        let timeouts = RequestTimeouts(silence: Limits.requestTimeout, reply: Limits.requestTimeout)
+        pool.start(request.frame(), to: primary, for: .writing, timeouts) { result in
+            answer.update { $0 = result }
+        }
         let result = try answer.wait(deadline) { $0 }
         guard case .success(let frame) = result, let reply = try? WriteReply(frame),
             reply.status == .done

@@ -21,7 +21,6 @@ import Base
 import Blocks
 import Caching
 import Platform
-import Transport
 import Wire
 
 /// Reads files through the block cache, with read-ahead.
@@ -48,22 +47,20 @@ final class ChunkReader: Sendable {
         var tag: CacheTag
     }
 
-    private let masters: MasterSession
     private let files: FileMetadata
     private let replicas: ReplicaReader
-    private let routes: SetRoutes
-    private let pool: ConnectionPool
+    private let fetcher: BlockFetcher
+    private let memory: ReadAheadMemory
     private let cache: Monitor<BlockCache>
 
     init(
-        masters: MasterSession, files: FileMetadata, replicas: ReplicaReader, routes: SetRoutes,
-        pool: ConnectionPool, cache: Monitor<BlockCache>
+        files: FileMetadata, replicas: ReplicaReader, fetcher: BlockFetcher,
+        memory: ReadAheadMemory, cache: Monitor<BlockCache>
     ) {
-        self.masters = masters
         self.files = files
         self.replicas = replicas
-        self.routes = routes
-        self.pool = pool
+        self.fetcher = fetcher
+        self.memory = memory
         self.cache = cache
     }
 
@@ -118,34 +115,46 @@ final class ChunkReader: Sendable {
         let size = node.state.withLock { $0.size }
         guard offset < size, !buffer.isEmpty else { return 0 }
         let count = Int(min(UInt64(buffer.count), size - offset))
-        let (ahead, isStreaming) = file.noteRead(at: offset, count: count, size: size)
+        let start = BootClock.now()
+        let share = memory.share(of: file, at: start)
+        let (ahead, isStreaming) = file.withReadAhead {
+            ($0.note(offset: offset, count: count, size: size, share: share ?? 0), $0.isStreaming)
+        }
         let spans = FileBlock.spans(at: offset, count: count)
-        fetch(spans.map(\.block), of: node)
+        fetcher.fetch(spans.map(\.block), of: node, .read)
         if let ahead {
-            let count = Int(ahead.upperBound - ahead.lowerBound)
-            fetch(FileBlock.spans(at: ahead.lowerBound, count: count).map(\.block), of: node)
+            let blocks = FileBlock.spans(at: ahead.lowerBound, count: ahead.count).map(\.block)
+            let origin: Fetch.Origin = share ?? 0 > 0 ? .stream(file.stream) : .read
+            fetcher.fetchAhead(blocks, of: node, origin, deadline)
         }
         let keepsWhole = !isStreaming && size <= Self.smallFile
         try read(spans, of: node, into: buffer, keepsWhole: keepsWhole, deadline)
+        if isStreaming { file.withReadAhead { $0.noteDuration(BootClock.now() - start) } }
+        if share != nil, offset + UInt64(count) == size { memory.release(file) }
         return count
     }
+
+    /// Starts fetches for the blocks that are not cached, buffered or in flight.
+    func fetch(_ blocks: [FileBlock], of node: OpenInode) { fetcher.fetch(blocks, of: node, .read) }
 
     /// Reads spans that were passed to `fetch`, each to its offset in `buffer`.
     func read(
         _ spans: [BlockSpan], of node: OpenInode, into buffer: UnsafeMutableRawBufferPointer,
         keepsWhole: Bool, _ deadline: Deadline
     ) throws(FileError) {
-        for span in spans {
+        for (index, span) in spans.enumerated() {
             let target = UnsafeMutableRawBufferPointer(
                 rebasing: buffer[span.offset..<span.offset + span.range.count])
-            try read(span, of: node, into: target, keepsWhole: keepsWhole, deadline)
+            try read(spans[index...], of: node, into: target, keepsWhole: keepsWhole, deadline)
         }
     }
 
+    /// Reads the first span. If it must be fetched, the others are fetched with it.
     private func read(
-        _ span: BlockSpan, of node: OpenInode, into target: UnsafeMutableRawBufferPointer,
-        keepsWhole: Bool, _ deadline: Deadline
+        _ spans: ArraySlice<BlockSpan>, of node: OpenInode,
+        into target: UnsafeMutableRawBufferPointer, keepsWhole: Bool, _ deadline: Deadline
     ) throws(FileError) {
+        let span = spans[spans.startIndex]
         while true {
             try files.reopenIfExpired(node, deadline)
             let view = self.view(of: span, in: node)
@@ -158,13 +167,16 @@ final class ChunkReader: Sendable {
                 _ = try files.locate(span.block.chunk, of: node, deadline)
                 continue
             case .missing where view.overlay.isEmpty:
-                fetch([span.block], of: node)
+                fetcher.fetch(spans.map(\.block), of: node, .retry)
                 continue
             case .missing:
                 content = try replicas.readFromAnyReplica(span.block, of: node, deadline)
             case .fetch(let id):
-                guard let pieces = try take(id, span.block, of: node, deadline) else {
+                let end = try node.state.wait(deadline) { $0.reads.poll(id, for: span.block) }
+                guard case .pieces(let pieces) = end else {
+                    // This read finds a replica that works, from which the rest is then fetched.
                     content = try replicas.readFromAnyReplica(span.block, of: node, deadline)
+                    fetcher.retryFailed(except: span.block, of: node)
                     break
                 }
                 let own = chunkPieces(pieces, span.block)
@@ -176,7 +188,7 @@ final class ChunkReader: Sendable {
                     return try newer.isEmpty ? () : overlay(target, span, newer)
                 }
                 content = replicas.assemble(own, span.block, size: view.size, of: node)
-                if content == nil { suspectSource(id, of: node) }
+                if content == nil { fetcher.suspectSource(id, of: node) }
                 // Only the leader can confirm that a missing block is a hole.
                 finish(id, span.block, keep: own.isEmpty ? nil : content, view.tag, of: node)
                 if content == nil {
@@ -277,105 +289,6 @@ final class ChunkReader: Sendable {
                 cache.withLock { $0.insert(node.inode, block, tag: tag, content: content) }
             }
             state.reads.consume(block, of: id)
-        }
-    }
-
-    // MARK: Fetching
-
-    /// Starts fetches for the blocks that are not cached, buffered or in flight. Does not block.
-    func fetch(_ blocks: [FileBlock], of node: OpenInode) {
-        let started = node.state.withLock { state -> [(Fetch, ChunkContextParts)] in
-            let wanted = blocks.filter { isMissing($0, state, node.inode) }
-            var started: [(Fetch, ChunkContextParts)] = []
-            var rest = wanted[...]
-            while let first = rest.first, case .at(let place) = state.map.place(of: first.chunk) {
-                var count = 1
-                while count < min(rest.count, state.reads.blocksPerRead) {
-                    let block = rest[rest.startIndex + count]
-                    let isNext = block.rawValue == first.rawValue + UInt32(count)
-                    guard isNext, block.chunk == first.chunk else { break }
-                    count += 1
-                }
-                rest = rest.dropFirst(count)
-                started.append((state.reads.add(place, first, count), state.context(of: first)))
-            }
-            state.reads.trim()
-            return started
-        }
-        for (fetch, context) in started { start(fetch, context, of: node) }
-    }
-
-    /// Whether a block must be fetched from its replica set.
-    private func isMissing(
-        _ block: FileBlock, _ state: InodeState, _ inode: InodeID
-    ) -> Bool {
-        guard case .at = state.map.place(of: block.chunk) else { return false }
-        return state.reads.usableFetch(for: block) == nil
-            && state.buffer.overlay(of: block).isEmpty
-            && !cache.withLock { $0.has(inode, block, tag: state.validity.tag) }
-    }
-
-    private func start(_ fetch: Fetch, _ parts: ChunkContextParts, of node: OpenInode) {
-        let session = node.session
-        guard let view = routes.view(of: fetch.place.set),
-            let permits = masters.cachedPermits(
-                .read, on: CollectionOfOne(fetch.place.chunk), session),
-            let location = routes.readers(of: view).first
-        else { return fail(fetch.id, of: node) }
-        node.state.withLock { $0.reads.sent(fetch.id, to: location.disk) }
-        let request = replicas.request(
-            fetch.place, fetch.first, fetch.count, view, parts, session, permits)
-        let replies = Monitor<[Frame]>([])
-        pool.start(
-            request.frame(), to: location, for: .reading, timeout: Limits.requestTimeout
-        ) { result in
-            guard case .success(let frame) = result else {
-                return self.fail(fetch.id, of: node)
-            }
-            let frames = replies.withLock { frames in
-                frames.append(frame)
-                return frames
-            }
-            if ReadReply.isLast(frame) { self.receive(frames, fetch.id, of: node) }
-        }
-    }
-
-    /// Handles the complete reply to a fetch. Requests the remaining blocks of a short reply.
-    private func receive(_ frames: [Frame], _ id: UInt64, of node: OpenInode) {
-        let replies = frames.compactMap { try? ReadReply($0) }
-        guard replies.count == frames.count, let last = replies.last, last.status == .done,
-            last.blocks > 0
-        else { return fail(id, of: node) }
-        let pieces = replies.flatMap(\.pieces)
-        let bytes = pieces.reduce(0) { $0 + $1.extent.payload.count }
-        let rest = node.state.update { state -> (Fetch, ChunkContextParts)? in
-            guard let asked = state.reads[id]?.count else { return nil }
-            let answered = min(Int(last.blocks), asked)
-            state.validity.noteReply(pieces, of: answered)
-            let rest = state.reads.complete(id, pieces, blocks: answered, bytes: bytes)
-            return rest.map { ($0, state.context(of: $0.first)) }
-        }
-        if let (fetch, context) = rest { start(fetch, context, of: node) }
-    }
-
-    private func fail(_ id: UInt64, of node: OpenInode) { node.state.update { $0.reads.fail(id) } }
-
-    /// A fetch returned damaged data. Later reads prefer other replicas.
-    private func suspectSource(_ id: UInt64, of node: OpenInode) {
-        let disk = node.state.withLock { $0.reads[id]?.disk }
-        if let disk { routes.suspect(disk, true) }
-    }
-
-    /// Waits for a fetch. Returns nil if it failed, timed out or was evicted.
-    private func take(
-        _ id: UInt64, _ block: FileBlock, of node: OpenInode, _ deadline: Deadline
-    ) throws(FileError) -> [Piece]? {
-        switch try node.state.wait(deadline, { $0.reads.poll(id, for: block) }) {
-        case .pieces(let pieces): return pieces
-        case .failed: return nil
-        case .late(let disk):
-            if let disk { routes.suspect(disk, true) }
-            return nil
         }
     }
 }

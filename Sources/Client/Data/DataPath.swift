@@ -33,9 +33,12 @@ final class DataPath: Sendable {
         files = FileMetadata(
             metadata: metadata, routes: routes, locks: locks, invalidations: invalidations)
         replicas = ReplicaReader(metadata: metadata, files: files, routes: routes, pool: pool)
-        reader = ChunkReader(
-            masters: metadata.masters, files: files, replicas: replicas, routes: routes, pool: pool,
+        let fetcher = BlockFetcher(
+            metadata: metadata, files: files, replicas: replicas, routes: routes, pool: pool,
             cache: cache)
+        reader = ChunkReader(
+            files: files, replicas: replicas, fetcher: fetcher,
+            memory: ReadAheadMemory(cache: cache, cacheBytes: options.cacheBytes), cache: cache)
         writer = ChunkWriter(
             files: files, queues: queues, cache: cache, budget: budget, flushList: flushList)
         flusher = Flusher(

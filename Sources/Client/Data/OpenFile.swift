@@ -13,6 +13,9 @@ package final class OpenFile: Sendable {
     /// The number of the file's errors that flush or sync, and that write, have returned (K6).
     private let reported: Mutex<(flush: UInt64, write: UInt64)>
     private let readAhead = Mutex(ReadAhead())
+    private static let streams = Atomic<UInt64>(0)
+    /// Names the handle in the `ReadAheadBudget`.
+    let stream = OpenFile.streams.add(1, ordering: .relaxed).newValue
     /// The last close that its overwrites follow, and the file's directory at that time (K19).
     private let ordered = Mutex<(close: UInt64, directory: InodeID)?>(nil)
     /// The `DelegationCache` counts this open, not the leader.
@@ -47,11 +50,8 @@ package final class OpenFile: Sendable {
     }
 
     var readsRandomly: Bool { readAhead.withLock { $0.isRandom } }
-    /// Records a read. Returns the range to read ahead.
-    func noteRead(at offset: UInt64, count: Int, size: UInt64) -> (
-        Range<UInt64>?, isStreaming: Bool
-    ) {
-        readAhead.withLock { ($0.note(offset: offset, count: count, size: size), $0.isStreaming) }
+    func withReadAhead<Value: Sendable>(_ body: (inout ReadAhead) -> Value) -> Value {
+        readAhead.withLock { body(&$0) }
     }
 
     var overwriteOrder: (close: UInt64, directory: InodeID)? { ordered.withLock { $0 } }

@@ -13,12 +13,20 @@ struct Fetch {
         case answered([Piece])
         case failed
     }
+    enum Origin: Equatable {
+        case read
+        /// The extended read-ahead of a stream, which the `ReadAheadBudget` pays for.
+        case stream(UInt64)
+        /// It replaces a fetch that failed, and is not replaced itself.
+        case retry
+    }
     let id: UInt64
     let place: LayoutChunk
     let first: FileBlock
     /// The number of blocks, 1 to 64.
     var count: Int
     let started: Instant
+    let origin: Origin
     /// The disk to which the request was sent.
     var disk: DiskID?
     var outcome = Outcome.pending
@@ -28,6 +36,13 @@ struct Fetch {
     /// One bit for each consumed block.
     var taken: UInt64 = 0
 
+    var isPending: Bool { if case .pending = outcome { true } else { false } }
+    var hasFailed: Bool { if case .failed = outcome { true } else { false } }
+    /// The blocks that are neither consumed nor poisoned.
+    var remaining: [FileBlock] {
+        (0..<UInt32(count)).filter { (taken | poisoned) >> UInt64($0) & 1 == 0 }
+            .map { FileBlock(rawValue: first.rawValue + $0) }
+    }
     /// Whether all blocks are consumed.
     var isTaken: Bool { taken.nonzeroBitCount == count }
     /// Whether a reader may take the block from this fetch.
@@ -46,12 +61,11 @@ struct ReadState {
     enum End {
         case pieces([Piece])
         case failed
-        /// The replica on this disk was too slow.
-        case late(DiskID?)
     }
-    /// After this time a fetch is abandoned in favour of another replica.
-    private static let fetchTimeout = Interval.milliseconds(500)
-    private static let maxFetches = 64
+    /// Unconsumed replies are evicted if there are more than this many, and they also exceed
+    /// `keptBytes` plus the windows of the file's extended streams.
+    private static let keptFetches = 64
+    private static let keptBytes: UInt64 = 16 << 20
     /// The largest request, used for blocks that compress well.
     private static let maxBlocksPerRead = 16
 
@@ -59,6 +73,10 @@ struct ReadState {
     private var lastID: UInt64 = 0
     /// The size of the next request, adapted to the previous replies.
     private(set) var blocksPerRead = 2
+    /// The window of each stream that has a share of the `ReadAheadBudget`.
+    private var windows: [UInt64: UInt64] = [:]
+    /// It changes only through its own methods.
+    var replicas = ReplicaChoice()
 
     private func index(of id: UInt64) -> Int? { fetches.firstIndex { $0.id == id } }
     subscript(id: UInt64) -> Fetch? { index(of: id).map { fetches[$0] } }
@@ -68,24 +86,59 @@ struct ReadState {
         fetches.last { $0.isUsable(for: block) }?.id
     }
 
-    mutating func add(_ place: LayoutChunk, _ first: FileBlock, _ count: Int, poisoned: UInt64 = 0)
-        -> Fetch
-    {
+    mutating func add(
+        _ place: LayoutChunk, _ first: FileBlock, _ count: Int, _ origin: Fetch.Origin,
+        poisoned: UInt64 = 0
+    ) -> Fetch {
         lastID += 1
         let fetch = Fetch(
             id: lastID, place: place, first: first, count: count, started: BootClock.now(),
-            poisoned: poisoned)
+            origin: origin, poisoned: poisoned)
         fetches.append(fetch)
         return fetch
     }
-    /// Evicts the oldest fetches that no reader has consumed.
-    mutating func trim() { fetches.removeFirst(max(0, fetches.count - Self.maxFetches)) }
+
+    /// Evicts the oldest replies that no reader has consumed. A pending fetch holds no data yet,
+    /// and evicting it would repeat its disk read.
+    mutating func trim() {
+        guard fetches.count > Self.keptFetches else { return }
+        let limit = Int(windows.values.reduce(Self.keptBytes, +)) / Limits.block
+        var (count, blocks) = (0, 0)
+        for fetch in fetches where !fetch.isPending {
+            count += 1
+            blocks += fetch.count
+        }
+        while count > Self.keptFetches, blocks > limit,
+            let oldest = fetches.firstIndex(where: { !$0.isPending })
+        {
+            count -= 1
+            blocks -= fetches.remove(at: oldest).count
+        }
+    }
+
+    /// Sets the window of an extended stream; nil if the stream has ended.
+    mutating func setWindow(_ bytes: UInt64?, of stream: UInt64) { windows[stream] = bytes }
+    /// Frees the replies of a stream that has lost its share.
+    mutating func discard(_ stream: UInt64) {
+        windows[stream] = nil
+        fetches.removeAll { $0.origin == .stream(stream) && !$0.isPending }
+    }
 
     mutating func sent(_ id: UInt64, to disk: DiskID) {
         if let index = index(of: id) { fetches[index].disk = disk }
     }
     mutating func fail(_ id: UInt64) {
-        if let index = index(of: id) { fetches[index].outcome = .failed }
+        guard let index = index(of: id) else { return }
+        fetches[index].outcome = .failed
+        if let disk = fetches[index].disk {
+            replicas.reject(disk, of: fetches[index].place.set, at: BootClock.now())
+        }
+    }
+    /// Removes all failed fetches. Returns the blocks to fetch again, in ascending order.
+    mutating func removeFailed() -> [FileBlock] {
+        defer { fetches.removeAll(where: \.hasFailed) }
+        let failed = fetches.filter { $0.hasFailed && $0.origin != .retry }
+        return Set(failed.flatMap(\.remaining)).sorted()
     }
 
     /// Stores a reply for the first `answered` blocks. Returns a new fetch for any that remain.
@@ -107,22 +160,19 @@ struct ReadState {
         let fetch = fetches[index]
         let first = FileBlock(rawValue: fetch.first.rawValue + UInt32(answered))
         return add(
-            fetch.place, first, asked - answered, poisoned: fetch.poisoned >> UInt64(answered))
+            fetch.place, first, asked - answered, fetch.origin,
+            poisoned: fetch.poisoned >> UInt64(answered))
     }
 
-    /// Returns nil while the reader should keep waiting. Removes a failed or late fetch.
-    mutating func poll(_ id: UInt64, for block: FileBlock) -> End? {
+    /// Returns nil while the reader should keep waiting.
+    func poll(_ id: UInt64, for block: FileBlock) -> End? {
         guard let index = index(of: id), fetches[index].bit(of: block) != nil else {
             return .failed
         }
         switch fetches[index].outcome {
         case .answered(let pieces): return .pieces(pieces)
-        case .failed:
-            fetches.remove(at: index)
-            return .failed
-        case .pending:
-            guard BootClock.now() - fetches[index].started > Self.fetchTimeout else { return nil }
-            return .late(fetches.remove(at: index).disk)
+        case .failed: return .failed
+        case .pending: return nil
         }
     }
 
@@ -135,10 +185,14 @@ struct ReadState {
 
     /// Makes the fetches of a block unusable, because the block is about to change.
     mutating func poison(_ block: FileBlock) {
+        replicas.invalidate()
         for index in fetches.indices {
             if let bit = fetches[index].bit(of: block) { fetches[index].poisoned |= bit }
         }
     }
 
-    mutating func poisonAll() { for index in fetches.indices { fetches[index].poisoned = .max } }
+    mutating func poisonAll() {
+        replicas.invalidate()
+        for index in fetches.indices { fetches[index].poisoned = .max }
+    }
 }

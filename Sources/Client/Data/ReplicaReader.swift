@@ -42,8 +42,15 @@ package struct BlockCopies: Hashable, Sendable {
 
 /// Reads from individual replicas and verifies their checksums.
 final class ReplicaReader: Sendable {
-    /// The timeout for one block from one replica.
-    private static let replicaTimeout = Interval.seconds(1)
+    /// The shortest time that a live server gets for a read. It covers a hard disk's first reply,
+    /// for which there is no measurement yet.
+    private static let replyTimeout = Interval.milliseconds(1_500)
+    /// A fetch leaves a silent server sooner than the synchronous read that follows it.
+    static let fetchTimeouts = RequestTimeouts(
+        silence: .milliseconds(500), reply: replyTimeout, includesConnect: true)
+    private static let timeouts = RequestTimeouts(silence: .seconds(1), reply: replyTimeout)
+    /// The time that the leader gets to name the replicas of a set.
+    private static let routeTimeout = Interval.seconds(1)
     /// A block of zeros compresses to fewer bytes than this.
     private static let storedZeros: UInt32 = 1_024
     /// The number of attempts for a block whose replicas differ or are unavailable.
@@ -92,12 +99,14 @@ final class ReplicaReader: Sendable {
     ) throws(FileError) -> Content? {
         var retry = RetryPolicy(deadline: deadline.end)
         let since = BootClock.now()
+        var isPrepared = false
         while true {
             try deadline.check()
             try files.reopenIfExpired(node, deadline)
             guard case .at(let place) = try files.locate(block.chunk, of: node, deadline) else {
                 return nil
             }
+            if !exchange(&isPrepared, with: true) { prepareBackups(of: place.set, node, deadline) }
             if let view = routes.view(of: place.set) {
                 var damaged = 0
                 for location in routes.readers(of: view) {
@@ -119,15 +128,27 @@ final class ReplicaReader: Sendable {
                     "no replica can answer")
             }
             let before = routeState(of: place.set, node)
-            // If the leader does not reply, the same replicas are tried again.
-            do throws(FileError) {
-                try routes.refresh([place.set], Deadline(deadline.bounded(Self.replicaTimeout)))
-            } catch {
-                clientLog.debug("cannot refresh the route of set \(place.set): \(error)")
-            }
+            refreshRoute(of: place.set, within: Self.routeTimeout, deadline)
             guard before == routeState(of: place.set, node) else { continue }
             guard let pause = retry.next(now: BootClock.now()) else { throw .timedOut }
-            try deadline.pause(pause)
+            try deadline.pause(pause.jittered)
+        }
+    }
+
+    /// Gets the record number without which a backup refuses (C13), if a backup is asked first.
+    /// Otherwise the read would wait for the failed primary a second time.
+    private func prepareBackups(of set: SetID, _ node: OpenInode, _ deadline: Deadline) {
+        guard case (let view?, false) = routeState(of: set, node),
+            routes.readers(of: view).first?.disk != view.configuration.primary
+        else { return }
+        refreshRoute(of: set, within: MasterSession.briefTimeout, deadline)
+    }
+    /// If the leader does not reply, the known replicas are tried again.
+    private func refreshRoute(of set: SetID, within limit: Interval, _ deadline: Deadline) {
+        do throws(FileError) {
+            try routes.refresh([set], Deadline(deadline.bounded(limit)))
+        } catch {
+            clientLog.debug("cannot refresh the route of set \(set): \(error)")
         }
     }
     /// The location of a set, and whether its backups may serve the file.
@@ -160,9 +181,8 @@ final class ReplicaReader: Sendable {
         }
         let request = self.request(place, block, count, view, parts, session, permits)
         let answer = Monitor<(frames: [Frame], isDone: Bool)>(([], false))
-        let timeout = deadline.bounded(Self.replicaTimeout)
         pool.start(
-            request.frame(), to: location, for: .reading, timeout: timeout
+            request.frame(), to: location, for: .reading, Self.timeouts, isMeasured: count > 0
         ) { result in
             answer.update { answer in
                 if case .success(let frame) = result {
@@ -183,7 +203,9 @@ final class ReplicaReader: Sendable {
         let isDamaged = last.status == .damaged || (last.status == .done && content == nil)
         routes.suspect(location.disk, isDamaged)
         switch last.status {
-        case .done: return content.map { .content($0) } ?? .damaged
+        case .done:
+            node.state.withLock { $0.reads.replicas.observe(place.set, number: last.number) }
+            return content.map { .content($0) } ?? .damaged
         case .damaged: return .damaged
         case .outdated: return .outdated
         case .notPrimary, .staleEpoch, .unknownSet: return .moved

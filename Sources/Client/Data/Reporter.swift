@@ -74,8 +74,18 @@ final class Reporter: Sendable {
                     send(report, session)
                 }
             }
+            trimRecordNumbers()
             state.wait(atMost: Self.interval) { exchange(&$0.isWoken, with: false) ? () : nil }
         }
+    }
+
+    /// Bounds the table of record numbers. Some of them may still be on their way to the masters.
+    private func trimRecordNumbers() {
+        guard data.routes.numbers({ $0.isFull }) else { return }
+        let deadline = Deadline(at: BootClock.now() + Self.interval, cancellation: ending)
+        // After a failure, the next round tries again.
+        guard (try? metadata.delegations.confirm(deadline)) != nil else { return }
+        data.routes.numbers { $0.forgetOldest() }
     }
 
     func close() {

@@ -19,6 +19,8 @@
 //  2. A set has at most `Limits.preparedBytes` in flight, and no more sequence numbers than a
 //     server remembers.
 //  3. This code does not compress, compute checksums or block an event loop.
+//  4. Only a set with unanswered writes has a queue. A new queue starts above all sequence numbers
+//     of earlier queues, so a server never takes a new write for a duplicate (C15).
 
 import Base
 import Caching
@@ -80,11 +82,12 @@ final class WriteQueues: Sendable {
         var retry = RetryPolicy(deadline: nil)
         /// The number of failed attempts.
         var failures = 0
-        /// The timeout of the next attempt. The second is no longer than the first, because the set
-        /// may be about to move.
-        var timeout: Interval {
+        /// The timeouts of the next attempt. The second gets no longer than the first, because the
+        /// set may be about to move.
+        var timeouts: RequestTimeouts {
             let doublings = Int64(min(max(failures, 1) - 1, 4))
-            return min(Limits.requestTimeout * (1 << doublings), WriteQueues.maxTimeout)
+            let timeout = min(Limits.requestTimeout * (1 << doublings), RequestWatch.longestTimeout)
+            return RequestTimeouts(silence: timeout, reply: timeout)
         }
         /// The set has moved, or its primary is gone.
         var needsRoute = false
@@ -127,7 +130,7 @@ final class WriteQueues: Sendable {
     }
     private struct SetQueue {
         let session: ClientSession
-        var window = RequestWindow(bound: Limits.duplicatesPerSession)
+        var window: RequestWindow
         var queues: [Batch: JobQueue] = [:]
         /// The batches that have a frame to send, in round-robin order.
         var ready: [Batch] = []
@@ -148,11 +151,21 @@ final class WriteQueues: Sendable {
     }
     private struct State {
         var setQueues: [Key: SetQueue] = [:]
+        /// The first sequence number of a new queue.
+        var nextSequence = RequestNumber(rawValue: 1)
         var waiting: [(due: Instant, request: Request)] = []
         var isClosed = false
+
+        /// Puts a queue back, unless it is empty.
+        mutating func store(_ setQueue: SetQueue, _ key: Key) {
+            guard setQueue.queues.isEmpty else {
+                setQueues[key] = setQueue
+                return
+            }
+            precondition(setQueue.window.isIdle, "an empty queue has unanswered writes")
+            nextSequence = max(nextSequence, setQueue.window.first)
+        }
     }
-    /// The longest timeout of an attempt. The primary may hold a write while a backup is down.
-    private static let maxTimeout = Interval.seconds(16)
 
     private let metadata: MetadataClient
     private let routes: SetRoutes
@@ -170,24 +183,26 @@ final class WriteQueues: Sendable {
     func add(_ jobs: [WriteJob], to set: SetID, session: ClientSession) {
         let key = Key(session: session.id, set: set)
         let requests = state.withLock { state in
-            var setQueue = state.setQueues.removeValue(forKey: key) ?? SetQueue(session: session)
+            var setQueue =
+                state.setQueues.removeValue(forKey: key)
+                ?? SetQueue(
+                    session: session,
+                    window: RequestWindow(
+                        bound: Limits.duplicatesPerSession, first: state.nextSequence))
             for job in jobs {
                 setQueue.change(Batch(job)) { queue in
                     queue.jobs.append(job)
                     queue.bytes += job.extent.payload.count
                 }
             }
-            defer { state.setQueues[key] = setQueue }
+            defer { state.store(setQueue, key) }
             return Self.take(from: &setQueue, key)
         }
         for request in requests { send(request) }
     }
 
     /// The replica sets with unanswered writes, in ascending order.
-    var busySets: [SetID] {
-        Set(state.withLock { $0.setQueues.filter { !$0.value.queues.isEmpty }.map(\.key.set) })
-            .sorted()
-    }
+    var busySets: [SetID] { Set(state.withLock { $0.setQueues.keys.map(\.set) }).sorted() }
 
     /// Forms the requests that may be sent now.
     private static func take(from setQueue: inout SetQueue, _ key: Key) -> [Request] {
@@ -223,7 +238,7 @@ final class WriteQueues: Sendable {
             return wait(request, needsRoute: true, hasFailed: false)
         }
         // The set has probably moved away from an unreachable primary; ask before timing out.
-        if request.failures == 0, pool.reachability.unreachable.contains(primary.server) {
+        if request.failures == 0, pool.reachability.isUnreachable(primary.server) {
             return wait(request, needsRoute: true)
         }
         let chunks = request.jobs.lazy.map(\.extent.chunk)
@@ -239,9 +254,11 @@ final class WriteQueues: Sendable {
                 permits: permits),
             sequence: request.sequence, firstUnacked: oldest,
             extents: request.jobs.map(\.extent))
-        pool.start(message.frame(), to: primary, for: .writing, timeout: request.timeout) {
-            self.receive($0, from: primary, to: request)
-        }
+        // A repeated write waits for a failed server, or is a duplicate: neither measures the disk.
+        pool.start(
+            message.frame(), to: primary, for: .writing, request.timeouts,
+            isMeasured: request.failures == 0
+        ) { self.receive($0, from: primary, to: request) }
     }
 
     private func logWait(_ request: Request, _ primary: DiskLocation, _ reason: String) {
@@ -292,7 +309,7 @@ final class WriteQueues: Sendable {
     private func finish(_ request: Request, _ outcome: ExtentOutcome) {
         let more = state.withLock { state -> [Request] in
             guard var setQueue = state.setQueues.removeValue(forKey: request.key) else { return [] }
-            defer { state.setQueues[request.key] = setQueue }
+            defer { state.store(setQueue, request.key) }
             var number = request.sequence
             for _ in request.jobs {
                 setQueue.window.finish(number)
@@ -313,7 +330,7 @@ final class WriteQueues: Sendable {
         if hasFailed { request.failures += 1 }
         let now = BootClock.now()
         let pause = request.retry.next(now: now) ?? Limits.retryLast
-        wait(request, until: now + pause)
+        wait(request, until: now + pause.jittered)
     }
     private func wait(_ request: Request, until due: Instant) {
         state.update { state in

@@ -32,6 +32,8 @@ package protocol ServerConnector: Sendable {
     var isRestricted: Bool { get }
     /// The fingerprints of the keys that this client can use, newest first.
     var keyFingerprints: [UInt64] { get }
+    /// The number of connections to chunk servers that a client may keep open.
+    var connectionLimit: Int { get }
     /// Connects and waits for it. Errors: unreachable, silent, refused, cancelled.
     func open(
         _ address: PeerAddress, expects: @escaping @Sendable (PeerIdentity) -> Bool,
@@ -45,6 +47,9 @@ package protocol ServerConnector: Sendable {
     func shutDown()
 }
 extension ServerConnector {
+    /// Half of the process's descriptors. The upper bound limits the memory for buffers.
+    package var connectionLimit: Int { min(max(Dialer.descriptorLimit / 2, 1), 512) }
+
     func open(
         chunkServer server: ServerID, at address: PeerAddress,
         result: @escaping @Sendable (Result<any ServerConnection, TransportError>) -> Void

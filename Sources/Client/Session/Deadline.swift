@@ -1,6 +1,7 @@
 // How long a call may wait. A waiting call checks its cancellation every 100 ms.
 
 import Base
+import Caching
 import Platform
 
 /// The deadline and the cancellation of one call.
@@ -49,6 +50,16 @@ struct Deadline {
             BootClock.sleep(min(bounded(left), Self.poll))
         }
     }
+}
+
+extension Interval {
+    /// This pause with a random deviation.
+    var jittered: Interval { jittered(by: Host.random()) }
+}
+
+extension Host {
+    /// A random number. In a simulation, it follows from the seed.
+    static func random() -> UInt64 { current?.unique() ?? .random(in: 1 ... .max) }
 }
 
 extension Monitor {

@@ -47,9 +47,9 @@ struct MasterDirectory {
 extension Dialer {
     /// Creates a dialer with a random client identity.
     package convenience init(clientOf cell: CellID, _ keys: KeyRing) {
+        let identity = PeerIdentity(cell: cell, role: .client, node: .random(in: 1 ... .max))
         self.init(
-            identity: PeerIdentity(cell: cell, role: .client, node: .random(in: 1 ... .max)),
-            keys: keys)
+            credentials: Credentials(identity: identity, keys: keys), loops: Self.clientLoops)
     }
 }
 

@@ -4,6 +4,7 @@
 //  1. A change keeps its sequence number across retries, connections and leaders (M12). It is
 //     abandoned only on cancellation or at its deadline, and its outcome is then unknown (S7).
 //  2. A change is resent in another session only if no attempt can have been executed.
+//  3. While no leader answers, all threads together make attempts at the pace of `LeaderSearch`.
 
 import Base
 import Caching
@@ -32,6 +33,8 @@ final class MasterSession: Sendable {
     private static let electionPause = Interval.milliseconds(50)
     private static let searchPause = Interval.milliseconds(100)
 
+    /// The deadline of an optional query. A master that misses it does not count as failed.
+    static let briefTimeout = Interval.milliseconds(250)
     private static let reachTry = Interval.seconds(1)
     private static let retryReason =
         "another client holds the file or directory (see `martlet client list`), "
@@ -40,6 +43,7 @@ final class MasterSession: Sendable {
     private let label: String
     private let connector: any ServerConnector
     private let state: Monitor<State>
+    private let search = Monitor(LeaderSearch())
     let waits = WaitLog()
     /// Whether the client uses a client key instead of the cell key.
     let isRestricted: Bool
@@ -167,8 +171,7 @@ final class MasterSession: Sendable {
         }
         if let known { return known }
         defer { state.update { $0.isOpening = false } }
-        let nonce = Host.current?.unique() ?? .random(in: 1 ... .max)
-        let change = Change.openSession(nonce: nonce, label: label)
+        let change = Change.openSession(nonce: Host.random(), label: label)
         let request = MetadataRequest(
             session: .none, number: RequestNumber(rawValue: 1),
             firstIncomplete: RequestNumber(rawValue: 1), change: change)
@@ -216,8 +219,8 @@ extension MasterSession {
         _ request: MetadataRequest, _ deadline: Deadline
     ) throws(FileError) -> (reply: MetadataReply, isRepeated: Bool) {
         let frame = request.frame()
-        var search = RetryPolicy(deadline: deadline.end)
-        var overload = search
+        var retry = RetryPolicy(deadline: deadline.end)
+        var overload = retry
         var isRepeated = false
         let start = BootClock.now()
         func logWait(_ master: MasterTarget, _ reason: String) {
@@ -230,7 +233,7 @@ extension MasterSession {
             let master: MasterTarget
             let connection: any ServerConnection
             do throws(FileError) {
-                (master, connection) = try connect(deadline, &search, logWait)
+                (master, connection) = try connect(deadline, &retry, logWait)
             } catch {
                 // The sessions of a revoked key have expired.
                 guard error == .accessDenied, request.session != .none else { throw error }
@@ -240,35 +243,57 @@ extension MasterSession {
             let reply: MetadataReply
             let since = BootClock.now()
             defer { SlowRequests.note(frame, to: master.address, since: since) }
+            let timeout = deadline.bounded(Limits.requestTimeout)
             do throws(TransportError) {
                 let answer = try connection.call(
-                    frame, timeout: deadline.bounded(Limits.requestTimeout),
-                    isCancelled: { deadline.isCancelled })
+                    frame, timeout: timeout, isCancelled: { deadline.isCancelled })
                 reply = try decode(answer, in: request.session)
             } catch {
                 if error == .cancelled { throw .interrupted }
+                if error == .timedOut, timeout <= Self.briefTimeout { throw .timedOut }
                 if error != .overloaded { isRepeated = true }
                 if case .closed = error { connection.close() }
                 logWait(master, "\(error)")
                 fail(master, error)
-                try pause(&search, deadline, atMost: Self.searchPause)
+                try pause(&retry, deadline, atMost: Self.searchPause)
                 continue
             }
+            noteReply(reply)
             switch reply {
             case .notLeader(let leader, let membership):
                 follow(leader, membership, from: master)
                 if leader == nil { logWait(master, "no leader is elected") }
-                try deadline.pause(leader == nil ? Self.electionPause : Limits.retryFirst)
+                let pause = leader == nil ? Self.electionPause : Limits.retryFirst
+                try deadline.pause(pause.jittered)
             // The leader is new or waits for another client, and will soon be ready.
             case .outcome(.retry):
                 logWait(master, Self.retryReason)
-                try pause(&search, deadline, atMost: Self.searchPause)
+                try pause(&retry, deadline, atMost: Self.searchPause)
             case .outcome(.failed(.busy)):
                 logWait(master, "the leader is overloaded")
                 try pause(&overload, deadline, atMost: Limits.retryLast)
             case .outcome(.failed(let error)): throw error
             default: return (reply, isRepeated)
             }
+        }
+    }
+
+    private func noteReply(_ reply: MetadataReply) {
+        switch reply {
+        case .notLeader(let leader, _): search.withLock { $0.fail(isRedirect: leader != nil) }
+        // Every master answers this query.
+        case .masters: break
+        default: if search.withLock({ $0.isSearching }) { search.update { $0.succeed() } }
+        }
+    }
+
+    /// Waits until a leader has answered, or this thread may make the next attempt.
+    private func awaitTurn(_ deadline: Deadline) throws(FileError) {
+        while let wait = search.withLock({ search in
+            search.isSearching ? search.admit(at: BootClock.now(), random: Host.random()) : nil
+        }) {
+            search.wait(atMost: deadline.bounded(wait)) { $0.isSearching ? nil : () }
+            try deadline.check()
         }
     }
 
@@ -290,14 +315,15 @@ extension MasterSession {
         _ retry: inout RetryPolicy, _ deadline: Deadline, atMost bound: Interval
     ) throws(FileError) {
         guard let pause = retry.next(now: BootClock.now()) else { throw .timedOut }
-        try deadline.pause(min(pause, bound))
+        try deadline.pause(min(pause, bound).jittered)
     }
 
     /// Returns a connection to the presumed leader.
     private func connect(
-        _ deadline: Deadline, _ search: inout RetryPolicy, _ logWait: (MasterTarget, String) -> Void
+        _ deadline: Deadline, _ retry: inout RetryPolicy, _ logWait: (MasterTarget, String) -> Void
     ) throws(FileError) -> (MasterTarget, any ServerConnection) {
         while true {
+            try awaitTurn(deadline)
             let (master, open) = try state.wait(deadline) {
                 state -> (MasterTarget, (any ServerConnection)?)? in
                 let master = state.masters.candidate
@@ -323,12 +349,13 @@ extension MasterSession {
                 if error == .revokedKey { throw .accessDenied }
                 logWait(master, "\(error)")
             }
-            try pause(&search, deadline, atMost: Self.searchPause)
+            try pause(&retry, deadline, atMost: Self.searchPause)
         }
     }
 
     /// A master has not replied, so the next one is tried.
     private func fail(_ master: MasterTarget, _ error: TransportError) {
+        search.withLock { $0.fail(isRedirect: false) }
         state.update { state in
             state.lastError = error
             state.leaderChanges += 1

@@ -41,6 +41,10 @@ final class Reachability: Sendable {
         }
     }
 
+    func isUnreachable(_ server: ServerID) -> Bool {
+        suspects.withLock { $0[server]?.isUnreachable ?? false }
+    }
+
     /// Tries to connect to each suspect, and waits briefly for the results.
     func probe() {
         let now = BootClock.now()

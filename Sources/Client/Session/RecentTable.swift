@@ -12,6 +12,14 @@ package struct RecentTable<Key: Hashable & Sendable, Value: Sendable>: Sendable 
 
     package subscript(key: Key) -> Value? { current[key] ?? previous[key] }
 
+    /// Returns the value of a key, and counts the key as set now.
+    package mutating func use(_ key: Key) -> Value? {
+        if let value = current[key] { return value }
+        guard let value = previous[key] else { return nil }
+        set(key, to: value)
+        return value
+    }
+
     package mutating func set(_ key: Key, to value: Value) {
         if current.count >= generation { (current, previous) = ([:], current) }
         current[key] = value

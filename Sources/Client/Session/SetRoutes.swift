@@ -1,5 +1,8 @@
 // The last known locations of replica sets, and the disks that are currently slow.
-// Invariant: an older configuration never replaces a newer one (C1).
+//
+// Invariants:
+//  1. An older configuration never replaces a newer one (C1).
+//  2. The table keeps only recently used sets. The users of a missing set query it again.
 
 import Base
 import Caching
@@ -12,7 +15,7 @@ final class SetRoutes: Sendable {
     private static let suspicion = Interval.seconds(5)
 
     private struct State {
-        var sets: [SetID: SetView] = [:]
+        var sets = RecentTable<SetID, SetView>(generation: 4_096)
         var numbers = CommittedNumbers()
         var suspectUntil: [DiskID: Instant] = [:]
     }
@@ -35,7 +38,7 @@ final class SetRoutes: Sendable {
                 state.numbers.learn(set, view.number, asked: asked)
                 let known = state.sets[set]?.configuration.epoch
                 if let known, known > view.configuration.epoch { continue }
-                state.sets[set] = view
+                state.sets.set(set, to: view)
             }
         }
     }
@@ -44,7 +47,7 @@ final class SetRoutes: Sendable {
         state.withLock { body(&$0.numbers) }
     }
     /// The cached view of a set.
-    func view(of set: SetID) -> SetView? { state.withLock { $0.sets[set] } }
+    func view(of set: SetID) -> SetView? { state.withLock { $0.sets.use(set) } }
 
     /// Updates the views of sets from the masters.
     func refresh(_ sets: [SetID], _ deadline: Deadline) throws(FileError) {
@@ -75,19 +78,22 @@ final class SetRoutes: Sendable {
 
     /// The replicas in the order to read from: the primary first, unless it is down or suspect.
     func readers(of view: SetView) -> [DiskLocation] {
-        let now = BootClock.now()
         let primary = view.configuration.primary
-        let unreachable = reachability.unreachable
-        let ranked = state.withLock { state in
-            view.locations.enumerated().map { index, location in
-                let isSuspect = state.suspectUntil[location.disk].map { $0 > now } ?? false
-                let isUp = location.isUp && !unreachable.contains(location.server)
-                let penalty = (isUp ? 0 : 4) + (isSuspect ? 2 : 0)
-                return (penalty + (location.disk == primary ? 0 : 1), index, location)
-            }
+        let ranked = view.locations.enumerated().map { index, location in
+            (penalty(of: location) + (location.disk == primary ? 0 : 1), index, location)
         }
         return ranked.sorted { ($0.0, $0.1) < ($1.0, $1.1) }.map { $0.2 }
     }
+    /// Whether a replica is up, reachable and not suspect.
+    func isHealthy(_ location: DiskLocation) -> Bool { penalty(of: location) == 0 }
+
+    private func penalty(of location: DiskLocation) -> Int {
+        let until = state.withLock { $0.suspectUntil[location.disk] }
+        let isSuspect = until.map { $0 > BootClock.now() } ?? false
+        let isUp = location.isUp && !reachability.isUnreachable(location.server)
+        return (isUp ? 0 : 4) + (isSuspect ? 2 : 0)
+    }
+
     /// The location of a set's primary.
     static func primary(of view: SetView) -> DiskLocation? {
         view.locations.first { $0.disk == view.configuration.primary }

@@ -2,17 +2,24 @@
 // nobody or somebody else, by TCP.
 
 package import Base
+import Glibc
 package import NIOCore
 import NIOPosix
 package import Wire
 
 /// Opens connections under one identity. Safe from any thread.
 package final class Dialer: Sendable {
+    /// The event loops of a client: one for every two cores, which leaves cores for compression
+    /// and checksums. Four loops can encrypt more than a link of 25 Gbit/s carries.
+    package static let clientLoops = min(max(System.coreCount / 2, 1), 4)
+    /// The number of descriptors that this process may open.
+    package static var descriptorLimit: Int { Int(getdtablesize()) }
+
     /// Who dials.
     package let credentials: Credentials
     /// What happened to its connections.
     package let counters: TransportCounters
-    /// The loop of the connections that `connect` makes.
+    /// The loop of the links that `dial` makes. `connect` uses all loops of the dialer in turn.
     package let eventLoop: any EventLoop
     private let ownGroup: MultiThreadedEventLoopGroup?
     private let secure: SecureSide
@@ -22,9 +29,11 @@ package final class Dialer: Sendable {
     package convenience init(identity: PeerIdentity, keys: KeyRing) {
         self.init(credentials: Credentials(identity: identity, keys: keys))
     }
-    /// A dialer with an event loop, and a thread for it, of its own; end it with `shutDown`.
-    package convenience init(credentials: Credentials, resolver: HostResolver = .system) {
-        let group = MultiThreadedEventLoopGroup(numberOfThreads: 1)
+    /// A dialer with its own event loops, each on a thread; end it with `shutDown`.
+    package convenience init(
+        credentials: Credentials, resolver: HostResolver = .system, loops: Int = 1
+    ) {
+        let group = MultiThreadedEventLoopGroup(numberOfThreads: loops)
         self.init(
             credentials: credentials, on: group.next(), counters: TransportCounters(),
             ownGroup: group, resolver: resolver)
@@ -46,7 +55,7 @@ package final class Dialer: Sendable {
         self.ownGroup = ownGroup
         secure = SecureSide(calling: credentials.keys)
     }
-    /// Ends the dialer's own thread and every connection on it. Blocks; not for event loops.
+    /// Ends the dialer's own threads and every connection on them. Blocks; not for event loops.
     package func shutDown() {
         // Fails only when it is called twice.
         try? ownGroup?.syncShutdownGracefully()
@@ -57,6 +66,12 @@ package final class Dialer: Sendable {
     package func dial(
         _ way: Way, owner: any LinkOwner,
         expects: (@Sendable (PeerIdentity) -> Bool)? = nil
+    ) -> Link {
+        dial(way, on: eventLoop, owner: owner, expects: expects)
+    }
+    private func dial(
+        _ way: Way, on eventLoop: any EventLoop, owner: any LinkOwner,
+        expects: (@Sendable (PeerIdentity) -> Bool)?
     ) -> Link {
         eventLoop.preconditionInEventLoop()
         let address = way.address
@@ -116,20 +131,22 @@ package final class Dialer: Sendable {
         to address: PeerAddress, expects: (@Sendable (PeerIdentity) -> Bool)? = nil,
         result: @escaping @Sendable (Result<PeerConnection, TransportError>) -> Void
     ) {
-        connect(by: Way(to: address), to: address, expects: expects, result: result)
+        let loop = ownGroup?.next() ?? eventLoop
+        connect(by: Way(to: address), to: address, on: loop, expects: expects, result: result)
     }
     private func connect(
-        by way: Way, to address: PeerAddress, expects: (@Sendable (PeerIdentity) -> Bool)?,
+        by way: Way, to address: PeerAddress, on eventLoop: any EventLoop,
+        expects: (@Sendable (PeerIdentity) -> Bool)?,
         result: @escaping @Sendable (Result<PeerConnection, TransportError>) -> Void
     ) {
         let connection = PeerConnection(on: eventLoop) { outcome in
             guard case .failure(let error) = outcome,
                 let next = way.next(after: error, to: address)
             else { return result(outcome) }
-            self.connect(by: next, to: address, expects: expects, result: result)
+            self.connect(by: next, to: address, on: eventLoop, expects: expects, result: result)
         }
         eventLoop.execute {
-            connection.attach(self.dial(way, owner: connection, expects: expects))
+            connection.attach(self.dial(way, on: eventLoop, owner: connection, expects: expects))
         }
     }
 }

@@ -4,6 +4,8 @@
 //  1. Nothing a caller sends closes the listener, or costs more than `Limits.handshakeHead` bytes
 //     before the caller has proved that it has the cell key.
 //  2. A Unix socket in the way is removed only when nobody answers on it.
+//  3. A caller beyond the connection limit is refused with the reason. Only beyond a further
+//     `refusalRoom` connections is it disconnected without one.
 
 package import Base
 import Glibc
@@ -15,6 +17,8 @@ import Wire
 
 /// An open listener. Safe from any thread.
 package final class Listener: Sendable {
+    private static let refusalRoom = 256
+
     /// Where it listens: the port is the real one where 0 was asked for.
     package let address: PeerAddress
     private let channels: [any Channel]
@@ -35,7 +39,8 @@ package final class Listener: Sendable {
     package static func open(
         network: String, socket: String, credentials: Credentials, owner: any LinkOwner,
         counters: TransportCounters, on eventLoop: any EventLoop, names: [String] = [],
-        pages: WebPages? = nil, resolver: HostResolver = .system
+        pages: WebPages? = nil, resolver: HostResolver = .system,
+        connectionLimit: Int = Limits.connections
     ) throws(TransportError) -> Listener {
         let endpoints = network.isEmpty ? [] : try resolve(network, resolver)
         let door = ProtocolChoice.Door(
@@ -44,14 +49,16 @@ package final class Listener: Sendable {
                 listening: credentials.keys,
                 names: (names + [network]).compactMap { NetworkName($0)?.host })
         ) { channel, isSecure, isPrivate in
-            Link.listening(
+            let isFull = counters.open.load(ordering: .relaxed) > connectionLimit
+            return Link.listening(
                 ListenerHandshake(
                     credentials, host: channel.remoteAddress?.hostAddress ?? "unix",
                     isPrivate: isPrivate), isSecure: isSecure,
-                name: channel.remoteAddress.map(NetworkName.text) ?? "unix", owner: owner,
+                name: channel.remoteAddress.map(NetworkName.text) ?? "unix",
+                owner: isFull ? FullListener(limit: connectionLimit) : owner,
                 counters: counters, on: channel.eventLoop)
         }
-        let bootstrap = bootstrap(door, eventLoop)
+        let bootstrap = bootstrap(door, eventLoop, limit: connectionLimit + refusalRoom)
         var channels: [any Channel] = []
         var address = PeerAddress(network: "", socket: socket, machine: Machine.bootID)
         do throws(TransportError) {
@@ -149,7 +156,7 @@ package final class Listener: Sendable {
     }
 
     private static func bootstrap(
-        _ door: ProtocolChoice.Door, _ eventLoop: any EventLoop
+        _ door: ProtocolChoice.Door, _ eventLoop: any EventLoop, limit: Int
     ) -> ServerBootstrap {
         ServerBootstrap(group: eventLoop)
             .serverChannelOption(.backlog, value: 1_024)
@@ -163,7 +170,7 @@ package final class Listener: Sendable {
             .childChannelInitializer { channel in
                 channel.eventLoop.makeCompletedFuture {
                     let counters = door.counters
-                    guard counters.open.load(ordering: .relaxed) < Limits.connections else {
+                    guard counters.open.load(ordering: .relaxed) < limit else {
                         counters.refusedHandshakes.add(1, ordering: .relaxed)
                         throw TooManyConnections()
                     }
@@ -220,3 +227,18 @@ package final class Listener: Sendable {
 }
 
 private struct TooManyConnections: Error {}
+
+/// Owns the links beyond the connection limit, and refuses them at the end of their handshake.
+private final class FullListener: LinkOwner {
+    private let limit: Int
+
+    init(limit: Int) { self.limit = limit }
+    func admit(_ peer: ProvenPeer) -> Refused? {
+        Refused(
+            reason: .overloaded,
+            text: "the server has reached its limit of \(limit) connections; unmount some clients")
+    }
+    func linkOpened(_ link: Link) { preconditionFailure("a refused link was opened") }
+    func linkReceived(_ frame: Frame, on link: Link) {}
+    func linkClosed(_ link: Link, because error: TransportError) {}
+}

@@ -1,0 +1,163 @@
+// Asynchronous reads of consecutive blocks. Replies wait in the file's `ReadState` until a reader
+// consumes them. A fetch goes to one replica; `ReplicaReader` handles its failure.
+
+import Base
+import Caching
+import Logging
+import Platform
+import Transport
+import Wire
+
+/// Starts fetches and stores their replies.
+final class BlockFetcher: Sendable {
+    private let metadata: MetadataClient
+    private let files: FileMetadata
+    private let replicas: ReplicaReader
+    private let routes: SetRoutes
+    private let pool: ConnectionPool
+    private let cache: Monitor<BlockCache>
+    private let selector: ReplicaSelector
+
+    init(
+        metadata: MetadataClient, files: FileMetadata, replicas: ReplicaReader, routes: SetRoutes,
+        pool: ConnectionPool, cache: Monitor<BlockCache>
+    ) {
+        self.metadata = metadata
+        self.files = files
+        self.replicas = replicas
+        self.routes = routes
+        self.pool = pool
+        self.cache = cache
+        selector = ReplicaSelector(replicas: replicas, routes: routes, pool: pool)
+    }
+
+    /// Like `fetch`, but first locates the chunks of the blocks, so that read-ahead continues
+    /// across chunk boundaries.
+    func fetchAhead(
+        _ blocks: [FileBlock], of node: OpenInode, _ origin: Fetch.Origin, _ deadline: Deadline
+    ) {
+        guard let first = blocks.first, let last = blocks.last else { return }
+        do throws(FileError) {
+            for chunk in first.chunk...last.chunk
+            where node.state.withLock({ $0.map.place(of: chunk) }) == .unknown {
+                let limit = Deadline(deadline.bounded(MasterSession.briefTimeout))
+                _ = try files.locate(chunk, of: node, limit)
+            }
+        } catch {
+            // The reader of such a block locates it again, and reports the error.
+            clientLog.debug("cannot locate a chunk of inode \(node.inode): \(error)")
+        }
+        fetch(blocks, of: node, origin)
+    }
+
+    /// Starts fetches for the blocks that are not cached, buffered or in flight. Waits only for the
+    /// choice of a replica, and only briefly.
+    func fetch(_ blocks: [FileBlock], of node: OpenInode, _ origin: Fetch.Origin) {
+        let started = node.state.withLock { state -> [(Fetch, ChunkContextParts)] in
+            let wanted = blocks.filter { isMissing($0, state, node.inode) }
+            var started: [(Fetch, ChunkContextParts)] = []
+            var rest = wanted[...]
+            while let first = rest.first, case .at(let place) = state.map.place(of: first.chunk) {
+                var count = 1
+                while count < min(rest.count, state.reads.blocksPerRead) {
+                    let block = rest[rest.startIndex + count]
+                    let isNext = block.rawValue == first.rawValue + UInt32(count)
+                    guard isNext, block.chunk == first.chunk else { break }
+                    count += 1
+                }
+                rest = rest.dropFirst(count)
+                let fetch = state.reads.add(place, first, count, origin)
+                started.append((fetch, state.context(of: first)))
+            }
+            state.reads.trim()
+            return started
+        }
+        var previous: LayoutChunk?
+        for (fetch, context) in started {
+            if exchange(&previous, with: fetch.place) != fetch.place,
+                let (view, permits) = route(to: fetch.place, node.session)
+            {
+                selector.choose(for: fetch, of: node, view, context, permits)
+            }
+            start(fetch, context, of: node)
+        }
+    }
+
+    /// Repeats the failed fetches of a file in requests of full size, except for a block that the
+    /// caller has read itself.
+    func retryFailed(except block: FileBlock, of node: OpenInode) {
+        let blocks = node.state.withLock { $0.reads.removeFailed() }
+        fetch(blocks.filter { $0 != block }, of: node, .retry)
+    }
+
+    /// A fetch returned damaged data. Later reads prefer other replicas.
+    func suspectSource(_ id: UInt64, of node: OpenInode) {
+        let disk = node.state.withLock { $0.reads[id]?.disk }
+        if let disk { routes.suspect(disk, true) }
+    }
+
+    /// Whether a block must be fetched from its replica set.
+    private func isMissing(_ block: FileBlock, _ state: InodeState, _ inode: InodeID) -> Bool {
+        guard case .at = state.map.place(of: block.chunk) else { return false }
+        return state.reads.usableFetch(for: block) == nil
+            && state.buffer.overlay(of: block).isEmpty
+            && !cache.withLock { $0.has(inode, block, tag: state.validity.tag) }
+    }
+
+    /// The cached replicas of a chunk and the permit to read it. Nil if either is missing.
+    private func route(to place: LayoutChunk, _ session: ClientSession) -> (SetView, [Permit])? {
+        guard let view = routes.view(of: place.set),
+            let permits = metadata.masters.cachedPermits(
+                .read, on: CollectionOfOne(place.chunk), session)
+        else { return nil }
+        return (view, permits)
+    }
+
+    private func start(_ fetch: Fetch, _ parts: ChunkContextParts, of node: OpenInode) {
+        let session = node.session
+        guard let (view, permits) = route(to: fetch.place, session),
+            let (location, number) = selector.source(for: view, of: node)
+        else { return fail(fetch.id, of: node) }
+        node.state.withLock { $0.reads.sent(fetch.id, to: location.disk) }
+        var request = replicas.request(
+            fetch.place, fetch.first, fetch.count, view, parts, session, permits)
+        if let number { request.backupFrom = number }
+        let replies = Monitor<[Frame]>([])
+        pool.start(request.frame(), to: location, for: .reading, ReplicaReader.fetchTimeouts) {
+            switch $0 {
+            case .failure(let error):
+                if error == .timedOut { self.routes.suspect(location.disk, true) }
+                self.fail(fetch.id, of: node)
+            case .success(let frame):
+                let frames = replies.withLock { frames in
+                    frames.append(frame)
+                    return frames
+                }
+                if ReadReply.isLast(frame) { self.receive(frames, fetch, of: node) }
+            }
+        }
+    }
+
+    /// Handles the complete reply to a fetch. Requests the remaining blocks of a short reply.
+    private func receive(_ frames: [Frame], _ fetch: Fetch, of node: OpenInode) {
+        let replies = frames.compactMap { try? ReadReply($0) }
+        guard replies.count == frames.count, let last = replies.last, last.status == .done,
+            last.blocks > 0
+        else { return fail(fetch.id, of: node) }
+        let pieces = replies.flatMap(\.pieces)
+        let bytes = pieces.reduce(0) { $0 + $1.extent.payload.count }
+        let latency = BootClock.now() - fetch.started
+        let rest = node.state.update { state -> (Fetch, ChunkContextParts)? in
+            guard let asked = state.reads[fetch.id]?.count else { return nil }
+            let answered = min(Int(last.blocks), asked)
+            state.validity.noteReply(pieces, of: answered)
+            state.reads.replicas.observe(fetch.place.set, number: last.number, latency: latency)
+            let rest = state.reads.complete(fetch.id, pieces, blocks: answered, bytes: bytes)
+            state.reads.trim()
+            return rest.map { ($0, state.context(of: $0.first)) }
+        }
+        if let (fetch, context) = rest { start(fetch, context, of: node) }
+    }
+
+    private func fail(_ id: UInt64, of node: OpenInode) { node.state.update { $0.reads.fail(id) } }
+}

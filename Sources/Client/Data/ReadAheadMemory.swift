@@ -1,0 +1,70 @@
+// The memory for extended read-ahead. It is taken from the block cache, so that the `cache` option
+// bounds both.
+
+import Base
+import Caching
+import Platform
+import Synchronization
+
+/// Applies the `ReadAheadBudget` to the open files and to the block cache.
+final class ReadAheadMemory: Sendable {
+    private struct Holder { weak var node: OpenInode? }
+    private struct State {
+        var budget: ReadAheadBudget
+        var holders: [UInt64: Holder] = [:]
+    }
+    private let state: Mutex<State>
+    private let cache: Monitor<BlockCache>
+
+    /// A quarter of the cache always remains for random reads and small files.
+    init(cache: Monitor<BlockCache>, cacheBytes: Int) {
+        self.cache = cache
+        state = Mutex(State(budget: ReadAheadBudget(bound: UInt64(max(cacheBytes, 0)) / 4 * 3)))
+    }
+
+    /// Precedes each read. Returns the bytes by which the handle may extend its window, or nil if
+    /// it has no share.
+    func share(of file: OpenFile, at now: Instant) -> UInt64? {
+        reclaim(at: now)
+        let (wanted, outstanding) = file.withReadAhead { ($0.demand, $0.outstanding) }
+        guard wanted > 0 else { return nil }
+        let (share, isChanged) = state.withLock { state -> (UInt64?, Bool) in
+            let before = state.budget.used
+            let share = state.budget.resize(
+                file.stream, wanted: wanted, outstanding: outstanding, at: now)
+            let isNew = share != nil && state.holders[file.stream] == nil
+            if isNew { state.holders[file.stream] = Holder(node: file.node) }
+            return (share, isNew || state.budget.used != before)
+        }
+        guard let share, isChanged else { return share }
+        // The reads in progress hold up to another standard window.
+        let window = share + 2 * ReadAhead.standard
+        file.node.state.withLock { $0.reads.setWindow(window, of: file.stream) }
+        resizeCache()
+        return share
+    }
+
+    /// The stream has reached the end of its file.
+    func release(_ file: OpenFile) {
+        state.withLock { state in
+            state.budget.release(file.stream)
+            state.holders[file.stream] = nil
+        }
+        file.node.state.withLock { $0.reads.setWindow(nil, of: file.stream) }
+        resizeCache()
+    }
+
+    /// Frees the memory of streams that have stopped.
+    private func reclaim(at now: Instant) {
+        let idle = state.withLock { state in
+            state.budget.expire(at: now).map { ($0, state.holders.removeValue(forKey: $0)) }
+        }
+        guard !idle.isEmpty else { return }
+        for (stream, holder) in idle { holder?.node?.state.update { $0.reads.discard(stream) } }
+        resizeCache()
+    }
+
+    private func resizeCache() {
+        cache.withLock { $0.reserve(Int(state.withLock { $0.budget.used })) }
+    }
+}
