@@ -22,6 +22,8 @@ final class SetRoutes: Sendable {
     private let masters: MasterSession
     private let reachability: Reachability
     private let state = Monitor(State())
+    /// Orders the backups differently in each client, so that they share a failed primary's reads.
+    private let salt = Host.random()
 
     init(masters: MasterSession, reachability: Reachability) {
         self.masters = masters
@@ -79,8 +81,9 @@ final class SetRoutes: Sendable {
     /// The replicas in the order to read from: the primary first, unless it is down or suspect.
     func readers(of view: SetView) -> [DiskLocation] {
         let primary = view.configuration.primary
-        let ranked = view.locations.enumerated().map { index, location in
-            (penalty(of: location) + (location.disk == primary ? 0 : 1), index, location)
+        let ranked = view.locations.map { location in
+            let order = (location.disk.rawValue ^ salt) &* 0x9E37_79B9_7F4A_7C15
+            return (penalty(of: location) + (location.disk == primary ? 0 : 1), order, location)
         }
         return ranked.sorted { ($0.0, $0.1) < ($1.0, $1.1) }.map { $0.2 }
     }
