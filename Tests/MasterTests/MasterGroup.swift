@@ -6,6 +6,7 @@ import Consensus
 import Master
 import Node
 import Store
+import Testing
 import Wire
 
 /// A chunk server that does as it is told at once.
@@ -123,6 +124,8 @@ final class MasterGroup {
     var adjust: (inout MasterConfiguration) -> Void = { _ in }
     private(set) var halts: [String] = []
     var servers: [FakeServer] = []
+    /// Compares the leader's indexes with a full recomputation.
+    var checksIndexes = true
     /// The number of the key with which clients come.
     var grant: UInt64 = 0
     private var lastRequest: UInt64 = 0
@@ -268,12 +271,18 @@ final class MasterGroup {
     }
 
     private func runCore(_ index: Int) {
-        while let core = cores[index], !mail[index].isEmpty || core.wakeTime <= now {
+        while let wake = cores[index]?.wakeTime, !mail[index].isEmpty || wake <= now {
             let events = mail[index]
             mail[index] = []
             let wall = Timestamp(nanoseconds: now.nanoseconds) + wallErrors[index]
             let time = NodeTime(now: now, wall: wall)
             for effect in cores[index]?.step(events, at: time) ?? [] { carryOut(effect, index) }
+            // Often enough to see a stale set before the patrol refreshes it.
+            if checksIndexes, !events.isEmpty, now.nanoseconds / 1_000_000 % 7 == 0,
+                let fault = cores[index]?.indexFault
+            {
+                Issue.record("master \(index + 1): \(fault)")
+            }
         }
     }
 

@@ -261,9 +261,9 @@ extension MasterCore {
             number: lead.shared.leader, bytes: lead.secret, time: logTime, keys: keys)
     }
     /// With their orders chunk servers hear how permits are checked, and which keys there are.
-    mutating func tellSecret(to server: ServerID) {
+    mutating func tellSecret(to server: ServerID, keys: [UInt64]) {
         guard versions[.server(server), default: 0] >= Hello.withKeys else { return }
-        send(.server(server), permitSecret(keys: metadata.keys.all.map(\.id)).frame())
+        send(.server(server), permitSecret(keys: keys).frame())
     }
 }
 

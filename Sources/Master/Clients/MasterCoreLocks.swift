@@ -96,21 +96,20 @@ extension MasterCore {
 
     /// A session waits for others to want what it has. Many do: they are gone over together.
     mutating func watch(_ session: SessionID, _ backlog: Backlog, _ address: ReplyAddress) {
-        guard let lead, lead.locks.count < Self.placeBound else {
-            return reply(.failed(.busy), to: address)
-        }
-        let isReader = lead.shared.hasReader(session)
-        let end = time.now + (isReader ? Limits.sharePark : Limits.lockPark)
+        guard let shared = lead?.shared, let wake = lead?.locks.wake,
+            lead?.locks.count ?? 0 < Self.placeBound
+        else { return reply(.failed(.busy), to: address) }
+        let end = time.now + (shared.hasReader(session) ? Limits.sharePark : Limits.lockPark)
         let turn = Self.watchTurn.nanoseconds
         let until = Instant(nanoseconds: end.nanoseconds / turn * turn)
         let hasNews =
-            !lead.shared.isFollowed(by: session) || !lead.shared.wanted(of: session).isEmpty
-            || !lead.locks.places.isEmpty || lead.writers.hasRecalls(for: session)
-        self.lead?.locks.watches.append(
+            !shared.isFollowed(by: session) || !shared.wanted(of: session).isEmpty
+            || lead?.locks.places.isEmpty == false || lead?.writers.hasRecalls(for: session) == true
+        lead?.locks.watches.append(
             LockQueue.Watch(
                 session: session, backlog: backlog, address: address,
-                until: lead.shared.isFollowed(by: session) ? until : time.now))
-        self.lead?.locks.wake = hasNews ? time.now : min(lead.locks.wake, until)
+                until: shared.isFollowed(by: session) ? until : time.now))
+        lead?.locks.wake = hasNews ? time.now : min(wake, until)
     }
 
     /// Somebody's turn that a lock is in the way of, whose owner would wait.
@@ -224,28 +223,22 @@ extension MasterCore {
 
     /// Others may have what expired sessions had, once no write of theirs can arrive any more.
     mutating func freeOwedLocks() {
-        guard lead?.isFencing == false, let owed = metadata.owedFence,
+        guard !proposals.isPending(.fence), let owed = metadata.owedFence,
             let version = fencedVersion, owed <= version
         else { return }
-        lead?.isFencing = true
         submit(.confirmFences(version), for: .fence)
     }
 
     /// The version of the list of expired sessions that the primary of every set keeps to. A set of
     /// which no member is heard can't be read either, and hears of the list before anything else.
     private var fencedVersion: UInt64? {
+        guard hasLoadedSets, !reviews.isCatchingUp, sets.counts.blockingFences == 0 else {
+            return nil
+        }
         var version = metadata.sessions.fenceVersion
-        for set in lead?.sets.states ?? [] where !metadata.restore.isHeld(set.id) {
-            let configuration = set.record.configuration
-            let isHeard = configuration.members.contains {
-                metadata.cluster.disk($0).map(isUp) ?? false
-            }
-            guard isHeard else { continue }
-            guard let disk = metadata.cluster.disk(configuration.primary), isUp(disk),
-                let server = lead?.server(disk.server),
-                set.isFrozen || replica(set.id, disk.id)?.epoch == configuration.epoch
-            else { return nil }
-            version = min(version, server.fences)
+        for disk in metadata.cluster.diskRecords
+        where disks.isUp(disk.id) && sets.on(disk.id).primaryCount > 0 {
+            version = min(version, servers.read(disk.server) { $0.fences } ?? 0)
         }
         return version
     }

@@ -149,7 +149,7 @@ extension MasterCore {
             return reply(.grant(SpaceGrant()), to: address)
         }
         var report = report
-        report.unreachable.removeAll { lead?.server($0)?.isUp != true }
+        report.unreachable.removeAll { servers.read($0) { $0.isUp } != true }
         lead?.reports.record(report, of: session)
         let unreachable = Set(report.unreachable)
         for set in report.blockedSets { movePrimary(of: set, awayFrom: unreachable) }
@@ -189,16 +189,18 @@ extension MasterCore {
     }
 
     private mutating func answerReads() {
-        guard let lead, lead.reads.contains(where: \.isReady) else { return }
+        guard let waiting = lead?.reads, waiting.contains(where: \.isReady),
+            let applied = lead?.appliedTag
+        else { return }
         var left: [Leadership.Reads] = []
-        for var reads in lead.reads {
+        for var reads in waiting {
             if reads.isReady {
-                for query in reads.queries where query.barrier <= lead.appliedTag { answer(query) }
-                reads.queries.removeAll { $0.barrier <= lead.appliedTag }
+                for query in reads.queries where query.barrier <= applied { answer(query) }
+                reads.queries.removeAll { $0.barrier <= applied }
             }
             if !reads.queries.isEmpty { left.append(reads) }
         }
-        self.lead?.reads = left
+        lead?.reads = left
     }
 
     private mutating func answer(_ query: QueuedQuery) {
@@ -366,14 +368,11 @@ extension MasterCore {
         return times.filter { $0 <= bound }.reduce(logTime, max)
     }
 
-    private var hasWork: Bool {
-        guard let lead else { return false }
-        return !lead.commands.isEmpty || !lead.changes.isEmpty
-    }
+    private var hasWork: Bool { proposals.hasQueued || lead?.changes.isEmpty == false }
 
     /// The leader's own commands go first: they are few, and others wait for them.
     private mutating func nextCommand() -> (action: Command.Action, purpose: Purpose)? {
-        if lead?.commands.isEmpty == false { return lead?.commands.removeFirst() }
+        if let own = proposals.next() { return own }
         while let change = lead?.takeChange() {
             if let refusal = use(against: change.request) ?? earlyOutcome(of: change) {
                 reply(refusal, to: change.address)

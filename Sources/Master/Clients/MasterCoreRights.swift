@@ -81,9 +81,11 @@ extension MasterCore {
         }
     }
     mutating func endWaiting() {
-        guard let lead, !lead.early.isEmpty, !lead.shared.isUnknown(now: time.now) else { return }
-        self.lead?.changes += lead.early
-        self.lead?.early = []
+        guard let early = lead?.early, !early.isEmpty,
+            lead?.shared.isUnknown(now: time.now) == false
+        else { return }
+        lead?.changes += early
+        lead?.early = []
     }
 
     private mutating func noteUse(of inodes: [InodeID], by session: SessionID) {
@@ -226,9 +228,8 @@ extension MasterCore {
     /// were any goes on without.
     mutating func chooseJournals() {
         guard metadata.tree.delegations.isEnabled == nil, metadata.isUntouched,
-            lead?.isOperating == false
+            !proposals.isPending(.operate)
         else { return }
-        lead?.isOperating = true
         submit(.operate(.useJournals(true)), for: .operate)
     }
 }

@@ -28,10 +28,11 @@ extension MasterCore {
     }
 
     mutating func watchFormat() {
-        guard metadata.format < CellFacts.newestFormat, lead?.isOperating == false else { return }
+        guard metadata.format < CellFacts.newestFormat, !proposals.isPending(.operate) else {
+            return
+        }
         let newer = metadata.format + 1...CellFacts.newestFormat
         guard let format = newer.last(where: { master(before: $0) == nil }) else { return }
-        lead?.isOperating = true
         submit(.raise(format: format), for: .operate)
     }
     /// Why an operation can't be in the log yet; nil: it can.
@@ -51,13 +52,12 @@ extension MasterCore {
     func rest(of state: SetState) -> Interval {
         let members = state.record.configuration.members
         let waits = metadata.resting.filter { rest in
-            guard lead?.server(rest.server)?.isUp == false else { return false }
-            return metadata.cluster.diskRecords.contains { disk in
-                guard disk.server == rest.server, !members.contains(disk.id),
-                    let left = departures.time(of: disk.id)
-                else { return false }
-                let lost = state.record.memberLeft
-                return max(left, lost) - min(left, lost) < Self.leaving
+            guard servers.read(rest.server, { $0.isUp && $0.inventory.isComplete }) == false else {
+                return false
+            }
+            return metadata.cluster.disks(of: rest.server).contains { disk in
+                !members.contains(disk.id)
+                    && departures.wasLeaving(disk.id, at: state.record.memberLeft)
             }
         }
         return waits.map { $0.until - logTime }.max() ?? .zero
@@ -67,7 +67,7 @@ extension MasterCore {
     func maintenanceWait(of set: SetConfiguration) -> Interval? {
         let homes = Set(set.members.compactMap { metadata.cluster.disk($0)?.server.unit })
         let away = metadata.resting.filter { rest in
-            rest.until > logTime && lead?.server(rest.server)?.isUp == false
+            rest.until > logTime && servers.read(rest.server) { $0.isUp } == false
                 && !homes.contains(rest.server.unit)
         }
         guard set.members.count >= Int(set.minMembers),
@@ -75,48 +75,56 @@ extension MasterCore {
         else { return nil }
         return away.map { $0.until - logTime }.max()
     }
-    /// All sets of a server that is down are without it within this.
-    private static let leaving = Interval.seconds(5)
 
     mutating func balance() {
         let percent = metadata.settings.values.balance ?? Limits.balancePercent
-        guard let lead, time.now >= lead.nextBalance else { return }
-        self.lead?.nextBalance = time.now + configuration.balancePause
+        guard let next = lead?.nextBalance, time.now >= next, let view = lead?.view else { return }
+        lead?.nextBalance = time.now + configuration.balancePause
         let last = metadata.rebalancer.plan
-        guard percent > 0, metadata.format >= 1, !lead.isOperating, metadata.settings.mayBalance
+        guard percent > 0, metadata.format >= 1, !proposals.isPending(.operate),
+            metadata.settings.mayBalance
         else {
             return
         }
         if let last, last.state.isOpen {
             guard last.id == metadata.settings.ownPlan, isStuck(last) else { return }
             report("plan \(last.id) of moves is given up: its places can't be used")
-            self.lead?.isOperating = true
             return submit(.balance(nil), for: .operate)
         }
         guard metadata.cluster.draining.isEmpty, metadata.resting.isEmpty,
-            lead.sets.states.allSatisfy({ $0.task == nil && !$0.isWaiting && $0.held == nil })
+            hasLoadedSets, sets.withTask.isEmpty, sets.counts.waiting == 0
         else { return }
-        let sets = lead.sets.states.map { state in
-            let current = state.record.configuration
-            return MovableSet(
-                set: state.id, epoch: current.epoch, members: current.members,
-                bytes: replica(state.id, current.primary)?.stored ?? 0)
-        }
         let balance = AutomaticBalance(
-            view: lead.view, sets: sets, percent: percent, minimum: configuration.balanceBytes)
+            view: view, sets: movableSets(in: view), percent: percent,
+            minimum: configuration.balanceBytes)
         guard case .plan(let moves) = balance else { return }
         report("disks differ by more than \(percent) %: \(moves.count) copies move")
-        self.lead?.isOperating = true
         let plan = Rebalance(
             id: random.next() | 1, bytesPerSecond: Limits.balanceRate, moves: moves)
         submit(.balance(plan), for: .operate)
+    }
+
+    /// The sets of the fullest disks; in a small cell, all sets.
+    private func movableSets(in view: ClusterView) -> [MovableSet] {
+        var found = SetIndex()
+        for disk in view.disks.sorted(by: { $0.usedPercent > $1.usedPercent }) {
+            let room = Limits.reportedSets - found.count
+            guard room > 0 else { break }
+            for set in metadata.cluster.setIDs(on: disk.id).prefix(room) { found.insert(set) }
+        }
+        return found.compactMap { sets[$0] }.map { state in
+            let current = state.record.configuration
+            return MovableSet(
+                set: state.id, epoch: current.epoch, members: current.members,
+                bytes: replica(state, current.primary)?.stored ?? 0)
+        }
     }
 
     /// Whether nothing of a plan goes on, and nothing will by itself.
     private func isStuck(_ plan: Rebalance) -> Bool {
         plan.state == .running
             && plan.moves.filter { $0.state == .waiting }.allSatisfy { move in
-                lead?.sets[move.set]?.waits?.isBlocked ?? false
+                sets[move.set]?.waits?.isBlocked ?? false
             }
     }
 }

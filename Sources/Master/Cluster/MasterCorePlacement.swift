@@ -15,10 +15,9 @@ import Wire
 extension SetTable {
     /// Usable sets with room, all of whose members take chunks.
     func open(in view: ClusterView) -> [SetState] {
-        states.filter { state in
-            let set = state.record.configuration
-            return state.isUsable && !state.record.isFull
-                && set.members.allSatisfy(view.takesChunks) && view.hasHub(set.members)
+        open.compactMap { self[$0] }.filter { state in
+            let members = state.record.configuration.members
+            return members.allSatisfy(view.takesChunks) && view.hasHub(members)
         }
     }
     /// Where chunks may go.
@@ -79,24 +78,27 @@ extension MasterCore {
     /// New sets of one round, and draws for them.
     private static let setsPerRound = 64
     private static let drawsPerRound = 256
+    /// Disks that these draws may examine together.
+    private static let drawnDisks = 8_192
 
     /// Looks at the cell: once a round, for all choices until the next.
     mutating func refreshView() {
-        guard let lead else { return }
-        self.lead?.shares = FileSystemShares(lead.servers)
+        guard let since = lead?.since, let links = lead?.links.map else { return }
+        lead?.shares = FileSystemShares(self.servers.states)
+        work.sets += UInt64(self.sets.open.count)
         let draining = metadata.cluster.draining
-        let presumed = time.now - lead.since < Limits.serverSilence
+        let presumed = time.now - since < Limits.serverSilence
         let servers = metadata.cluster.serverRecords.map { record in
             let machine = record.address.machine
-            let state = lead.server(record.id)
+            let isUp = self.servers.read(record.id) { $0.isUp || presumed && $0.heard == nil }
             return ClusterView.Server(
                 id: record.id, host: machine.isEmpty ? "server \(record.id)" : machine,
                 rack: record.rack,
-                isUp: state?.isUp ?? false || presumed && state?.heard == nil,
+                isUp: isUp ?? presumed,
                 isDraining: draining.contains(record.id))
         }
         let disks = metadata.cluster.diskRecords.map { record in
-            let report = diskReport(record.id)
+            let report = diskReport(record)
             return ClusterView.Disk(
                 id: record.id, server: record.server,
                 capacity: report?.capacity ?? record.capacity, used: report?.used ?? 0,
@@ -106,34 +108,48 @@ extension MasterCore {
         }
         let resting = metadata.resting.map(\.server)
         var view = ClusterView(servers: servers, disks: disks, sets: [])
-        view.links = lead.sets.links.map
+        view.links = links
         view.rest(resting, goal: goal)
         let places = disks.count { view.obstacle($0.id) == nil }
         let takesFull = places < PlacementPolicy.minimum(goal: goal)
         view.takesFull = takesFull
-        let sets = lead.sets.choices(in: view).map { openSet($0.record.configuration) }
+        let sets = self.sets.choices(in: view).map { openSet($0, in: view) }
         view = ClusterView(servers: servers, disks: disks, sets: sets)
-        view.links = lead.sets.links.map
+        view.links = links
         view.takesFull = takesFull
         view.setSize = configuration.setSize
         view.rest(resting, goal: goal)
-        self.lead?.view = view
+        lead?.view = view
     }
 
-    private func openSet(_ configuration: SetConfiguration) -> ClusterView.OpenSet {
-        let report = replica(configuration.set, configuration.primary)
+    private func openSet(_ state: SetState, in view: ClusterView) -> ClusterView.OpenSet {
+        let configuration = state.record.configuration
         return ClusterView.OpenSet(
             set: configuration.set, members: configuration.members,
-            primary: configuration.primary, stored: report?.stored ?? 0,
-            recentBytes: diskReport(configuration.primary)?.recentBytes ?? 0)
+            primary: configuration.primary,
+            stored: replica(state, configuration.primary)?.stored ?? 0,
+            recentBytes: view.disk(configuration.primary)?.recentBytes ?? 0)
     }
 
     /// The last report of a disk, with its share of the file system.
-    private func diskReport(_ id: DiskID) -> DiskReport? {
-        guard let disk = metadata.cluster.disk(id), let state = lead?.server(disk.server),
-            let report = state.disks.first(where: { $0.disk == id })
+    private func diskReport(_ disk: DiskRecord) -> DiskReport? {
+        guard let state = servers[disk.server],
+            let report = state.disks.first(where: { $0.disk == disk.id })
         else { return nil }
         return counted(report, state)
+    }
+
+    /// Closes a set whose members report that it has reached its size. Returns true if it does.
+    mutating func reviewSize(of state: SetState) -> Bool {
+        guard !state.record.isFull, !state.isChanging else { return false }
+        let isFull = state.record.configuration.members.contains { member in
+            guard let copy = replica(state, member) else { return false }
+            return copy.stored >= configuration.setSize || copy.chunks >= Limits.setChunks
+        }
+        guard isFull else { return false }
+        sets.update(state.id) { $0.isChanging = true }
+        submit(.setFull(state.id), for: .fillSet(state.id))
+        return true
     }
 
     /// The disks that a server had when it was last heard, each with its share.
@@ -183,22 +199,28 @@ extension MasterCore {
 
     /// Keeps `Limits.openSetsPerDisk` usable sets on every disk that is up.
     mutating func createSets() {
-        guard let lead, lead.sets.creating == 0 else { return }
+        guard hasLoadedSets, !proposals.isPending(.createSet), let lead else { return }
         let isPatient =
             time.now - max(lead.since, lead.lastRegistration) >= Self.registrationTime
         var view = lead.view
         // Disks of servers that were not heard yet are not counted on.
         let disks = view.disks.filter { disk in
-            view.obstacle(disk.id) == nil && lead.server(disk.server)?.heard != nil
+            view.obstacle(disk.id) == nil && servers.read(disk.server) { $0.heard != nil } == true
         }.preferring { !view.isIsolated($0.server) }.preferring { !awaitsProbe($0.server) }
+        guard
+            !view.links.isIntact || disks.count < view.disks.count
+                || disks.contains(where: { sets.openCount(on: $0.id) < Limits.openSetsPerDisk })
+        else { return }
         view = ClusterView(servers: view.servers, disks: disks, sets: view.sets)
         view.links = lead.view.links
-        let present = lead.sets.open(in: view)
-        var counts = disks.map { disk in
-            present.count { $0.record.configuration.members.contains(disk.id) }
+        var present: [DiskID: Int] = [:]
+        for state in sets.open(in: view) {
+            for member in state.record.configuration.members { present[member, default: 0] += 1 }
         }
+        var counts = disks.map { present[$0.id] ?? 0 }
+        let draws = min(Self.drawsPerRound, max(4, Self.drawnDisks / max(1, disks.count)))
         var planned: [ClusterView.OpenSet] = []
-        for _ in 0..<Self.drawsPerRound where planned.count < Self.setsPerRound {
+        for _ in 0..<draws where planned.count < Self.setsPerRound {
             guard counts.contains(where: { $0 < Limits.openSetsPerDisk }),
                 let choice = PlacementPolicy.chooseMembers(
                     goal: goal, in: view, random: &random),
@@ -219,7 +241,6 @@ extension MasterCore {
             view = ClusterView(
                 servers: view.servers, disks: disks, sets: lead.view.sets + planned)
             view.links = lead.view.links
-            self.lead?.sets.creating += 1
             report("proposes a set: \(choice.reason.text { name(of: $0) })")
             submit(
                 .createSet(

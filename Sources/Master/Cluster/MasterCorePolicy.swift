@@ -38,29 +38,36 @@ extension MasterCore {
     /// Runs before every round, so that repair never acts on a goal that is too low.
     mutating func seedPolicy() {
         inferGoal()
-        guard metadata.format >= CellFacts.policyFormat, lead?.isSeeding == false else { return }
+        guard metadata.format >= CellFacts.policyFormat, !proposals.isPending(.seed) else { return }
         let seed = goal > metadata.policy.goal ? Command.Action.seedPolicy(effectivePolicy) : nil
         for action in [seed, metadata.rootOwnerCommand].compactMap({ $0 }) {
-            lead?.isSeeding = true
             submit(action, for: .seed)
         }
     }
 
-    /// Finds the largest number of members that a set is known to have had. Replica reports count
-    /// too: if a host is down during the upgrade, its disks may be the only record of the full
-    /// membership.
+    /// Finds the largest number of members that a set is known to have had.
     mutating func inferGoal() {
-        guard !metadata.policy.isGoalConfirmed, var widest = lead?.inferredGoal else { return }
-        for replica in (lead?.replicas ?? [:]).values where replica.report.members.count > widest {
-            if reflectsGoal(replica.report) { widest = replica.report.members.count }
+        guard !metadata.policy.isGoalConfirmed, !metadata.policy.isSeeded else { return }
+        raiseInferredGoal(to: max(departures.widestMembership, metadata.cluster.widestSet))
+    }
+
+    /// Replica reports count too: if a host is down during the upgrade, its disks may be the only
+    /// record of the full membership.
+    mutating func inferGoal(from report: SetReport) {
+        guard !metadata.policy.isGoalConfirmed, report.members.count > lead?.inferredGoal ?? .max
+        else { return }
+        if reflectsGoal(report) { raiseInferredGoal(to: report.members.count) }
+    }
+    mutating func inferGoal(from state: SetState) {
+        guard !metadata.policy.isGoalConfirmed, let widest = lead?.inferredGoal else { return }
+        for replica in state.replicas where replica.members.count > widest {
+            inferGoal(from: replica.report(of: state.id))
         }
-        if !metadata.policy.isSeeded {
-            widest = max(widest, departures.widestMembership)
-            for set in metadata.cluster.setRecords.map(\.configuration) {
-                widest = max(widest, Int(set.minMembers), set.members.count)
-            }
-        }
-        lead?.inferredGoal = min(widest, Limits.members)
+    }
+
+    private mutating func raiseInferredGoal(to count: Int) {
+        guard let known = lead?.inferredGoal else { return }
+        lead?.inferredGoal = min(max(known, count), Limits.members)
     }
 
     /// Whether the membership in a report is evidence of the goal.

@@ -18,7 +18,7 @@
 // Invariants:
 //  1. A reply to a change leaves after its command was chosen and applied (M7); a reply to a
 //     question after a read index (M10).
-//  2. `lead` is soft: what must survive a leader is in `metadata`.
+//  2. `lead` and the tables beside it are soft: what must survive a leader is in `metadata`.
 //  3. Chunk servers hear of an epoch only after its command was chosen (C1).
 
 package import Base
@@ -112,8 +112,8 @@ package struct MasterConfiguration: Sendable {
 package struct MasterCore: NodeCore, Sendable {
     /// The kind of all records in a master's log.
     private static let recordKind = LogRecordKind(rawValue: 1)
-    /// The leader looks after sets and servers at least this often.
-    private static let rounds = Limits.serverHeartbeat
+    /// The sets of an ended leadership that one turn frees.
+    private static let releasedPerTurn = 8_192
 
     let configuration: MasterConfiguration
     var log: SegmentLog
@@ -156,6 +156,19 @@ package struct MasterCore: NodeCore, Sendable {
     var metadata: MasterState
     /// What only a leader has.
     var lead: Leadership?
+    /// The leader's tables, which are empty on a follower. They are outside `lead`, because a
+    /// temporary copy of that would make the next change copy a whole table.
+    var servers = ServerTable()
+    var disks = DiskWatch()
+    var backlog = ReportBacklog()
+    var orders = OrderQueue()
+    var sets = SetTable()
+    var reviews = ReviewQueue()
+    var repairs = RepairQueue()
+    var proposals = Proposals()
+    /// The set tables of ended leaderships, which are too large to free in one turn.
+    private var retired: [SetTable] = []
+    package internal(set) var work = MasterWork()
     var random: SeededRandom
     private(set) var time = NodeTime(now: .zero, wall: .zero)
     private var effects: [NodeEffect] = []
@@ -213,13 +226,10 @@ package struct MasterCore: NodeCore, Sendable {
     }
 
     package var wakeTime: Instant {
-        if wantsSnapshotTurn { return time.now }
+        if wantsSnapshotTurn || hasQueuedWork || !retired.isEmpty { return time.now }
         var wake = log.wakeTime
         if let paxos, !isFrozen { wake = min(wake, paxos.wakeTime) }
-        if let lead {
-            wake = min(wake, lead.nextRound, lead.locks.wake, lead.audit.wakeTime ?? wake)
-            if !lead.early.isEmpty { wake = min(wake, lead.shared.silentUntil) }
-        }
+        if let leader = lead?.wakeTime { wake = min(wake, leader) }
         // Timers of hosts may not reach to the end of time.
         return min(wake, time.now + .seconds(60))
     }
@@ -242,7 +252,11 @@ package struct MasterCore: NodeCore, Sendable {
         case .disconnected(let peer):
             // It may come back as another release.
             versions[peer] = nil
-            if case .server(let server) = peer { lead?.lose(server, at: time.now) }
+            if case .server(let server) = peer {
+                servers.lose(server, at: time.now)
+                orders.lose(server)
+                lead?.isDirty = true
+            }
             if case .client(let connection) = peer {
                 guests[connection] = nil
                 lead?.forget(connection)
@@ -264,13 +278,7 @@ package struct MasterCore: NodeCore, Sendable {
         leaveDamageBehind()
         carryOut(.tick(time.wall))
         notePlace()
-        if let lead, time.now >= lead.nextRound || lead.isDirty {
-            self.lead?.nextRound = time.now + Self.rounds
-            seedPolicy()
-            makeRound()
-            recordTransitions()
-            freeOwedLocks()
-        }
+        supervise()
         goOverLocks()
         startReads()
         callForSnapshot()
@@ -282,6 +290,9 @@ package struct MasterCore: NodeCore, Sendable {
         fetchSnapshot()
         forgetEntries()
         lookAtOthers()
+        if !retired.isEmpty, retired[0].release(limit: Self.releasedPerTurn) {
+            retired.removeFirst()
+        }
     }
 
     // MARK: Doors
@@ -481,9 +492,14 @@ package struct MasterCore: NodeCore, Sendable {
             shared: SharedDirectories(
                 leader: ballot.mark, older: sessions, pause: configuration.aloneTime / 60,
                 now: time.now),
-            servers: metadata.cluster.serverRecords, sets: metadata.cluster.setRecords)
+            fences: metadata.sessions.fenceVersion)
+        servers = ServerTable(metadata.cluster.serverRecords.map(\.id))
+        // Open sets come first, so that new chunks have a place before the table is complete.
+        for set in metadata.cluster.openSetIDs.suffix(Limits.reportedSets) {
+            reviews.add(set, isUrgent: true)
+        }
+        reviews.addAllSets()
         lead?.secret = Digest(hmacOf: Array("\(ballot.mark)".utf8), key: configuration.secret).bytes
-        for index in lead?.sets.states.indices ?? 0..<0 { _ = hold(at: index) }
         lead?.transitions = TransitionWatch(after: metadata.events.all)
         inferGoal()
         recordElection()
@@ -499,6 +515,13 @@ package struct MasterCore: NodeCore, Sendable {
         report("stopped leading")
         guard let old = lead else { return }
         lead = nil
+        retired.append(sets)
+        (servers, disks, backlog, orders) = (
+            ServerTable(), DiskWatch(), ReportBacklog(), OrderQueue()
+        )
+        (sets, reviews, repairs, proposals) = (
+            SetTable(), ReviewQueue(), RepairQueue(), Proposals()
+        )
         for waiter in old.allWaiters { reply(.retry, to: waiter) }
     }
 }

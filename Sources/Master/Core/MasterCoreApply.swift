@@ -36,6 +36,7 @@ extension MasterCore {
                         witness.account(for: jump)
                     }
                     if command.action == .snapshot { isSnapshot = true }
+                    if lead != nil { noteApplied(command.action, outcome) }
                     if index < submitted.count {
                         finish(submitted[index], command.action, outcome)
                     }
@@ -67,19 +68,15 @@ extension MasterCore {
             let count = lead?.names[name] ?? 0
             lead?.names[name] = count > 1 ? count - 1 : nil
         }
+        proposals.finish(command.purpose)
         switch command.purpose {
-        case .register(let server): lead?.update(server) { $0.isRegistering = false }
+        case .register(let server): servers.update(server) { $0.isRegistering = false }
         case .changeEpoch(let set), .fillSet(let set):
-            lead?.sets.update(set) { $0.isChanging = false }
-        case .createSet: lead?.sets.creating -= 1
-        case .snapshot: lead?.isCallingSnapshot = false
-        case .operate: lead?.isOperating = false
-        case .fence: lead?.isFencing = false
+            if let state = sets.update(set, { $0.isChanging = false }) { reviews.add(state) }
         case .confirm:
             lead?.confirmingDrops = [:]
             lead?.confirmingCuts = [:]
-        case .seed: lead?.isSeeding = false
-        case .client, .tick, .event: break
+        case .client, .tick, .event, .createSet, .snapshot, .operate, .fence, .seed: break
         }
     }
 
@@ -106,12 +103,8 @@ extension MasterCore {
                 truncated(inode, by: session, outcome)
             case .client(_, _, _, .operate(.allow)), .client(_, _, _, .operate(.revoke)),
                 .client(_, _, _, .operate(.renewKey)):
-                for server in lead?.servers ?? [] where server.isUp { lead?.owe(server.id) }
+                for server in servers.states where server.isUp { orders.owe(server.id) }
             default: break
-            }
-            if case .set(let configuration) = outcome {
-                setChanged(.changeEpoch(configuration.set), outcome)
-                lead?.isDirty = true
             }
             oweFences()
             let answer = told(outcome)
@@ -123,19 +116,32 @@ extension MasterCore {
                 report(
                     "the disks of \(name(of: server)) are older than the log knows them, or copies",
                     isAlarm: true)
-                lead?.update(server) { $0.isRefused = true }
+                servers.update(server) { $0.isRefused = true }
             }
-        case .createSet, .changeEpoch, .fillSet: setChanged(command.purpose, outcome)
         case .tick:
-            let known = lead?.trackedSessions ?? []
-            for session in known where !metadata.sessions.contains(session) { lead?.end(session) }
+            forgetEndedSessions()
             oweFences()
         // After a conflict the next regular round tries again.
         case .seed, .event: return
-        case .confirm, .snapshot, .operate, .fence: break
+        case .createSet, .changeEpoch, .fillSet, .confirm, .snapshot, .operate, .fence: break
         }
         if case .client = command.purpose { return }
         lead?.isDirty = true
+    }
+
+    /// Drops the soft state of the sessions that have expired. A rare full check also finds state
+    /// that late requests have left behind.
+    private mutating func forgetEndedSessions() {
+        guard let (seen, nextCheck) = lead?.endedSessions else { return }
+        let (fences, version) = (metadata.sessions.fences, metadata.sessions.fenceVersion)
+        var candidates = Array(fences.suffix(Int(clamping: version - seen)))
+        if time.now >= nextCheck || version - seen > fences.count {
+            candidates = lead?.trackedSessions ?? []
+            let sessions = Int64(metadata.counts.sessions)
+            lead?.endedSessions.nextCheck = time.now + .milliseconds(10) * sessions
+        }
+        lead?.endedSessions.fences = version
+        for session in candidates where !metadata.sessions.contains(session) { lead?.end(session) }
     }
 
     /// What a client hears of an outcome: where sets are now, and nothing of how they change.
@@ -155,6 +161,6 @@ extension MasterCore {
 
     /// Queues a command of the leader's own.
     mutating func submit(_ action: Command.Action, for purpose: Purpose) {
-        lead?.commands.append((action, purpose))
+        if lead != nil { proposals.submit(action, for: purpose) }
     }
 }

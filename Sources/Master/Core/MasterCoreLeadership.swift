@@ -1,8 +1,8 @@
-// What a leader knows beyond the metadata: who waits for an answer, who has which file open, how
-// the chunk servers are. All of it is lost with the leadership and comes back by itself.
+// What a leader knows beyond the metadata: who waits for an answer, and who has which file open.
+// All of it is lost with the leadership and comes back by itself.
 //
 // Invariants:
-//  1. Commands, reads and servers are in arrays with bounds (S10); dictionaries are for look-ups.
+//  1. Changes and reads are in arrays with bounds (S10); dictionaries are for look-ups.
 //  2. A batch's waiters are in the order of its commands.
 
 import Base
@@ -102,18 +102,14 @@ struct Leadership: Sendable {
 
     let since: Instant
     var clock: LeaderClock
+    /// The time of the next periodic round.
     var nextRound: Instant
-    /// Something changed that a round should look at.
+    /// Something has changed that a round should look at, but not before `earliestRound`.
     var isDirty = true
+    var earliestRound: Instant
+    /// As of the last round.
+    var conditions = CellConditions()
 
-    /// A `snapshot` command is on its way (M15).
-    var isCallingSnapshot = false
-    /// An `operate` command is on its way.
-    var isOperating = false
-    /// A `confirmFences` command is on its way.
-    var isFencing = false
-    /// A command that seeds the policy is in flight.
-    var isSeeding = false
     /// The lowest goal that keeps all replicas of existing data; see `inferGoal`.
     var inferredGoal = 1
     var transitions = TransitionWatch()
@@ -124,7 +120,6 @@ struct Leadership: Sendable {
     var early: [QueuedChange] = []
     /// How many of them the batch in the making has taken.
     var taken = 0
-    var commands: [(action: Command.Action, purpose: Purpose)] = []
     var batches: [Batch] = []
     var appliedTag = PaxosTag(rawValue: 0)
     /// The last batch with an unlink or rename.
@@ -144,17 +139,18 @@ struct Leadership: Sendable {
     /// How many commands are on their way that make a name.
     var names: [NamePlace: Int] = [:]
     var lastTick: Instant
+    /// The fence version at the last tick, and when all sessions are next compared with the log.
+    var endedSessions: (fences: UInt64, nextCheck: Instant)
     /// When it looks next whether disks are equally full.
     var nextBalance: Instant
 
     // Chunk servers
-    var servers: [ServerState]
-    var replicas: [ReplicaKey: ReplicaState] = [:]
     var lastRegistration: Instant
-    var sets: SetTable
-    /// Disks that are down, and since when.
-    var downSince: [DiskID: Instant] = [:]
+    /// The links over which the sets replicate.
+    var links = LinkMonitor()
     var gray: [GrayDisk] = []
+    /// Disks that delay the writes of a set, until the next round judges them.
+    var slow: [ReplicaKey] = []
     var pace = CopyPace()
     var audit = RestoreAudit()
     /// As of the last round.
@@ -163,14 +159,13 @@ struct Leadership: Sendable {
     var view = ClusterView(servers: [], disks: [], sets: [])
     /// What permits are made with.
     var secret: [UInt8] = []
-    var ordersDue: [ServerID] = []
     /// Orders and cuts whose confirmation is on its way.
     var confirmingDrops: [UInt64: Bool] = [:]
     var confirmingCuts: [CutKey: Bool] = [:]
 
     init(
         now: Instant, time: Timestamp, sessions: [SessionID], shared: SharedDirectories,
-        servers: [ServerRecord], sets: [SetRecord]
+        fences: UInt64
     ) {
         since = now
         clock = LeaderClock(time: time, at: now)
@@ -181,13 +176,20 @@ struct Leadership: Sendable {
         lastTick = now
         nextBalance = now
         lastRegistration = now
-        self.servers = servers.map { ServerState(id: $0.id) }
-        self.sets = SetTable(records: sets)
+        earliestRound = now
+        endedSessions = (fences, now)
+    }
+
+    /// When the leader needs its next turn.
+    var wakeTime: Instant {
+        var wake = min(nextRound, locks.wake, audit.wakeTime ?? nextRound)
+        if isDirty { wake = min(wake, earliestRound + .milliseconds(1)) }
+        return early.isEmpty ? wake : min(wake, shared.silentUntil)
     }
 
     /// Everyone who waits for an answer.
     var allWaiters: [ReplyAddress] {
-        let inBatches = batches.flatMap(\.commands).map(\.purpose) + commands.map(\.purpose)
+        let inBatches = batches.flatMap(\.commands).map(\.purpose)
         return (changes + early).map(\.address) + queries.map(\.address)
             + reads.flatMap(\.queries).map(\.address) + locks.waiters
             + inBatches.compactMap { purpose in
@@ -216,15 +218,6 @@ struct Leadership: Sendable {
         reports.remove(session)
         writers.end(session)
         sessionHosts[session] = nil
-    }
-
-    /// A server whose connection broke counts as down until it reports again, so that no new file
-    /// is placed on a server that was just killed.
-    mutating func lose(_ server: ServerID, at now: Instant) {
-        guard self.server(server)?.heard != nil else { return }
-        let silent = now.nanoseconds - Limits.serverSilence.nanoseconds
-        update(server) { $0.heard = Instant(nanoseconds: silent) }
-        isDirty = true
     }
 
     mutating func readsReady(_ tag: PaxosTag) {

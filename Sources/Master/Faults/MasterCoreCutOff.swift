@@ -68,7 +68,7 @@ extension MasterCore {
         }
         let (server, now) = (notice.from, time.now)
         // A busy leader also makes servers try other masters, but it still gets their reports.
-        guard let heard = lead.map({ $0.server(server)?.reported ?? $0.since }),
+        guard let heard = lead.map({ servers[server]?.reported ?? $0.since }),
             now - heard >= CutOffServers.gap, !metadata.cluster.hasRemoved(server)
         else { return }
         if cutOff.noticed.updateValue(now, forKey: server) == nil {
@@ -87,7 +87,7 @@ extension MasterCore {
     /// One link for each process that cannot reach this leader; both ends are the server.
     var cutOffLinks: [BrokenLink] {
         var seen: Set<UInt64> = []
-        return (lead?.servers ?? []).filter { server in
+        return servers.states.filter { server in
             guard let last = cutOff.noticed[server.id] else { return false }
             return time.now - last < CutOffServers.gap && seen.insert(server.id.unit).inserted
         }.map { BrokenLink(from: $0.id, to: $0.id) }

@@ -20,10 +20,10 @@ extension MasterCore {
     /// Disks that the log knows, and that their server does not report any more. Of a server that
     /// is down nobody knows.
     func lostDisks(of server: ServerID) -> [DiskID] {
-        metadata.cluster.diskRecords.filter { $0.server == server && isLost($0) }.map(\.id)
+        metadata.cluster.disks(of: server).filter(isLost).map(\.id)
     }
     private func isLost(_ disk: DiskRecord) -> Bool {
-        guard let state = lead?.server(disk.server), let heard = state.heard else { return false }
+        guard let state = servers[disk.server], let heard = state.heard else { return false }
         return state.isUp && !state.disks.isEmpty && !state.isHeard(disk.id, heard)
     }
 
@@ -35,37 +35,37 @@ extension MasterCore {
     }
 
     mutating func watchLostDisks() {
-        guard let lead, !lead.isOperating else { return }
+        guard !proposals.isPending(.operate) else { return }
         let lost = metadata.cluster.diskRecords.first { disk in
-            guard let since = lead.downSince[disk.id] else { return false }
+            guard let since = disks.downSince(disk.id) else { return false }
             return time.now - since >= initialRepairDelay && isLost(disk)
                 && !metadata.cluster.holdsCopy(disk.id)
         }
         guard let lost else { return }
         report(
             "\(name(of: lost.id)) is not reported any more and holds no copy: it is forgotten")
-        self.lead?.update(lost.server) { $0.forget(lost.id) }
-        self.lead?.downSince[lost.id] = nil
-        self.lead?.isOperating = true
+        servers.update(lost.server) { $0.forget(lost.id) }
         submit(.operate(.removeDisk(lost.id)), for: .operate)
     }
 
     mutating func watchWornDisks() {
-        for server in lead?.servers ?? [] where server.isUp {
+        let worn = servers.states.filter { server in
+            server.isUp && (server.spared > 0 || server.disks.contains { $0.scrub.everDamaged > 0 })
+        }
+        for server in worn {
             let damaged = server.present.map(\.scrub.everDamaged).max() ?? 0
             if metadata.cluster.draining.contains(server.id) {
-                lead?.update(server.id) { $0.spared = damaged }
+                servers.update(server.id) { $0.spared = damaged }
                 continue
             }
-            guard damaged >= server.spared + Limits.wornRecords, lead?.isOperating == false
+            guard damaged >= server.spared + Limits.wornRecords, !proposals.isPending(.operate)
             else { continue }
-            let up = lead?.servers.count(where: \.isUp) ?? 0
+            let up = servers.states.count { $0.isUp }
             guard metadata.cluster.draining.count * 3 < up, metadata.cluster.mayDrain(server.id)
             else { continue }
             report(
                 "\(damaged) records of \(name(of: server.id)) were found damaged: it is drained",
                 isAlarm: true)
-            lead?.isOperating = true
             submit(.operate(.drain(server.id, isDraining: true)), for: .operate)
         }
     }

@@ -35,24 +35,37 @@ extension MasterCore {
         lead?.gray.contains { $0.disk == disk && time.now < $0.until } ?? false
     }
 
-    /// Looks through what the primaries say.
-    mutating func watchDelays() {
-        guard lead != nil else { return }
-        // After a while without a fault the next pause is a short one again.
-        let now = time.now
-        lead?.gray.removeAll { now >= $0.until + $0.pause }
-        for index in lead?.sets.states.indices ?? 0..<0 {
-            guard let state = lead?.sets.states[index] else { continue }
-            for member in slowMembers(of: state.record.configuration)
-            where Int(member.windows) >= Limits.slowWindows && !isGray(member.disk) {
-                callGray(member.disk, in: state.id)
-            }
+    /// Disks that one round judges. The sets of the others are watched, so they get their turn.
+    private static let suspectsPerRound = 8
+
+    /// Notes the members that a primary has reported as slow for long enough.
+    mutating func suspectSlowMembers(of state: SetState) {
+        for member in slowMembers(of: state)
+        where Int(member.windows) >= Limits.slowWindows && !isGray(member.disk) {
+            guard let known = lead?.slow, known.count < Self.suspectsPerRound else { return }
+            if known.contains(where: { $0.disk == member.disk }) { continue }
+            lead?.slow.append(ReplicaKey(set: state.id, disk: member.disk))
         }
     }
 
+    mutating func watchDelays() {
+        // After a while without a fault the next pause is a short one again.
+        let now = time.now
+        lead?.gray.removeAll { now >= $0.until + $0.pause }
+        for suspect in lead?.slow ?? [] where !isGray(suspect.disk) {
+            guard let state = sets[suspect.set],
+                slowMembers(of: state).contains(where: { $0.disk == suspect.disk })
+            else { continue }
+            callGray(suspect.disk, in: suspect.set)
+            reviews.add(state)
+        }
+        lead?.slow = []
+    }
+
     /// Members, or a learner, that delay the writes of a set, if they are the exception.
-    func slowMembers(of configuration: SetConfiguration) -> [SlowMember] {
-        guard let primary = replica(configuration.set, configuration.primary),
+    func slowMembers(of state: SetState) -> [SlowMember] {
+        let configuration = state.record.configuration
+        guard let primary = replica(state, configuration.primary),
             primary.epoch == configuration.epoch, primary.isServing
         else { return [] }
         let waitedFor =
@@ -82,11 +95,10 @@ extension MasterCore {
     }
 
     /// Those of the members that stay when the slow ones leave, as far as enough do.
-    func withoutGray(
-        _ members: [DiskID], of configuration: SetConfiguration
-    ) -> [DiskID] {
+    func withoutGray(_ members: [DiskID], of state: SetState) -> [DiskID] {
+        let configuration = state.record.configuration
         var left = members
-        for slow in slowMembers(of: configuration) where isGray(slow.disk) {
+        for slow in slowMembers(of: state) where isGray(slow.disk) {
             let others = left.filter { $0 != slow.disk }
             if others.count >= Int(configuration.minMembers) { left = others }
         }

@@ -29,6 +29,7 @@ struct AvoidedPrimaries: Sendable {
     /// The sole members that the set was to leave since the reports began.
     private var relocated: [DiskID] = []
 
+    var isEmpty: Bool { servers.isEmpty && relocated.isEmpty && nextMove == .zero }
     func contains(_ server: ServerID, now: Instant) -> Bool {
         now < expiry && servers.contains(server)
     }
@@ -59,28 +60,42 @@ extension MasterCore {
 
     mutating func watchLinks() {
         let now = time.now
-        guard lead?.sets.links.isDue(now) == true, let before = lead?.sets.links.broken else {
+        guard lead?.links.isDue(now) == true, let before = lead?.links.broken else {
             return
         }
-        let servers = (lead?.servers ?? []).filter {
+        let servers = self.servers.states.filter {
             $0.isUp && !$0.isRefused && metadata.cluster.server($0.id) != nil
                 && versions[.server($0.id), default: 0] >= Hello.withDiagnostics
         }
         for server in servers where awaitsProbe(server.id) {
             guard let peer = servers.first(where: { $0.id.unit != server.id.unit }) else { break }
-            lead?.sets.links.suspect(peer.id, server.id)
+            lead?.links.suspect(peer.id, server.id)
         }
-        for path in lead?.sets.links.advance(servers: servers.map(\.id), now: now) ?? [] {
+        for path in lead?.links.advance(servers: servers.map(\.id), now: now) ?? [] {
             guard let address = metadata.cluster.server(path.to)?.address else { continue }
             let probe = LinkProbe(
                 leader: configuration.id, from: path.from, to: path.to, address: address)
             send(.server(path.from), probe.frame())
         }
-        guard let links = lead?.sets.links else { return }
+        guard let links = lead?.links else { return }
         lead?.view.links = links.map
         let known = Set(before)
-        for path in links.broken where !known.contains(path) {
+        let new = links.broken.filter { !known.contains($0) }
+        for path in new {
             report("\(name(of: path.from)) cannot reach \(name(of: path.to))", isAlarm: true)
+        }
+        guard !new.isEmpty else { return }
+        // A set that uses a link has members at both ends. One end suffices to find it.
+        var faults: [UInt64: Int] = [:]
+        for path in links.broken {
+            for end in [path.from, path.to] { faults[end.unit, default: 0] += 1 }
+        }
+        let ends = Set(
+            new.map {
+                faults[$0.from.unit] ?? 0 > faults[$0.to.unit] ?? 0 ? $0.from.unit : $0.to.unit
+            })
+        for disk in metadata.cluster.diskRecords where ends.contains(disk.server.unit) {
+            queueSets(on: disk.id)
         }
     }
 
@@ -88,7 +103,7 @@ extension MasterCore {
     /// serves without any link, so a closed port would show only when a client's write waits.
     func awaitsProbe(_ server: ServerID) -> Bool {
         goal == 1 && versions[.server(server), default: 0] >= Hello.withDiagnostics
-            && lead?.sets.links.wasReached(server) == false
+            && lead?.links.wasReached(server) == false
     }
 
     mutating func receiveProbe(_ frame: Frame, from server: ServerID) {
@@ -96,31 +111,29 @@ extension MasterCore {
             return report("invalid link probe from \(name(of: server))")
         }
         let now = time.now
-        lead?.sets.links.confirm(LinkMonitor.Path(from: probe.from, to: probe.to), now: now)
+        lead?.links.confirm(LinkMonitor.Path(from: probe.from, to: probe.to), now: now)
     }
 
     /// Has the link between the servers of two disks probed.
     mutating func suspectLink(_ one: DiskID, _ other: DiskID) {
         guard let one = metadata.cluster.disk(one), let other = metadata.cluster.disk(other)
         else { return }
-        lead?.sets.links.suspect(one.server, other.server)
+        lead?.links.suspect(one.server, other.server)
     }
 
     /// Broken links and stalled copies, for `health` and `explain`.
     package var repairDiagnostics: RepairDiagnostics {
         guard let lead else { return RepairDiagnostics() }
-        let broken = lead.sets.links.broken
+        let broken = lead.links.broken
         var callers: [UInt64: Int] = [:]
         for path in broken { callers[path.to.unit, default: 0] += 1 }
-        let up = lead.servers.filter(\.isUp).map(\.id)
+        let up = servers.states.filter(\.isUp).map(\.id)
         let peers = Set(up.map(\.unit)).count - 1
-        let moves = openMoves
         var copies: [StalledCopy] = []
         var plan: UInt32 = 0
-        for state in lead.sets.states {
+        for state in sets.stalled.prefix(Limits.reportedSets).compactMap({ sets[$0] }) {
             let stalled = state.watch.stalledTime
-            guard stalled >= CopyWatch.timeout else { continue }
-            if moves[state.id] != nil { plan = max(plan, stalled.wholeSeconds) }
+            if repairs.openMove(of: state.id) != nil { plan = max(plan, stalled.wholeSeconds) }
             guard let target = state.watch.lastFailure?.target else { continue }
             copies.append(StalledCopy(set: state.id, target: target, seconds: stalled.wholeSeconds))
         }
@@ -137,7 +150,7 @@ extension MasterCore {
     func hubs(of state: SetState, reaching disks: [DiskID]) -> [DiskID] {
         let found = state.record.configuration.members.filter { member in
             lead?.view.connects(member, to: disks) == true && isUsable(member)
-                && replica(state.id, member)?.hasRot == false
+                && replica(state, member)?.hasRot == false
         }
         return found.filter { !isAvoided($0, state) } + found.filter { isAvoided($0, state) }
     }
@@ -161,7 +174,7 @@ extension MasterCore {
         }
         // The set must not shrink onto a server that turns out to be isolated.
         let isDecided = present.allSatisfy { member in
-            view.disk(member).flatMap { lead?.sets.links.isDecided($0.server) } ?? false
+            view.disk(member).flatMap { lead?.links.isDecided($0.server) } ?? false
         }
         guard isDecided, state.task != nil || isBlocked(state) else { return nil }
         let options = hubs(of: state, reaching: []).map { hub in
@@ -175,22 +188,22 @@ extension MasterCore {
     /// Moves the primary of a set off servers that a client cannot reach, if another member can
     /// take over. Callers may repeat the call with every report.
     package mutating func movePrimary(of set: SetID, awayFrom servers: Set<ServerID>) {
-        guard let current = lead?.sets[set]?.record.configuration,
+        guard let current = sets[set]?.record.configuration,
             let home = metadata.cluster.disk(current.primary)?.server, servers.contains(home)
         else { return }
         let now = time.now
         guard current.members.count > 1 else { return relocate(current, awayFrom: servers) }
         let homes = current.members.compactMap { metadata.cluster.disk($0)?.server }
-        lead?.sets.update(set) { $0.avoided.insert(homes.filter(servers.contains), now: now) }
-        guard let state = lead?.sets[set], !state.isWaiting, !state.isFrozen, !state.isChanging,
+        sets.update(set) { $0.activity.avoided.insert(homes.filter(servers.contains), now: now) }
+        guard let state = sets[set], !state.isWaiting, !state.isFrozen, !state.isChanging,
             let hub = hubs(of: state, reaching: current.members + [state.fill].compactMap { $0 })
                 .first(where: { !isAvoided($0, state) && !isGray($0) })
         else { return }
         var mayMove = false
-        lead?.sets.update(set) { mayMove = $0.avoided.beginMove(now: now) }
+        sets.update(set) { mayMove = $0.activity.avoided.beginMove(now: now) }
         guard mayMove else { return }
         report("set \(set): a client cannot reach \(name(of: home)); \(name(of: hub)) takes over")
-        propose(current.members, preferring: hub, for: state.record)
+        propose(current.members, preferring: hub, for: state)
     }
 
     /// A set of goal 1 has no backup that could take over, so MasterCoreRepair moves its replica.
@@ -203,11 +216,12 @@ extension MasterCore {
         else { return }
         let now = time.now
         var isNew = false
-        lead?.sets.update(set.set) { state in
-            state.avoided.insert(servers.sorted().filter { $0 != home } + [home], now: now)
-            isNew = state.avoided.beginRelocation(from: set.primary)
+        sets.update(set.set) { state in
+            state.activity.avoided.insert(servers.sorted().filter { $0 != home } + [home], now: now)
+            isNew = state.activity.avoided.beginRelocation(from: set.primary)
         }
         guard isNew else { return }
+        reviews.add(set.set, isUrgent: true)
         report("set \(set.set): a client cannot reach \(name(of: home)); its replica moves")
     }
 }

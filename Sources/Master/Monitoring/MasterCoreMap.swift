@@ -9,26 +9,25 @@ package import Wire
 extension MasterCore {
     /// A page of the map, of the sets after one.
     package func map(after set: SetID) -> SetMap {
-        let states = (lead?.sets.states ?? []).drop { $0.id <= set }
-        let disks = metadata.cluster.diskRecords.map(\.id)
-        let page = states.prefix(Limits.mappedSets).lazy.map { status(of: $0, disks) }
-            .prefix(fitting: Limits.frameHead / 2)
-        return SetMap(sets: page, isLast: page.count == states.count)
+        guard lead != nil, set.rawValue < .max else { return SetMap(sets: [], isLast: true) }
+        let records = metadata.cluster.setRecords(
+            from: SetID(rawValue: set.rawValue + 1), limit: Limits.mappedSets + 1)
+        let page = records.prefix(Limits.mappedSets).lazy
+            .compactMap { state(of: $0.key).map(status) }.prefix(fitting: Limits.frameHead / 2)
+        return SetMap(sets: page, isLast: page.count == records.count)
     }
 
-    private func status(of state: SetState, _ disks: [DiskID]) -> SetStatus {
-        let copies = disks.compactMap { disk in
-            replica(state.id, disk).map { copy in
-                CopyStatus(
-                    disk: disk, epoch: copy.epoch, prepared: copy.prepared,
-                    stored: copy.stored, chunks: copy.chunks, hasRot: copy.hasRot,
-                    wasMember: copy.members.contains(disk))
-            }
+    private func status(of state: SetState) -> SetStatus {
+        let copies = replicas(of: state).map { copy in
+            CopyStatus(
+                disk: copy.disk, epoch: copy.epoch, prepared: copy.prepared, stored: copy.stored,
+                chunks: copy.chunks, hasRot: copy.hasRot,
+                wasMember: copy.members.contains(copy.disk))
         }
         let task = state.task.map { task in
             TaskStatus(
                 kind: task.kind, from: task.from, to: state.fill ?? task.to,
-                percent: filledPercent(state), waits: state.waits)
+                percent: filledPercent(state), waits: waitReason(of: state))
         }
         return SetStatus(
             configuration: state.record.configuration, isFull: state.record.isFull,
@@ -41,7 +40,7 @@ extension MasterCore {
 
     /// What operators asked for, and how far copying is.
     package var operations: CellOperations {
-        let lacking = (lead?.sets.states ?? []).filter { $0.task?.kind == .repair }
+        let lacking = sets.withTask.compactMap { sets[$0] }.filter { $0.task?.kind == .repair }
         let bytes = lacking.reduce(UInt64(0)) { sum, state in
             let copy = replica(state.id, state.record.configuration.primary)
             let missing = goal - state.record.configuration.members.count
@@ -50,7 +49,7 @@ extension MasterCore {
         }
         return CellOperations(
             draining: metadata.cluster.draining, rebalance: metadata.rebalancer.plan,
-            unknownSets: Array((lead?.sets.unknown ?? []).prefix(Limits.reportedSets)),
+            unknownSets: Array(sets.unknown.prefix(Limits.reportedSets)),
             repairBytes: bytes, copyRate: copyRate, repairWait: lacking.longestWait,
             leading: lead.map { (time.now - $0.since).wholeSeconds } ?? 0,
             usesJournals: metadata.tree.delegations.isEnabled == true)

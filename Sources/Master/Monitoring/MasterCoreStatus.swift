@@ -11,14 +11,14 @@ extension MasterCore {
     /// begun to lead would call a cell full that is not.
     var knowsSpace: Bool {
         guard let lead, time.now - lead.since < Limits.serverSilence else { return true }
-        return metadata.cluster.serverRecords.allSatisfy { lead.server($0.id)?.reported != nil }
+        return servers.states.allSatisfy { $0.reported != nil }
     }
 
     /// Capacity and free space as one copy sees them.
     var statistics: CellStatistics {
         var capacity: UInt64 = 0
         var free: UInt64 = 0
-        for disk in lead?.servers.filter(\.isUp).flatMap(counted) ?? [] where !disk.hasFailed {
+        for disk in servers.states.filter(\.isUp).flatMap(counted) where !disk.hasFailed {
             capacity += disk.capacity
             free += disk.capacity > disk.used ? disk.capacity - disk.used : 0
         }
@@ -61,7 +61,7 @@ extension MasterCore {
 
     private var serverStatus: [ServerStatus] {
         metadata.cluster.serverRecords.map { record in
-            let state = lead?.server(record.id)
+            let state = servers[record.id]
             let isUp = state?.isUp ?? false
             let away = isUp ? (length: Interval.zero, isLonger: false) : silence(of: record.id)
             return ServerStatus(
@@ -85,14 +85,11 @@ extension MasterCore {
     }
 
     private var setCounts: SetCounts {
-        var counts = SetCounts(total: 0, healthy: 0, waiting: 0, underReplicated: 0)
-        for state in lead?.sets.states ?? [] {
-            let isShort = state.record.configuration.members.count < goal
-            counts.total += 1
-            counts.waiting += state.isWaiting ? 1 : 0
-            counts.healthy += state.isWaiting || isShort ? 0 : 1
-            counts.underReplicated += isShort ? 1 : 0
-        }
-        return counts
+        // A set that is not loaded yet has no reports.
+        let total = metadata.cluster.setCount
+        return SetCounts(
+            total: UInt64(total), healthy: UInt64(sets.counts.healthy),
+            waiting: UInt64(sets.counts.waiting + total - sets.count),
+            underReplicated: UInt64(sets.counts.short))
     }
 }

@@ -15,13 +15,18 @@ struct CopyWatch: Sendable {
     private var attempt: (target: DiskID, copied: UInt64, since: Instant)?
     /// The time without progress, not counting time in the queue.
     private var stalled = Interval.zero
-    /// The time of the last round; nil while the set is queued.
+    /// The time of the last review; nil while the set is queued.
     private var observed: Instant?
     private var failed: [DiskID] = []
     /// The target that was abandoned last.
     private(set) var lastFailure: (target: DiskID, time: Instant)?
 
-    /// Takes the state of one round. `isQueued`: the set only waits for its turn.
+    /// Whether it has observed nothing.
+    var isEmpty: Bool {
+        attempt == nil && stalled == .zero && observed == nil && lastFailure == nil
+    }
+
+    /// Takes the state of one review. `isQueued`: the set only waits for its turn.
     mutating func observe(
         target: DiskID?, learner: LearnerProgress?, isQueued: Bool, now: Instant
     ) {

@@ -18,7 +18,9 @@ import Wire
 struct Departures: Sendable {
     /// Disks that are remembered.
     private static let bound = 4_096
-    private var times: [DiskID: Timestamp] = [:]
+    /// A disk that is down leaves its sets with pauses shorter than this.
+    private static let pause = Interval.seconds(5)
+    private var times: [DiskID: (first: Timestamp, last: Timestamp)] = [:]
     /// The most members that a set had before one of them left.
     private(set) var widestMembership = 0
 
@@ -31,23 +33,31 @@ struct Departures: Sendable {
         guard next.members.count < old.members.count else { return }
         widestMembership = max(widestMembership, old.members.count)
         if times.count > Self.bound { times = [:] }
-        for disk in old.members where !next.members.contains(disk) && times[disk] == nil {
-            times[disk] = command.time
+        for disk in old.members where !next.members.contains(disk) {
+            let known = times[disk] ?? (command.time, command.time)
+            let isSameDeparture = command.time - known.last < Self.pause
+            times[disk] = (known.first, isSameDeparture ? command.time : known.last)
         }
     }
-    func time(of disk: DiskID) -> Timestamp? { times[disk] }
+    /// When the disk left its first set.
+    func time(of disk: DiskID) -> Timestamp? { times[disk]?.first }
+    /// Whether the disk was leaving its sets at about this time.
+    func wasLeaving(_ disk: DiskID, at time: Timestamp) -> Bool {
+        guard let (first, last) = times[disk] else { return false }
+        return first - time < Self.pause && time - last < Self.pause
+    }
 }
 
 extension MasterCore {
     /// For how long nothing was heard of a server that is down, and whether it may be longer.
     func silence(of server: ServerID) -> (length: Interval, isLonger: Bool) {
-        guard let lead else { return (.zero, true) }
-        if let reported = lead.server(server)?.reported { return (time.now - reported, false) }
-        let left = metadata.cluster.diskRecords.filter { $0.server == server }
-            .compactMap { departures.time(of: $0.id) }.min()
+        guard let since = lead?.since else { return (.zero, true) }
+        if let reported = servers[server]?.reported { return (time.now - reported, false) }
+        let left = metadata.cluster.disks(of: server).compactMap { departures.time(of: $0.id) }
+            .min()
         // It was silent before it had to leave.
         let before = Limits.serverSilence + Limits.eviction
-        return left.map { (logTime - $0 + before, false) } ?? (time.now - lead.since, true)
+        return left.map { (logTime - $0 + before, false) } ?? (time.now - since, true)
     }
 
     /// Why an operator's change is not taken up, unless it is forced; nil: it is.
@@ -69,70 +79,68 @@ extension MasterCore {
             ? nil : neededSet(of: gone).map { .refused(Refusal(.mayBeNeeded, $0.rawValue)) }
     }
     private func holdsCopy(_ server: ServerID) -> Bool {
-        metadata.cluster.diskRecords.contains {
-            $0.server == server && metadata.cluster.holdsCopy($0.id)
-        }
+        metadata.cluster.disks(of: server).contains { metadata.cluster.holdsCopy($0.id) }
     }
 
     /// A set with data that would lack copies without these servers, and of which one of them may
     /// have a copy; nil: the cell can do without them.
     func neededSet(of gone: [ServerID]) -> SetID? {
-        let disks = metadata.cluster.diskRecords.filter { gone.contains($0.server) }
-        guard let lead, !disks.isEmpty else { return nil }
-        let isHeard = gone.allSatisfy { lead.server($0)?.reported != nil }
-        let needed = lead.sets.states.first { state in
-            let current = state.record.configuration
-            guard metadata.cluster.set(state.id)?.chunks ?? 0 > 0 else { return false }
-            let there = current.members.count { member in
-                !disks.contains { $0.id == member } && isUsable(member)
-                    && replica(state.id, member).map { !$0.hasRot } ?? false
+        let lost = gone.flatMap { metadata.cluster.disks(of: $0) }.map(\.id)
+        guard lead != nil, !lost.isEmpty else { return nil }
+        func isNeeded(_ set: SetID) -> Bool {
+            guard metadata.cluster.set(set)?.chunks ?? 0 > 0, let state = state(of: set) else {
+                return false
             }
-            guard there < goal else { return false }
-            return !isHeard
-                || disks.contains { disk in
-                    current.members.contains(disk.id)
-                        || lead.replicas[ReplicaKey(set: state.id, disk: disk.id)] != nil
-                }
+            let there = state.record.configuration.members.count { member in
+                !lost.contains(member) && isUsable(member)
+                    && replica(state, member).map { !$0.hasRot } ?? false
+            }
+            return there < goal
         }
-        return needed?.id
+        var found = lost.compactMap { metadata.cluster.setIDs(on: $0).first(where: isNeeded) }
+        // Of the other sets, only those that are not healthy can lack replicas.
+        if gone.allSatisfy({ servers.read($0) { $0.inventory.isComplete } == true }) {
+            found += lost.compactMap { disk in
+                sets.strays(on: disk).first { sets.unhealthy.contains($0) && isNeeded($0) }
+            }
+        } else if let set = sets.unhealthy.first(where: isNeeded) {
+            found.append(set)
+        } else if !hasLoadedSets {
+            found += metadata.cluster.setRecords(from: .none, limit: 1).map(\.key)
+        }
+        return found.min()
     }
 
     /// Forgets a server in whose place another one answers, when nothing that it had is needed.
     mutating func watchLostServers() {
-        guard let lead, !lead.isOperating, metadata.restore.heldCount == 0 else { return }
-        let records = metadata.cluster.serverRecords
-        let lost = records.first { old in
-            guard let state = lead.server(old.id), !state.isUp,
-                silence(of: old.id).length >= initialRepairDelay,
-                records.contains(where: { isUp($0.id) && $0.hasPlace(of: old) }),
-                !holdsCopy(old.id)
-            else { return false }
-            return neededSet(of: [old.id]) == nil
+        guard !proposals.isPending(.operate), metadata.restore.heldCount == 0 else { return }
+        let cluster = metadata.cluster
+        let down = servers.states.lazy.filter { !$0.isUp }.compactMap { cluster.server($0.id) }
+        let lost = down.first { old in
+            let successors = servers.named(old.name, in: cluster).compactMap(cluster.server)
+            return successors.contains { isUp($0.id) && $0.hasPlace(of: old) }
+                && silence(of: old.id).length >= initialRepairDelay && !holdsCopy(old.id)
+                && neededSet(of: [old.id]) == nil
         }
         guard let lost else { return }
         report("\(name(of: lost.id)) is forgotten: another server has its place and its copies")
-        self.lead?.isOperating = true
         submit(.operate(.removeServer(lost.id)), for: .operate)
     }
-    private func isUp(_ server: ServerID) -> Bool { lead?.server(server)?.isUp ?? false }
+    private func isUp(_ server: ServerID) -> Bool { servers[server]?.isUp ?? false }
 
     // MARK: Names
 
     /// A chunk server as operators know it; with its id where another has the same name.
     func name(of server: ServerID) -> String {
-        let record = metadata.cluster.server(server) ?? lead?.server(server)?.record
+        let record = metadata.cluster.server(server) ?? servers[server]?.record
         guard let name = record?.name, !name.isEmpty else { return "server \(server)" }
-        let isDouble = metadata.cluster.serverRecords.contains {
-            $0.id != server && $0.name == name
-        }
+        let isDouble = servers.named(name, in: metadata.cluster).contains { $0 != server }
         return isDouble ? "\(name) (\(server))" : name
     }
     /// A disk by its server, and by its id where that has another one now.
     func name(of disk: DiskID) -> String {
         guard let record = metadata.cluster.disk(disk) else { return "disk \(disk)" }
-        let isAlone = !metadata.cluster.diskRecords.contains {
-            $0.server == record.server && $0.id != disk
-        }
+        let isAlone = metadata.cluster.disks(of: record.server).count == 1
         return name(of: record.server) + (isAlone ? "" : " (disk \(disk))")
     }
 }

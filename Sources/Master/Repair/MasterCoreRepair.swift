@@ -13,13 +13,14 @@
 //   (none)   is filled all the same                       is let go, with a new epoch
 //
 // Invariants:
-//  1. Repairs come before drains, drains before moves, sets with the fewest members first; a disk
-//     feeds, or is, at most `Limits.fillsPerDisk` learners.
+//  1. `RepairQueue` bounds the backfills of each disk, and admits the most urgent sets first.
 //  2. No task ever leaves a set with fewer members than it found.
 //  3. What is filled is soft: a new leader goes on with the learners that primaries report, and
 //     chooses the others again.
 //  4. A target that is unreachable or stores nothing is abandoned for another. A move for which no
 //     target works is skipped, so every plan ends (C23).
+//  5. A restart is not a repair: a set waits for a returned replica that can catch up, however
+//     long ago it left.
 
 import Base
 import Consensus
@@ -37,64 +38,24 @@ struct SetTask: Hashable, Sendable {
     var to: DiskID?
 }
 
-/// How much of a plan was begun.
-struct CopyPace: Hashable, Sendable {
-    /// Of the plan that was last carried out.
-    var plan: UInt64 = 0
-    var since = Instant.zero
-    /// Bytes of its moves that were begun since then.
-    var begun: UInt64 = 0
-}
-
 extension MasterCore {
-    /// Looks after the sets that need another copy.
-    mutating func repairSets() {
-        guard lead != nil else { return }
-        let moves = openMoves
-        var load: [DiskID: Int] = [:]
-        var due: [Int] = []
-        for index in lead?.sets.states.indices ?? 0..<0 {
-            guard let state = lead?.sets.states[index] else { continue }
-            let task = task(of: state, moves)
-            note(task, isPlanned: moves[state.id] != nil, at: index)
-            if task != nil || state.fill != nil || learner(of: state) != nil { due.append(index) }
-            guard let fill = state.fill else { continue }
-            load[fill, default: 0] += 1
-            load[state.record.configuration.primary, default: 0] += 1
-        }
-        guard let states = lead?.sets.states else { return }
-        let ranked = due.sorted { rank(states[$0], $0) < rank(states[$1], $1) }
-        for index in ranked { perform(at: index, &load) }
-        skipStalledMove()
-    }
+    /// A returned replica that lacks at most this many records uses a catch-up slot.
+    private static let catchUpRecords = UInt64(Limits.preparedRecords / 8)
 
-    private mutating func skipStalledMove() {
+    mutating func skipStalledMove() {
         guard let plan = metadata.rebalancer.plan, plan.state == .running, metadata.format >= 3,
-            lead?.isOperating == false
+            !proposals.isPending(.operate)
         else { return }
         let stalled = plan.moves.first { move in
-            let time = lead?.sets[move.set]?.watch.stalledTime ?? .zero
-            return move.state == .waiting && time >= CopyWatch.moveTimeout
+            move.state == .waiting && sets.stalled.contains(move.set)
+                && sets[move.set]?.watch.stalledTime ?? .zero >= CopyWatch.moveTimeout
         }
         guard let stalled else { return }
         report("plan \(plan.id): skipping set \(stalled.set), which cannot move", isAlarm: true)
-        lead?.isOperating = true
         submit(.skipMove(plan: plan.id, stalled.set), for: .operate)
     }
 
-    private func rank(_ state: SetState, _ index: Int) -> (UInt8, Int, Int) {
-        (state.task?.kind.rawValue ?? 0, state.record.configuration.members.count, index)
-    }
-
-    /// Moves of the open plan that are still to come, by set.
-    var openMoves: [SetID: ReplicaMove] {
-        guard let plan = metadata.rebalancer.plan, plan.state == .running else { return [:] }
-        var moves: [SetID: ReplicaMove] = [:]
-        for move in plan.moves where move.state == .waiting { moves[move.set] = move }
-        return moves
-    }
-
-    private func task(of state: SetState, _ moves: [SetID: ReplicaMove]) -> SetTask? {
+    private func task(of state: SetState, _ move: ReplicaMove?) -> SetTask? {
         let members = state.record.configuration.members
         if members.count < goal { return SetTask(kind: .repair) }
         if hasSurplus(state.record.configuration) { return nil }
@@ -104,35 +65,55 @@ extension MasterCore {
         if members.count == 1, state.avoided.relocates(members[0], now: time.now) {
             return SetTask(kind: .drain, from: members[0])
         }
-        guard let move = moves[state.id], members.contains(move.from) else { return nil }
+        guard let move, members.contains(move.from) else { return nil }
         let target = state.watch.hasFailed(move.to) ? nil : move.to
         return SetTask(kind: .move, from: move.from, to: target)
     }
 
-    private mutating func note(_ task: SetTask?, isPlanned: Bool, at index: Int) {
-        guard let state = lead?.sets.states[index] else { return }
-        let now = time.now
-        let isActive = task != nil || isPlanned
-        var watch = isActive && task?.kind == state.task?.kind ? state.watch : CopyWatch()
+    /// Determines what a set needs, and observes the progress of its backfill.
+    mutating func reviewTask(of state: SetState) -> SetState {
+        let move = repairs.openMove(of: state.id)
+        let task = task(of: state, move)
+        let members = UInt8(state.record.configuration.members.count)
+        let isActive = task != nil || move != nil
+        guard isActive || state.hasActivity || state.completeCount != members else { return state }
+        var activity = state.activity
+        if !isActive || task?.kind != activity.task?.kind { activity.watch = CopyWatch() }
         if isActive {
-            watch.observe(
-                target: state.fill, learner: learner(of: state), isQueued: isQueued(state), now: now
-            )
+            activity.watch.observe(
+                target: state.fill, learner: learner(of: state), isQueued: isQueued(state),
+                now: time.now)
         }
-        lead?.sets.update(at: index) { set in
-            set.watch = watch
-            set.task = task
-            if task?.kind != .repair {
-                set.completeCount = set.record.configuration.members.count
-                set.lacksSince = nil
-            } else if set.lacksSince == nil {
-                set.lacksSince = now
-            }
-            if task == nil {
-                set.fill = nil
-                set.waits = nil
-            }
+        activity.task = task
+        activity.lacksSince = task?.kind == .repair ? activity.lacksSince ?? time.now : nil
+        if task == nil { (activity.fill, activity.waits) = (nil, nil) }
+        // A replica that could not catch up has started over.
+        if activity.fillKind == .catchUp, let fill = activity.fill,
+            lag(of: fill, in: state) ?? 0 > Limits.preparedRecords
+        {
+            activity.fillKind = .copy
         }
+        let updated = sets.update(state.id) { set in
+            set.activity = activity
+            if task?.kind != .repair { set.completeCount = members }
+        }
+        return updated ?? state
+    }
+
+    /// How many of the primary's records a replica lacks; nil if either has not reported.
+    private func lag(of disk: DiskID, in state: SetState) -> UInt64? {
+        guard let own = replica(state, disk)?.prepared,
+            let last = replica(state, state.record.configuration.primary)?.prepared
+        else { return nil }
+        return last.rawValue - min(last, own).rawValue
+    }
+
+    /// Why the set's task does not proceed, with the time that is left now.
+    func waitReason(of state: SetState) -> WaitReason? {
+        guard case .absent(let seconds)? = state.waits else { return state.waits }
+        let passed = UInt32(
+            clamping: (time.now - state.activity.waitsAsOf).nanoseconds / 1_000_000_000)
+        return .absent(seconds: seconds - min(seconds, passed))
     }
 
     /// Whether the set waits for something that ends by itself, maintenance included.
@@ -145,32 +126,37 @@ extension MasterCore {
         }
     }
     private func isResting(_ disk: DiskID) -> Bool {
-        metadata.resting.contains { $0.server == metadata.cluster.disk(disk)?.server }
+        let server = metadata.cluster.disk(disk)?.server
+        return metadata.resting.contains { $0.server == server }
     }
 
     /// The learner that the primary of the present epoch reports.
     func learner(of state: SetState) -> LearnerProgress? {
         let current = state.record.configuration
-        guard let primary = replica(state.id, current.primary), primary.epoch == current.epoch
+        guard state.replicas.contains(where: { $0.hasDetail }),
+            let primary = replica(state, current.primary), primary.epoch == current.epoch
         else { return nil }
         return primary.learner
     }
 
-    private mutating func perform(at index: Int, _ load: inout [DiskID: Int]) {
-        guard let state = lead?.sets.states[index], !state.isChanging else { return }
+    /// Starts, follows or completes the backfill of a set.
+    mutating func performTask(of set: SetID) {
+        guard let state = sets[set], !state.isChanging,
+            state.task != nil || learner(of: state) != nil
+        else { return }
         let current = state.record.configuration
         if state.isFrozen {
-            return wait(index, state.held.map(WaitReason.held) ?? .frozen)
+            return wait(state, state.held.map(WaitReason.held) ?? .frozen)
         }
         guard isUsable(current.primary) else {
             // It fills nobody: others get their turn.
-            lead?.sets.update(at: index) { $0.fill = nil }
-            return wait(index, .primary(current.primary))
+            sets.update(set) { $0.activity.fill = nil }
+            return wait(state, .primary(current.primary))
         }
         if reroute(state) { return }
-        guard let primary = replica(state.id, current.primary), primary.epoch == current.epoch,
+        guard let primary = replica(state, current.primary), primary.epoch == current.epoch,
             primary.isServing
-        else { return wait(index, .primary(current.primary)) }
+        else { return wait(state, .primary(current.primary)) }
         // One that died before writes waited for it gives way to another.
         if let learner = primary.learner, learner.isCounted || !isGone(learner.disk) {
             return follow(learner, state)
@@ -178,21 +164,30 @@ extension MasterCore {
         guard let task = state.task else { return }
         if let fill = state.fill {
             if isUsable(fill), !current.members.contains(fill) { return }
-            lead?.sets.update(at: index) { $0.fill = nil }
+            sets.update(set) { $0.activity.fill = nil }
         }
-        switch choose(task, state, load) {
-        case .failure(let no): wait(index, no.reason)
-        case .success(let choice):
-            load[choice, default: 0] += 1
-            load[current.primary, default: 0] += 1
+        switch choose(task, state) {
+        case .wait(let reason): wait(state, reason)
+        case .queue(let disk, let kind):
+            repairs.enqueue(state, at: disk, for: kind)
+            wait(state, .busy(disk))
+        case .later: break
+        case .fill(let target, let kind):
             if task.kind == .move { lead?.pace.begun += primary.stored }
-            lead?.sets.update(at: index) { set in
-                set.fill = choice
-                set.waits = nil
+            setFill(of: state, to: target, kind)
+            // The return of a host would log a line for each of its sets.
+            if kind == .copy {
+                report("set \(state.id): \(name(of: target)) is to become a member")
             }
-            report("set \(state.id): \(name(of: choice)) is to become a member")
-            if let server = metadata.cluster.disk(current.primary)?.server { lead?.owe(server) }
+            if let server = metadata.cluster.disk(current.primary)?.server { orders.owe(server) }
         }
+    }
+
+    private mutating func setFill(of state: SetState, to target: DiskID, _ kind: FillKind) {
+        var activity = sets[state.id]?.activity ?? SetActivity()
+        (activity.fill, activity.fillKind) = (target, kind)
+        (activity.waits, activity.nextDraw) = (nil, nil)
+        sets.update(state.id) { $0.activity = activity }
     }
 
     /// Changes the source or the target of a copy that cannot proceed; false if it can.
@@ -208,24 +203,30 @@ extension MasterCore {
         guard !current.members.contains(target) else { return false }
         let idle = state.watch.idleTime(time.now)
         if idle >= Limits.memberSilence { suspectLink(current.primary, target) }
+        if idle >= CopyWatch.timeout, hasUnreadReports(current.primary) { return false }
         // Damage on the primary stops every copy, so another target would only waste space.
-        if idle >= CopyWatch.timeout, replica(state.id, current.primary)?.hasRot != true {
+        if idle >= CopyWatch.timeout, replica(state, current.primary)?.hasRot != true {
             abandon(target, of: state, because: "no progress for \(idle.wholeSeconds) s")
         } else if lead?.view.connects(current.primary, to: [target]) == true {
             return false
         } else if let hub = hubs(of: state, reaching: current.members + [target]).first {
-            propose(current.members, preferring: hub, for: state.record)
+            propose(current.members, preferring: hub, for: state)
         } else {
             abandon(target, of: state, because: "it has no link to \(name(of: current.primary))")
         }
         return true
     }
 
+    private func hasUnreadReports(_ disk: DiskID) -> Bool {
+        guard let server = metadata.cluster.disk(disk)?.server else { return false }
+        return backlog.contains(server) || servers.read(server) { $0.inventory.isStale } == true
+    }
+
     private mutating func abandon(_ target: DiskID, of state: SetState, because reason: String) {
         let now = time.now
-        lead?.sets.update(state.id) { set in
-            set.watch.abandon(target, now: now)
-            set.fill = nil
+        sets.update(state.id) { set in
+            set.activity.watch.abandon(target, now: now)
+            set.activity.fill = nil
         }
         let name = name(of: target)
         report("set \(state.id): abandoned the copy to \(name): \(reason)")
@@ -236,119 +237,143 @@ extension MasterCore {
         record(.copyAbandoned, subject: disk.server.rawValue, name: name)
     }
 
-    private mutating func wait(_ index: Int, _ reason: WaitReason?) {
-        lead?.sets.update(at: index) { $0.waits = reason }
+    private mutating func wait(_ state: SetState, _ reason: WaitReason?) {
+        let now = time.now
+        guard reason != waitReason(of: state) else { return }
+        sets.update(state.id) { set in
+            var activity = set.activity
+            (activity.waits, activity.waitsAsOf) = (reason, now)
+            set.activity = activity
+        }
     }
 
     /// The primary fills a disk already.
     private mutating func follow(_ learner: LearnerProgress, _ state: SetState) {
         let current = state.record.configuration
         let isWanted =
-            !isDelayedBy(learner.disk, current) && !state.watch.hasFailed(learner.disk)
+            !isDelayedBy(learner.disk, state) && !state.watch.hasFailed(learner.disk)
             && state.task.map { $0.to == nil || $0.to == learner.disk } ?? false
         guard isWanted, isUsable(learner.disk) else {
-            lead?.sets.update(state.id) { $0.fill = nil }
+            sets.update(state.id) { $0.activity.fill = nil }
             // Writes wait for it, and only a new epoch ends that (C9).
             if !isWanted || learner.isCounted && isGone(learner.disk) {
-                propose(current.members, for: state.record)
+                propose(current.members, for: state)
             }
             return
         }
-        lead?.sets.update(state.id) { set in
-            set.fill = learner.disk
-            set.waits = nil
+        if state.fill != learner.disk || state.waits != nil {
+            let kind = state.fill == learner.disk ? state.activity.fillKind : .copy
+            setFill(of: state, to: learner.disk, kind)
         }
-        guard learner.isReady, let copy = replica(state.id, learner.disk), !copy.hasRot else {
+        guard learner.isReady, let copy = replica(state, learner.disk), !copy.hasRot else {
             return
         }
         var stay = current.members.filter { $0 != state.task?.from }
         // The next primary must be a current member (C2), so a sole member leaves one epoch later.
         if stay.isEmpty, metadata.settings.enforcedGoal != nil { stay = current.members }
-        propose((stay + [learner.disk]).sorted(), for: state.record)
+        propose((stay + [learner.disk]).sorted(), for: state)
     }
 
     /// A learner that counts makes every write wait for it (C21).
-    private func isDelayedBy(_ learner: DiskID, _ configuration: SetConfiguration) -> Bool {
-        isGray(learner) && slowMembers(of: configuration).contains { $0.disk == learner }
+    private func isDelayedBy(_ learner: DiskID, _ state: SetState) -> Bool {
+        isGray(learner) && slowMembers(of: state).contains { $0.disk == learner }
     }
 
     func isUsable(_ disk: DiskID) -> Bool {
         metadata.cluster.disk(disk).map { isUp($0) } ?? false
     }
 
-    /// No disk is filled now; without a reason the next round tries again.
-    private struct NoChoice: Error { var reason: WaitReason? }
-
-    private mutating func choose(
-        _ task: SetTask, _ state: SetState, _ load: [DiskID: Int]
-    ) -> Result<DiskID, NoChoice> {
-        guard let view = lead?.view else { return .failure(NoChoice()) }
+    private mutating func choose(_ task: SetTask, _ state: SetState) -> TargetChoice {
+        guard let view = lead?.view else { return .later }
         let current = state.record.configuration
-        let isFree = { (disk: DiskID) in load[disk, default: 0] < Limits.fillsPerDisk }
-        guard isFree(current.primary) else {
-            return .failure(NoChoice(reason: .busy(current.primary)))
+        let returned = task.kind == .repair ? returnedDisks(of: state, view) : []
+        let eligible = returned.filter { canJoin($0, state, view) }
+        if let back = eligible.first(where: {
+            lag(of: $0, in: state) ?? .max <= Self.catchUpRecords
+        }) {
+            let busy = [current.primary, back].first { !repairs.isFree($0, for: .catchUp) }
+            return busy.map { .queue($0, .catchUp) } ?? .fill(back, .catchUp)
         }
+        guard repairs.isFree(current.primary) else { return .queue(current.primary, .copy) }
         if let to = task.to {
-            if let copy = replica(state.id, to), isUnseen(copy) {
-                return .failure(NoChoice(reason: .unseen(to)))
-            }
+            if let copy = replica(state, to), isUnseen(copy) { return .wait(.unseen(to)) }
             guard canJoin(to, state, view) else {
-                return .failure(NoChoice(reason: .place(UnfitDisk(disk: to, obstacle: nil))))
+                return .wait(.place(UnfitDisk(disk: to, obstacle: nil)))
             }
-            return place(to, view, isFree)
+            return place(to, view)
         }
-        var patience: WaitReason?
-        if task.kind == .repair {
-            let returned = returnedDisks(of: state, view)
-            let eligible = returned.filter { canJoin($0, state, view) }
-            if let back = eligible.first(where: isFree) { return .success(back) }
-            let left = max(
-                (state.lacksSince ?? time.now) + repairDelay - time.now, rest(of: state))
-            // Waiting is pointless if the disk is back but unusable, or if only the goal rose.
-            let expectsDisk =
-                (returned.isEmpty || !eligible.isEmpty)
-                && current.members.count < state.completeCount
-            if left > .zero, expectsDisk, current.members.count >= Int(current.minMembers) {
-                patience = .absent(seconds: left.wholeSeconds)
-                // A set that was made too small waits for nobody, if there is a place.
-                if state.record.memberLeft > .zero {
-                    return .failure(NoChoice(reason: patience))
-                }
-            }
+        guard task.kind == .repair else { return draw(task, state, view, patience: nil) }
+        if let back = eligible.first(where: { repairs.isFree($0) }) { return .fill(back, .copy) }
+        // A replica that is further behind starts over, and any other disk can do that as well.
+        let awaited = eligible.first {
+            lag(of: $0, in: state) ?? .max <= Limits.preparedRecords || isResting($0)
         }
-        guard let target = drawTarget(task, state, view, isFree) else {
-            let now = time.now
-            if task.kind != .move { lead?.sets.update(state.id) { $0.watch.allowRetry(now: now) } }
-            if task.kind == .repair, let left = maintenanceWait(of: current) {
-                patience = .absent(seconds: left.wholeSeconds)
-            }
-            let unfit = PlacementPolicy.unfit(beside: current.members, in: view)
-            return .failure(NoChoice(reason: patience ?? .noPlace(unfit)))
+        if let awaited { return .queue(awaited, .copy) }
+        var left = max(
+            (state.activity.lacksSince ?? time.now) + repairDelay - time.now, rest(of: state))
+        if servers.awaitsInventory, state.record.memberLeft > .zero {
+            left = max(left, .seconds(1))
         }
-        if task.kind == .move { return place(target, view, isFree) }
-        return isFree(target) ? .success(target) : .failure(NoChoice(reason: .busy(target)))
+        // Waiting is pointless if the disk is back but unusable, or if only the goal rose.
+        let expectsDisk =
+            (returned.isEmpty || !eligible.isEmpty) && current.members.count < state.completeCount
+        guard left > .zero, expectsDisk, current.members.count >= Int(current.minMembers) else {
+            return draw(task, state, view, patience: nil)
+        }
+        let patience = WaitReason.absent(seconds: left.wholeSeconds)
+        // A set that was made too small waits for nobody, if there is a place.
+        if state.record.memberLeft > .zero { return .wait(patience) }
+        return draw(task, state, view, patience: patience)
+    }
+
+    /// Searches the cell for a target. `patience` is the reason to give if there is none.
+    private mutating func draw(
+        _ task: SetTask, _ state: SetState, _ view: ClusterView, patience: WaitReason?
+    ) -> TargetChoice {
+        let (now, current) = (time.now, state.record.configuration)
+        if let next = state.activity.nextDraw, now < next.time, next.generation == disks.generation
+        {
+            guard case .busy(let disk)? = state.waits else { return .later }
+            if !repairs.isFree(disk) { return .queue(disk, .copy) }
+        }
+        guard repairs.admitDraw(for: state) else { return .later }
+        let target = drawTarget(task, state, view)
+        if let target, task.kind == .move { return place(target, view) }
+        if let target, repairs.isFree(target) { return .fill(target, .copy) }
+        // The pause bounds the share of the leader's time that failing searches take.
+        let examined = Int64(sets.withTask.count * view.disks.count)
+        let next = (now + min(.microseconds(5) * examined, .seconds(60)), disks.generation)
+        sets.update(state.id) { set in
+            set.activity.nextDraw = next
+            if target == nil, task.kind != .move { set.activity.watch.allowRetry(now: now) }
+        }
+        if let target { return .queue(target, .copy) }
+        if task.kind == .repair, let left = maintenanceWait(of: current) {
+            return .wait(.absent(seconds: left.wholeSeconds))
+        }
+        return .wait(patience ?? .noPlace(PlacementPolicy.unfit(beside: current.members, in: view)))
     }
 
     /// The disks that left the set and are up again with their replica.
     private func returnedDisks(of state: SetState, _ view: ClusterView) -> [DiskID] {
         let current = state.record.configuration
-        let isEmpty = replica(state.id, current.primary)?.prepared == RecordNumber.none
-        return metadata.cluster.diskRecords.filter { disk in
-            guard !current.members.contains(disk.id), let copy = replica(state.id, disk.id),
-                isUp(disk), !isUnseen(copy)
-            else { return false }
+        let isEmpty = replica(state, current.primary)?.prepared == RecordNumber.none
+        return replicas(of: state).filter { copy in
+            guard !current.members.contains(copy.disk), isUsable(copy.disk), !isUnseen(copy) else {
+                return false
+            }
             // Its own copy may be what fills it, and is no trash while the set lacks one: what
             // it needs has room beside (C20).
-            let obstacle = view.obstacle(disk.id, isBack: true)
+            let obstacle = view.obstacle(copy.disk, isBack: true)
             let hasCopy = copy.prepared > .none
             // One that left before it had anything is back too: nobody else is waited for.
-            let isBack = isEmpty || hasCopy || copy.members.contains(disk.id)
+            let isBack = isEmpty || hasCopy || copy.members.contains(copy.disk)
             return obstacle == nil && isBack || obstacle == .isFull && hasCopy
-        }.map(\.id)
+        }.map(\.disk)
     }
 
     /// Whether a member can fill the disk, and the resulting set has a hub (C22).
-    private func canJoin(_ disk: DiskID, _ state: SetState, _ view: ClusterView) -> Bool {
+    func canJoin(_ disk: DiskID, _ state: SetState, _ view: ClusterView) -> Bool {
         guard !state.watch.hasFailed(disk) else { return false }
         if view.links.isIntact { return true }
         let current = state.record.configuration
@@ -358,63 +383,10 @@ extension MasterCore {
                 || !hubs(of: state, reaching: all).isEmpty)
     }
 
-    /// The best disk for a new replica. It may be busy with other copies.
-    private mutating func drawTarget(
-        _ task: SetTask, _ state: SetState, _ view: ClusterView, _ isFree: (DiskID) -> Bool
-    ) -> DiskID? {
-        let current = state.record.configuration
-        let stay = current.members.filter { $0 != task.from }
-        let bytes = replica(state.id, current.primary)?.stored ?? 0
-        let isRelocation =
-            task.kind == .drain && task.from.map(metadata.cluster.isDraining) == false
-        let allowed = Set(
-            view.disks.map(\.id).filter { disk in
-                guard !current.members.contains(disk), canJoin(disk, state, view),
-                    replica(state.id, disk).map(isUnseen) != true
-                else { return false }
-                if isRelocation, isAvoided(disk, state) { return false }
-                guard task.kind == .move, let source = task.from else { return true }
-                return PlacementPolicy.isSubstitute(
-                    disk, source: source, beside: stay, bytes: bytes, in: view)
-            })
-        return PlacementPolicy.chooseLearner(
-            beside: stay, goal: goal, in: view, random: &random, isAllowed: allowed.contains,
-            isFree: isFree)?.disk
-    }
-
-    /// The place of a plan's move, if it may be used now.
-    private mutating func place(
-        _ disk: DiskID, _ view: ClusterView, _ isFree: (DiskID) -> Bool
-    ) -> Result<DiskID, NoChoice> {
-        if let obstacle = view.obstacle(disk) {
-            return .failure(
-                NoChoice(reason: .place(UnfitDisk(disk: disk, obstacle: obstacle))))
-        }
-        guard isFree(disk) else {
-            return .failure(NoChoice(reason: .busy(disk)))
-        }
-        guard let plan = metadata.rebalancer.plan, mayBegin(plan) else {
-            return .failure(NoChoice(reason: .planRate))
-        }
-        return .success(disk)
-    }
-
-    /// Moves begin as the limit lets them, counted from the plan's start here.
-    private mutating func mayBegin(_ plan: Rebalance) -> Bool {
-        if lead?.pace.plan != plan.id {
-            lead?.pace.plan = plan.id
-            lead?.pace.since = time.now
-            lead?.pace.begun = 0
-        }
-        guard plan.bytesPerSecond > 0, let pace = lead?.pace else { return true }
-        let elapsed = UInt128((time.now - pace.since).nanoseconds)
-        return UInt128(pace.begun) * 1_000_000_000 <= UInt128(plan.bytesPerSecond) * elapsed
-    }
-
     /// Bytes a second of all copies under way, each over its whole time.
     var copyRate: UInt64 {
-        (lead?.sets.states ?? []).reduce(0) { sum, state in
-            guard let learner = learner(of: state), learner.milliseconds >= 1_000 else {
+        sets.withTask.reduce(0) { sum, set in
+            guard let learner = sets[set].flatMap(learner), learner.milliseconds >= 1_000 else {
                 return sum
             }
             return sum + learner.copied * 1_000 / learner.milliseconds
@@ -424,61 +396,44 @@ extension MasterCore {
     /// nothing, so their numbers say little.
     func filledBytes(_ state: SetState) -> UInt64 {
         guard let learner = learner(of: state),
-            let primary = replica(state.id, state.record.configuration.primary)
+            let primary = replica(state, state.record.configuration.primary)
         else { return 0 }
-        return min(primary.stored, replica(state.id, learner.disk)?.stored ?? 0)
+        return min(primary.stored, replica(state, learner.disk)?.stored ?? 0)
     }
     /// The same of 100; a copy of nothing is done when its learner is.
     func filledPercent(_ state: SetState) -> UInt8 {
-        let all = replica(state.id, state.record.configuration.primary)?.stored ?? 0
+        let all = replica(state, state.record.configuration.primary)?.stored ?? 0
         guard all > 0 else { return learner(of: state)?.isReady == true ? 100 : 0 }
         return UInt8(UInt128(filledBytes(state)) * 100 / UInt128(all))
     }
 
     // MARK: Orders
 
-    /// What the primaries on a server are to fill and do not report yet.
-    func fillOrders(for server: ServerID) -> [FillOrder] {
-        var orders: [FillOrder] = []
-        for state in lead?.sets.states ?? [] where orders.count < Limits.reportedSets {
-            let current = state.record.configuration
-            guard let fill = state.fill, !state.isFrozen, !state.isChanging,
-                metadata.cluster.disk(current.primary)?.server == server,
-                replica(state.id, current.primary)?.learner?.disk != fill,
-                let disk = metadata.cluster.disk(fill),
-                let home = metadata.cluster.server(disk.server)
-            else { continue }
-            let location = DiskLocation(
-                disk: fill, server: disk.server, address: home.address, isUp: isUp(disk))
-            orders.append(FillOrder(set: state.id, epoch: current.epoch, learner: location))
-        }
-        return orders
+    /// The backfill that the set's primary is to start and does not report yet.
+    func fillOrder(of state: SetState) -> FillOrder? {
+        let current = state.record.configuration
+        guard let fill = state.fill, !state.isFrozen, !state.isChanging,
+            replica(state, current.primary)?.learner?.disk != fill,
+            let disk = metadata.cluster.disk(fill), let home = metadata.cluster.server(disk.server)
+        else { return nil }
+        let location = DiskLocation(
+            disk: fill, server: disk.server, address: home.address, isUp: isUp(disk))
+        return FillOrder(set: state.id, epoch: current.epoch, learner: location)
     }
 
-    /// Copies on a server that no set needs: the log has the set's epoch without the disk, and
-    /// every member serves it (C14, S6). One that left by a failure stays in the trash for a while.
-    func discardOrders(for server: ServerID) -> [SetConfiguration] {
-        let disks = lead?.server(server)?.disks ?? []
-        let goal = goal
-        var orders: [SetConfiguration] = []
-        for state in lead?.sets.states ?? [] where orders.count < Limits.reportedSets {
-            let current = state.record.configuration
-            guard current.members.count >= goal, state.isServing,
-                !state.isWaiting, !state.isFrozen, !state.isChanging,
-                !current.members.contains(where: { replica(state.id, $0)?.hasRot == true })
-            else { continue }
-            let isInTheWay = disks.contains { disk in
-                let id = disk.disk
-                guard !current.members.contains(id), state.fill != id,
-                    learner(of: state)?.disk != id, let copy = replica(state.id, id)
-                else { return false }
-                return copy.epoch < current.epoch && !isUnseen(copy)
-                    && (copy.stored > 0 || copy.prepared > .none)
-                    && (!keepsTrash(state, on: id) || isCrowded(disk))
-            }
-            if isInTheWay { orders.append(current) }
-        }
-        return orders
+    /// The disks with a replica that the set does not need: the log has the set's epoch without the
+    /// disk, and every member serves it (C14, S6). One that left by a failure is retained a while.
+    func discardable(of state: SetState) -> [DiskID] {
+        let current = state.record.configuration
+        guard state.replicas.count > current.members.count, current.members.count >= goal,
+            state.isServing, !state.isWaiting, !state.isChanging, !state.condition.isDamaged
+        else { return [] }
+        return replicas(of: state).filter { copy in
+            !current.members.contains(copy.disk) && state.fill != copy.disk
+                && learner(of: state)?.disk != copy.disk && copy.epoch < current.epoch
+                && !isUnseen(copy) && (copy.stored > 0 || copy.prepared > .none)
+                && (!keepsTrash(state, on: copy.disk) || disks.isCrowded(copy.disk))
+        }.map(\.disk)
     }
 
     /// A member left it by a failure, a short time ago.
@@ -491,14 +446,7 @@ extension MasterCore {
     private func keepsTrash(_ state: SetState, on disk: DiskID) -> Bool {
         let hasMoved =
             metadata.cluster.isDraining(disk)
-            || metadata.rebalancer.plan?.moves.contains {
-                $0.set == state.id && $0.from == disk && $0.state == .done
-            } ?? false
+            || repairs.moves[state.id].map { $0.from == disk && $0.state == .done } ?? false
         return !hasMoved && keepsTrash(state)
-    }
-
-    /// Its trash is better emptied.
-    private func isCrowded(_ disk: DiskReport) -> Bool {
-        UInt128(disk.used) * 100 > UInt128(disk.capacity) * UInt128(Limits.trashPressure)
     }
 }

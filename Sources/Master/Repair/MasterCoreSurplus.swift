@@ -12,9 +12,6 @@ import Placement
 import Wire
 
 extension MasterCore {
-    /// Sets that change at a time. Each new epoch interrupts its set's writes briefly.
-    private static let concurrentResizes = 64
-
     /// The fewest members with which the set's next epoch accepts writes.
     func requiredMembers(of set: SetConfiguration) -> Int {
         Int(
@@ -32,29 +29,30 @@ extension MasterCore {
         metadata.settings.enforcedGoal != nil && set.members.count > goal
     }
 
-    /// Removes surplus replicas and brings `minMembers` in line with the goal.
-    mutating func resizeSets() {
-        var budget = Self.concurrentResizes
-        var due: [SetState] = []
-        for state in lead?.sets.states ?? [] where !state.isFrozen {
-            let set = state.record.configuration
-            let isSettling = state.idleSince.map { time.now - $0 < Limits.grant } ?? false
-            if state.isChanging || isSettling {
-                budget -= 1
-            } else if !state.isWaiting,
-                hasSurplus(set)
-                    || set.minMembers != nextMinMembers(of: set, count: set.members.count)
-            {
-                due.append(state)
-            }
+    /// Whether the set has surplus replicas, or its `minMembers` does not match the goal.
+    func needsResize(_ state: SetState) -> Bool {
+        let set = state.record.configuration
+        return !state.isFrozen && !state.isWaiting
+            && (hasSurplus(set)
+                || set.minMembers != nextMinMembers(of: set, count: set.members.count))
+    }
+
+    mutating func resize(_ set: SetID) {
+        guard repairs.mayResize, let state = sets[set], !state.isChanging, needsResize(state),
+            let kept = keptMembers(of: state, source: repairs.openMove(of: set)?.from)
+        else { return }
+        propose(kept, for: state)
+        repairs.beginResize(of: set)
+    }
+
+    /// A resize ends when the set serves again, or has had the time to.
+    mutating func watchResizes() {
+        let settled = repairs.resizing.filter { set in
+            guard let state = sets[set] else { return true }
+            return !state.isChanging
+                && state.idleSince.map { time.now - $0 >= Limits.grant } ?? true
         }
-        guard !due.isEmpty else { return }
-        let moves = openMoves
-        for state in due where budget > 0 {
-            guard let kept = keptMembers(of: state, source: moves[state.id]?.from) else { continue }
-            propose(kept, for: state.record)
-            budget -= 1
-        }
+        repairs.endResizes(of: settled)
     }
 
     /// At most `goal` members, or nil if too few are sound. `source` is the disk that a plan moves
@@ -62,7 +60,7 @@ extension MasterCore {
     private mutating func keptMembers(of state: SetState, source: DiskID?) -> [DiskID]? {
         guard let view = lead?.view else { return nil }
         let set = state.record.configuration
-        var kept = set.members.filter { replica(state.id, $0)?.hasRot == false }
+        var kept = set.members.filter { replica(state, $0)?.hasRot == false }
         guard kept.count >= min(goal, set.members.count) else { return nil }
         while kept.count > goal {
             let leaving =

@@ -18,52 +18,45 @@ import Wire
 private struct Obstacle: Error { var reason: HoldReason }
 
 extension MasterCore {
-    /// Holds a set, or adopts it if it may be; false if it is no held one.
-    mutating func hold(at index: Int) -> Bool {
-        guard let state = lead?.sets.states[index] else { return false }
-        guard metadata.restore.isHeld(state.id) else {
-            if state.held != nil {
-                lead?.sets.update(at: index) { set in
-                    set.held = nil
-                    set.isFrozen = false
-                }
-            }
-            return false
-        }
+    /// Adopts a held set if it may be, and notes why otherwise. `missing` is `unreportedDisk`.
+    mutating func hold(_ state: SetState, missing: DiskID?) {
         let reason: HoldReason
         do throws(Obstacle) {
-            let (next, base, incarnations) = try adoption(of: state.record)
+            let (next, base, incarnations) = try adoption(of: state, missing: missing)
             reason = .goesOn
             if !state.isChanging {
-                lead?.sets.update(at: index) { $0.isChanging = true }
+                sets.update(state.id) { $0.isChanging = true }
                 submit(
                     .adoptSet(next, base: base, incarnations: incarnations),
                     for: .changeEpoch(state.id))
             }
         } catch { reason = error.reason }
-        lead?.sets.update(at: index) { set in
-            set.isFrozen = true
-            set.isUsable = false
-            set.isServing = false
-            set.held = reason
-        }
-        return true
+        if reason != state.held { sets.update(state.id) { $0.activity.held = reason } }
+    }
+
+    /// While an adoption is ordered, a disk that has not reported all its sets to this leader.
+    var unreportedDisk: DiskID? {
+        let order = metadata.restore.adoption
+        guard order != .notOrdered else { return nil }
+        return metadata.cluster.diskRecords.first { disk in
+            let inventory = servers.read(disk.server) { $0.inventory } ?? Inventory()
+            if order == .ordered { return !isUp(disk) || !inventory.isConfirmed }
+            // Missing disks count as lost, but what has arrived must be read first.
+            return isUp(disk) && inventory.isStale
+                || !inventory.isConfirmed && backlog.contains(disk.server)
+        }?.id
     }
 
     private func adoption(
-        of record: SetRecord
+        of state: SetState, missing: DiskID?
     ) throws(Obstacle) -> (SetConfiguration, base: Epoch, [Incarnation]) {
+        let record = state.record
         let order = metadata.restore.adoption
         guard order != .notOrdered else { throw Obstacle(reason: .notOrdered) }
         let old = record.configuration
         let isLax = order == .withoutMissing
-        let missing = metadata.cluster.diskRecords.first {
-            !isUp($0) || !hasReportedAll($0.server)
-        }
-        if !isLax, let missing { throw Obstacle(reason: .notReported(missing.id)) }
-        let copies = metadata.cluster.diskRecords.compactMap { disk in
-            isUp(disk) ? replica(old.set, disk.id) : nil
-        }
+        if let missing { throw Obstacle(reason: .notReported(missing)) }
+        let copies = replicas(of: state).filter { isUsable($0.disk) }
         let best = copies.max { $0.epoch < $1.epoch }
         let base = max(old.epoch, best?.epoch ?? .none)
         let members = base > old.epoch ? best?.members ?? [] : old.members
@@ -88,11 +81,6 @@ extension MasterCore {
         return (next, base, present.compactMap { metadata.cluster.disk($0)?.incarnation })
     }
 
-    /// Whether a server has told of all its sets since this leader began.
-    private func hasReportedAll(_ server: ServerID) -> Bool {
-        lead?.server(server)?.hasReportedAll ?? false
-    }
-
     /// Whether a copy of a set may have what the masters never knew, or says so (S6, C10).
     func isUnseen(_ copy: SetReport) -> Bool {
         metadata.restore.isUnseen(copy.epoch, of: copy.set)
@@ -106,8 +94,9 @@ extension MasterCore {
         if let newest = snapshots.first, newest.slot >= slot {
             return reply(.snapshot(newest), to: address)
         }
-        if lead?.isCallingSnapshot == false, !snapshot.files.isWriting, snapshot.due == nil {
-            lead?.isCallingSnapshot = true
+        if lead != nil, !proposals.isPending(.snapshot), !snapshot.files.isWriting,
+            snapshot.due == nil
+        {
             submit(.snapshot, for: .snapshot)
         }
         reply(.retry, to: address)

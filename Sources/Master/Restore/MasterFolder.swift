@@ -23,7 +23,6 @@ package struct MasterFolder: Sendable {
     private let masters: KnownMasters
     private let slot: Slot
     private let entry: ShortHash
-    private var hasBegun = false
     private var isEncoded = false
     /// The snapshot is durable.
     package private(set) var isDone = false

@@ -132,10 +132,10 @@ extension MasterCore {
 
     /// A leader calls for the next one in time.
     mutating func callForSnapshot() {
-        guard lead?.isCallingSnapshot == false, isSnapshotDue, !snapshot.files.isWriting,
+        guard lead != nil, !proposals.isPending(.snapshot), isSnapshotDue,
+            !snapshot.files.isWriting,
             snapshot.due == nil
         else { return }
-        lead?.isCallingSnapshot = true
         submit(.snapshot, for: .snapshot)
     }
 

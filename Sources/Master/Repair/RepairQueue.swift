@@ -1,0 +1,150 @@
+// Admission of backfills: the slots of each disk, and the sets that wait for one (C19).
+//
+// Invariant: a waiting set is woken when a slot of its disk becomes free, the most urgent first.
+// An entry may be obsolete. That costs one review.
+
+import Base
+import FileTree
+import MasterState
+import Wire
+
+/// Each kind has its own slots.
+enum FillKind: Hashable, Sendable {
+    /// Transfers up to a whole replica.
+    case copy
+    /// Readmits a returned replica that lacks few records or none.
+    case catchUp
+
+    /// The backfills of this kind that one disk sends or receives at a time.
+    var slots: Int { self == .copy ? Limits.fillsPerDisk : 256 }
+}
+
+/// Repairs come before drains, and drains before moves. Sets with fewer members come first.
+struct RepairRank: Keyed, Comparable, Sendable {
+    let set: SetID
+    private let urgency: Int
+
+    init(_ state: SetState) {
+        set = state.id
+        urgency =
+            Int(state.task?.kind.rawValue ?? 0) << 8 | state.record.configuration.members.count
+    }
+    var key: RepairRank { self }
+    static func < (left: RepairRank, right: RepairRank) -> Bool {
+        (left.urgency, left.set) < (right.urgency, right.set)
+    }
+}
+
+struct RepairQueue: Sendable {
+    private struct Pool: Hashable, Sendable {
+        var disk: DiskID
+        var kind: FillKind
+    }
+    /// A new epoch interrupts a set's writes briefly, so only this many are resized at a time.
+    private static let concurrentResizes = 64
+
+    /// The pools of the source and the target of each backfill.
+    private var fills: [SetID: [Pool]] = [:]
+    private var load: [Pool: Int] = [:]
+    private var waiters: [Pool: OrderedTable<RepairRank>] = [:]
+    /// Pools with waiters that may have a free slot.
+    private var freed = Fifo<Pool>()
+    private var queuedPools: Set<Pool> = []
+    /// The searches for a target that this turn may still run, and the sets that wait for one.
+    private var draws = 0
+    private var awaitingDraw = OrderedTable<RepairRank>()
+    private var plan: Rebalance?
+    /// The moves of the latest plan.
+    private(set) var moves: [SetID: ReplicaMove] = [:]
+    /// Sets whose resize has not settled.
+    private(set) var resizing: [SetID] = []
+
+    var hasWork: Bool { !freed.isEmpty || !awaitingDraw.isEmpty }
+
+    // MARK: Slots
+
+    func isFree(_ disk: DiskID, for kind: FillKind = .copy) -> Bool {
+        load[Pool(disk: disk, kind: kind), default: 0] < kind.slots
+    }
+
+    /// Takes or returns slots to match the set's backfill.
+    mutating func account(for state: SetState) {
+        if state.fill == nil, fills.isEmpty { return }
+        let pools = state.fill.map { target in
+            let kind = state.activity.fillKind
+            return [state.record.configuration.primary, target].map { Pool(disk: $0, kind: kind) }
+        }
+        let old = fills[state.id]
+        guard pools != old else { return }
+        fills[state.id] = pools
+        for pool in pools ?? [] { load[pool, default: 0] += 1 }
+        for pool in old ?? [] {
+            load[pool, default: 0] -= 1
+            if waiters[pool] != nil, queuedPools.insert(pool).inserted { freed.append(pool) }
+        }
+    }
+
+    mutating func enqueue(_ state: SetState, at disk: DiskID, for kind: FillKind) {
+        waiters[Pool(disk: disk, kind: kind), default: OrderedTable()].insert(RepairRank(state))
+    }
+
+    /// Starts a turn with `draws` searches. Returns the sets that may be able to proceed now.
+    mutating func wake(limit: Int, draws: Int) -> [SetID] {
+        self.draws = draws
+        var woken = Self.take(draws, from: &awaitingDraw)
+        var open: [Pool] = []
+        while woken.count < limit, let pool = freed.popFirst() {
+            let free = pool.kind.slots - load[pool, default: 0]
+            woken += Self.take(free, from: &waiters[pool, default: OrderedTable()])
+            if waiters[pool]?.isEmpty == true { waiters[pool] = nil }
+            // The woken sets may not use the slots, so the pool is checked again in the next turn.
+            if free > 0, waiters[pool] != nil {
+                open.append(pool)
+            } else {
+                queuedPools.remove(pool)
+            }
+        }
+        for pool in open { freed.append(pool) }
+        return woken
+    }
+
+    private static func take(_ count: Int, from queue: inout OrderedTable<RepairRank>) -> [SetID] {
+        let first = Array(queue.prefix(max(0, count)))
+        for rank in first { queue.remove(rank) }
+        return first.map(\.set)
+    }
+
+    /// Whether the set may search for a target now. Otherwise a later turn wakes it.
+    mutating func admitDraw(for state: SetState) -> Bool {
+        guard draws > 0 else {
+            awaitingDraw.insert(RepairRank(state))
+            return false
+        }
+        draws -= 1
+        return true
+    }
+
+    // MARK: Plans
+
+    /// The move of the running plan that the set has yet to make.
+    func openMove(of set: SetID) -> ReplicaMove? {
+        guard plan?.state == .running, let move = moves[set] else { return nil }
+        return move.state == .waiting ? move : nil
+    }
+
+    /// Adopts the log's plan. Returns the sets whose move has changed.
+    mutating func follow(_ latest: Rebalance?) -> [SetID] {
+        guard latest != plan else { return [] }
+        let (old, oldMoves) = (plan, moves)
+        plan = latest
+        moves = Dictionary((latest?.moves ?? []).map { ($0.set, $0) }) { $1 }
+        let sets = ((old?.moves ?? []) + (latest?.moves ?? [])).map(\.set)
+        return old?.state == latest?.state ? sets.filter { oldMoves[$0] != moves[$0] } : sets
+    }
+
+    // MARK: Resizes
+
+    var mayResize: Bool { resizing.count < Self.concurrentResizes }
+    mutating func beginResize(of set: SetID) { resizing.append(set) }
+    mutating func endResizes(of sets: [SetID]) { resizing.removeAll(where: sets.contains) }
+}

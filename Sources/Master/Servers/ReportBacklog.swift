@@ -1,0 +1,63 @@
+// Reports that were acknowledged and whose sets have yet to be decoded. After a change of leader
+// all disks report all their sets at once, which is far more than one turn can process.
+//
+// Invariant: the reports of one server are processed in order, and without others in between.
+
+import Base
+import Wire
+
+struct ReportBacklog: Sendable {
+    private static let capacity = 128 << 20
+    /// Dropped reports are requested again below this size, from so many servers per round.
+    private static let refillBytes = 16 << 20
+    private static let refillsPerRound = 64
+
+    private var order = Fifo<ServerID>()
+    private var frames: [ServerID: Fifo<Frame>] = [:]
+    private var bytes = 0
+    private var refills = 0
+
+    var isEmpty: Bool { frames.isEmpty }
+    func contains(_ server: ServerID) -> Bool { !isEmpty && frames[server] != nil }
+
+    /// Returns false if the backlog is full.
+    mutating func add(_ frame: Frame, from server: ServerID) -> Bool {
+        guard bytes + frame.head.count <= Self.capacity else { return false }
+        bytes += frame.head.count
+        if frames[server] == nil { order.append(server) }
+        frames[server, default: Fifo()].append(frame)
+        return true
+    }
+
+    mutating func next() -> (frame: Frame, server: ServerID)? {
+        guard let server = order.first, let frame = frames[server]?.popFirst() else { return nil }
+        bytes -= frame.head.count
+        if frames[server]?.isEmpty == true {
+            frames[server] = nil
+            _ = order.popFirst()
+        }
+        return (frame, server)
+    }
+
+    mutating func beginRound() { refills = Self.refillsPerRound }
+
+    /// Whether one more server may be asked to repeat the sets that were dropped.
+    mutating func admitRefill() -> Bool {
+        guard refills > 0, bytes < Self.refillBytes else { return false }
+        refills -= 1
+        return true
+    }
+}
+
+extension ServerReport {
+    /// Decodes only the fields before the list of sets.
+    init(headingOf frame: Frame) throws(DecodeError) {
+        var reader = ByteReader(frame.head)
+        self.init(
+            server: try reader.read(), name: try reader.readString(bound: 300),
+            rack: try reader.readString(bound: 300), address: try PeerAddress(from: &reader),
+            disks: try reader.readList(bound: 64) { (reader) throws(DecodeError) in
+                try DiskReport(from: &reader)
+            }, sets: [], dropped: [], cut: [])
+    }
+}

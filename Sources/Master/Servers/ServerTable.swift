@@ -1,0 +1,246 @@
+// The chunk servers as the leader hears of them.
+
+import Base
+import MasterState
+import Wire
+
+/// How much the leader knows of the replicas on one server.
+struct Inventory: Sendable {
+    /// A set that stays unreported for this long causes another request for all sets.
+    private static let patience = Interval.seconds(2)
+    /// A server that never stops sending full pages receives configurations after this many.
+    private static let pageLimit = 16
+
+    /// When all sets were last requested, and the first report whose answer did so; 0: none did.
+    private var asked: Instant?
+    private(set) var askedIn: UInt64 = 0
+    private var pages = 0
+    private var missingSince: Instant?
+    /// The server has reported all its sets, by itself or on request.
+    private(set) var isComplete = false
+    /// The server has reported all its sets since they were requested.
+    private(set) var isConfirmed = false
+    /// A page was dropped, and all sets have yet to be requested.
+    private(set) var hasGap = false
+    /// A page was dropped, and the server has not replaced it.
+    private(set) var isStale = false
+
+    /// Whether a set without a report is really missing from the server.
+    var isSettled: Bool { isComplete || pages >= Self.pageLimit }
+
+    /// `mayProbe`: the server sends only a first page until the leader has answered it.
+    mutating func receive(sets count: Int, inReport number: UInt64, mayProbe: Bool) {
+        pages += 1
+        guard count < ServerReport.fullPage, !hasGap else { return }
+        if askedIn > 0, number > askedIn { (isConfirmed, isStale) = (true, false) }
+        isComplete = isConfirmed || !isStale && !mayProbe
+    }
+
+    mutating func dropPage() {
+        self = Inventory()
+        (hasGap, isStale) = (true, true)
+    }
+
+    /// `report` is the report that the request answers, or 0.
+    mutating func noteRequest(answering report: UInt64, now: Instant) {
+        asked = now
+        if askedIn == 0 { askedIn = report }
+        if report > 0 { hasGap = false }
+    }
+
+    /// Whether to request all sets because members are unreported. A new set is unreported only
+    /// briefly. A request restarts a report of many pages, so it is rarely repeated.
+    mutating func wantsAll(hasUnreported: Bool, now: Instant) -> Bool {
+        missingSince = hasUnreported && isSettled ? missingSince ?? now : nil
+        guard let missingSince else { return false }
+        guard let asked, askedIn > 0 else { return true }
+        return isConfirmed && now - asked >= Limits.evictionGrace
+            && now - missingSince >= Self.patience
+    }
+}
+
+/// One chunk server.
+struct ServerState: Sendable {
+    let id: ServerID
+    /// When it counts as last heard. A broken connection moves this into the past.
+    var heard: Instant?
+    /// When its last report came.
+    var reported: Instant?
+    var record: ServerRecord?
+    var disks: [DiskReport] = []
+    var connections = ConnectionCounts()
+    /// The number and time of the last report of each disk.
+    private var reports: [(disk: DiskID, number: UInt64, at: Instant)] = []
+    /// As of the last round.
+    var isUp = false
+    /// Its registration is pending.
+    var isRegistering = false
+    /// The log refused its disks; it stays down.
+    var isRefused = false
+    /// When it last reported an earlier incarnation of its disk than one that was heard.
+    var outdated: Instant?
+    /// The number of damaged records of its disk when it was last drained.
+    var spared: UInt64 = 0
+    /// The version of the fence list that it enforces (C16).
+    var fences: UInt64 = 0
+    var inventory = Inventory()
+
+    init(id: ServerID) { self.id = id }
+
+    /// Returns true for a new disk or a new incarnation, which also lifts a refusal.
+    mutating func put(_ report: DiskReport, number: UInt64, at now: Instant) -> Bool {
+        reports.removeAll { $0.disk == report.disk }
+        reports.append((report.disk, number, now))
+        let index = disks.firstIndex { $0.disk >= report.disk } ?? disks.count
+        if index < disks.count, disks[index].disk == report.disk {
+            let isSameRun = disks[index].incarnation == report.incarnation
+            disks[index] = report
+            if isSameRun { return false }
+        } else {
+            disks.insert(report, at: index)
+        }
+        isRefused = false
+        inventory = Inventory()
+        return true
+    }
+
+    func incarnation(of disk: DiskID) -> Incarnation? {
+        disks.firstIndex { $0.disk == disk }.map { disks[$0].incarnation }
+    }
+
+    /// Whether a later incarnation of the disk was heard, or a later report of this one.
+    func hasHeard(_ report: DiskReport, number: UInt64) -> Bool {
+        guard let known = incarnation(of: report.disk) else { return false }
+        return known > report.incarnation
+            || known == report.incarnation
+                && reports.contains { $0.disk == report.disk && $0.number >= number }
+    }
+
+    /// Whether a disk reported within `Limits.serverSilence`. Its server may go on without it.
+    func isHeard(_ disk: DiskID, _ now: Instant) -> Bool {
+        reports.contains { $0.disk == disk && now - $0.at < Limits.serverSilence }
+    }
+    func isHeard(_ now: Instant) -> Bool { heard.map { now - $0 < Limits.serverSilence } ?? false }
+
+    mutating func forget(_ disk: DiskID) {
+        disks.removeAll { $0.disk == disk }
+        reports.removeAll { $0.disk == disk }
+    }
+    /// The disks that it had when it was last heard.
+    var present: [DiskReport] { disks.filter { isHeard($0.disk, heard ?? .zero) } }
+}
+
+struct ServerTable: Sendable {
+    /// Repairs wait at most this long for the inventory of a server that has returned.
+    private static let inventoryTimeout = Interval.seconds(30)
+
+    /// In ascending order.
+    private(set) var states: [ServerState]
+    private var ids: [ServerID]
+    /// The registered servers by name; nil after a registration or removal, until the next round.
+    private var names: [String: [ServerID]]?
+    /// When a server last appeared, unless all that did have been registered and inventoried.
+    private var arrival: Instant?
+
+    init(_ ids: [ServerID] = []) {
+        self.ids = ids
+        states = ids.map(ServerState.init)
+    }
+
+    subscript(id: ServerID) -> ServerState? { index(of: id).map { states[$0] } }
+
+    /// Reads a server's state without copying it.
+    func read<Result>(_ id: ServerID, _ body: (borrowing ServerState) -> Result) -> Result? {
+        index(of: id).map { body(states[$0]) }
+    }
+    @discardableResult
+    mutating func update<Result>(_ id: ServerID, _ change: (inout ServerState) -> Result) -> Result?
+    {
+        guard let index = index(of: id) else { return nil }
+        return change(&states[index])
+    }
+
+    /// Records the part of a report that describes the server and its disks.
+    mutating func hear(
+        _ report: ServerReport, as record: ServerRecord, number: UInt64, now: Instant
+    ) {
+        let index = position(of: record.id)
+        if index == ids.count || ids[index] != record.id {
+            ids.insert(record.id, at: index)
+            states.insert(ServerState(id: record.id), at: index)
+        }
+        if !states[index].isHeard(now) { arrival = now }
+        for disk in report.disks where states[index].put(disk, number: number, at: now) {
+            arrival = now
+        }
+        states[index].heard = now
+        states[index].reported = now
+        states[index].record = record
+        states[index].connections = report.connections
+    }
+
+    /// A server whose connection broke counts as down until it reports again, so that no new file
+    /// is placed on a server that was just killed.
+    mutating func lose(_ server: ServerID, at now: Instant) {
+        let silent = Instant(nanoseconds: now.nanoseconds - Limits.serverSilence.nanoseconds)
+        update(server) { $0.heard = $0.heard.map { _ in silent } }
+    }
+
+    /// Whether a disk can be used now; nil if its server has not been heard yet.
+    func isUp(_ disk: DiskRecord, now: Instant) -> Bool? {
+        guard let index = index(of: disk.server) else { return false }
+        guard states[index].heard != nil else { return nil }
+        return states[index].isHeard(now) && !states[index].isRefused
+            && states[index].isHeard(disk.id, now)
+            && states[index].disks.contains {
+                $0.disk == disk.id && $0.incarnation == disk.incarnation && !$0.hasFailed
+            }
+    }
+
+    /// Whether a server has just appeared, and may have replicas that the leader cannot use yet.
+    var awaitsInventory: Bool { arrival != nil }
+
+    /// Updates `isUp` and `awaitsInventory`. Returns the servers that went up or down.
+    mutating func observe(now: Instant) -> [(id: ServerID, isUp: Bool)] {
+        var changes: [(id: ServerID, isUp: Bool)] = []
+        var isInventoried = true
+        for index in states.indices {
+            let isUp = states[index].isHeard(now)
+            if isUp != states[index].isUp { changes.append((ids[index], isUp)) }
+            states[index].isUp = isUp
+            if isUp, states[index].isRegistering || !states[index].inventory.isComplete {
+                isInventoried = false
+            }
+        }
+        if isInventoried || arrival.map({ now - $0 >= Self.inventoryTimeout }) == true {
+            arrival = nil
+        }
+        return changes
+    }
+
+    // MARK: Names
+
+    /// The registered servers with this name.
+    func named(_ name: String, in cluster: ClusterMap) -> [ServerID] {
+        guard let names else { return cluster.serverRecords.filter { $0.name == name }.map(\.id) }
+        return names[name] ?? []
+    }
+    mutating func indexNames(in cluster: ClusterMap) {
+        guard names == nil else { return }
+        names = Dictionary(cluster.serverRecords.map { ($0.name, [$0.id]) }, uniquingKeysWith: +)
+    }
+    mutating func forgetNames() { names = nil }
+
+    private func index(of id: ServerID) -> Int? {
+        let index = position(of: id)
+        return index < ids.count && ids[index] == id ? index : nil
+    }
+    private func position(of id: ServerID) -> Int {
+        var (low, high) = (0, ids.count)
+        while low < high {
+            let middle = (low + high) / 2
+            if ids[middle].rawValue < id.rawValue { low = middle + 1 } else { high = middle }
+        }
+        return low
+    }
+}

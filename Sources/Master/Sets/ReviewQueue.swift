@@ -1,0 +1,97 @@
+// Decides which replica sets the leader reviews next (decision 0044).
+//
+//   source    sets                                              when
+//   changed   with a new record or report; open sets first      at once
+//   disks     on a disk that went down, came back or restarted  at once
+//   sweep     all, under a new leader or a new goal             at once
+//   watched   whose next step depends on the time               a share in each round
+//   patrol    all, for retention times and chunk counts         a share in each periodic round
+//
+// Invariant: a batch is bounded, and every source gets a share of it.
+
+import Base
+import MasterState
+
+struct ReviewQueue: Sendable {
+    private var urgent = SetIndex()
+    private var changed = SetIndex()
+    private var lastChanged = SetID.none
+    private var watched = SetIndex()
+    private var lastWatched = SetID.none
+    private var disks = Fifo<DiskID>()
+    private var queuedDisks: Set<DiskID> = []
+    /// The remaining sets of the disk that is being reviewed.
+    private var walk: [SetID] = []
+    /// The set at which the sweep continues; nil if none is running.
+    private var sweep: SetID?
+    private var repeatsSweep = false
+    private var patrol = SetID.none
+
+    var changedCount: Int { urgent.count + changed.count }
+    var watchedCount: Int { watched.count }
+    /// Whether some sets do not yet reflect a change of a disk or of the whole cell.
+    var isCatchingUp: Bool { sweep != nil || !walk.isEmpty || !disks.isEmpty }
+    var hasWork: Bool { changedCount > 0 || isCatchingUp }
+
+    mutating func add(_ set: SetID, isUrgent: Bool = false) {
+        if isUrgent { urgent.insert(set) } else { changed.insert(set) }
+    }
+    mutating func add(_ state: SetState) { add(state.id, isUrgent: !state.record.isFull) }
+    mutating func addSets(on disk: DiskID) {
+        if queuedDisks.insert(disk).inserted { disks.append(disk) }
+    }
+    /// A running sweep finishes first, so that frequent changes cannot starve the last sets.
+    mutating func addAllSets() {
+        if sweep == nil { sweep = SetID.none } else if sweep != SetID.none { repeatsSweep = true }
+    }
+    mutating func watch(_ set: SetID, if isWatched: Bool) { watched.include(set, if: isWatched) }
+
+    /// Removes about `limit` sets that need a review. The result may contain duplicates.
+    mutating func takeDue(limit: Int, _ cluster: ClusterMap, _ table: SetTable) -> [SetID] {
+        var batch = urgent.ids(after: .none, limit: limit / 3)
+        for set in batch { urgent.remove(set) }
+        for set in changed.rotation(after: lastChanged, limit: limit * 2 / 3 - batch.count) {
+            changed.remove(set)
+            lastChanged = set
+            batch.append(set)
+        }
+        if let first = sweep {
+            let share = (limit - batch.count) / (walk.isEmpty && disks.isEmpty ? 1 : 2)
+            let page = Self.page(from: first, limit: share, cluster)
+            batch += page.sets
+            sweep = page.next ?? (repeatsSweep ? SetID.none : nil)
+            if page.next == nil { repeatsSweep = false }
+        }
+        while batch.count < limit {
+            if let set = walk.popLast() {
+                batch.append(set)
+            } else if let disk = disks.popFirst() {
+                queuedDisks.remove(disk)
+                walk = (cluster.setIDs(on: disk) + table.strays(on: disk)).reversed()
+            } else {
+                break
+            }
+        }
+        return batch
+    }
+
+    mutating func nextWatched(limit: Int) -> [SetID] {
+        let batch = watched.rotation(after: lastWatched, limit: limit)
+        lastWatched = batch.last ?? lastWatched
+        return batch
+    }
+
+    mutating func nextPatrolled(limit: Int, _ cluster: ClusterMap) -> [SetID] {
+        let page = Self.page(from: patrol, limit: limit, cluster)
+        patrol = page.next ?? .none
+        return page.sets
+    }
+
+    private static func page(from first: SetID, limit: Int, _ cluster: ClusterMap)
+        -> (sets: [SetID], next: SetID?)
+    {
+        var sets = cluster.setRecords(from: first, limit: limit + 1).map(\.key)
+        let next = sets.count > limit ? sets.removeLast() : nil
+        return (sets, next)
+    }
+}

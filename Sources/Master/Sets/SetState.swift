@@ -1,0 +1,181 @@
+// What the leader knows of one replica set. A cell has millions of sets, so the state of a healthy
+// set is small: whatever only a repair or a fault needs is in a separately allocated `SetActivity`.
+
+import Base
+import FileTree
+import MasterState
+import Wire
+
+/// The last report of a replica, in half the memory of a `SetReport`.
+struct Replica: Equatable, Sendable {
+    private indirect enum Detail: Equatable, Sendable {
+        case primary(LearnerProgress?, silent: [DiskID], slow: [SlowMember])
+    }
+    let disk: DiskID
+    /// The report is valid only while the log has this incarnation of the disk.
+    let incarnation: Incarnation
+    let epoch: Epoch
+    let members: [DiskID]
+    private let prepared: RecordNumber
+    private let stored: UInt64
+    private let detail: Detail?
+    private let chunks: UInt32
+    let hasRot: Bool
+    let isServing: Bool
+    private let lacksRecords: Bool
+
+    /// Shares the memory of `members` if the report has the same list.
+    init(_ report: SetReport, incarnation: Incarnation, sharing members: [DiskID] = []) {
+        (disk, epoch, prepared) = (report.disk, report.epoch, report.prepared)
+        (stored, chunks) = (report.stored, report.chunks)
+        (hasRot, isServing, lacksRecords) = (report.hasRot, report.isServing, report.lacksRecords)
+        self.incarnation = incarnation
+        self.members = report.members == members ? members : report.members
+        let isPlain = report.learner == nil && report.silent.isEmpty && report.slow.isEmpty
+        detail = isPlain ? nil : .primary(report.learner, silent: report.silent, slow: report.slow)
+    }
+
+    /// Whether it reports a learner, or members that are silent or slow.
+    var hasDetail: Bool { detail != nil }
+
+    func report(of set: SetID) -> SetReport {
+        var report = SetReport(
+            set: set, disk: disk, epoch: epoch, members: members, prepared: prepared,
+            hasRot: hasRot, isServing: isServing, stored: stored, chunks: chunks,
+            lacksRecords: lacksRecords)
+        if case .primary(let learner, let silent, let slow) = detail {
+            (report.learner, report.silent, report.slow) = (learner, silent, slow)
+        }
+        return report
+    }
+}
+
+/// What follows from a set's record, the reports of its members and the state of their disks.
+struct SetCondition: Equatable, Sendable {
+    /// All members are up.
+    var isUp = false
+    /// No member has restarted since the epoch began.
+    var isCurrent = false
+    /// The primary reports that it serves the epoch.
+    var isPrimaryServing = false
+    /// It has fewer members than the goal.
+    var isShort = false
+    /// A member reports damaged records.
+    var isDamaged = false
+    /// A member is up, but no primary is known to enforce the fence list (C16).
+    var blocksFences = true
+    /// One bit for each member, in member order: it has not reported the epoch, or any epoch.
+    var unconfigured: UInt16 = 0
+    var unreported: UInt16 = 0
+}
+
+/// The state of a set that has a task or a fault.
+struct SetActivity: Sendable {
+    /// Why a restored set does not resume yet.
+    var held: HoldReason?
+    /// It has had fewer members than the goal since then.
+    var lacksSince: Instant?
+    /// Since then, only one member is up, which is too few for writing.
+    var aloneSince: Instant?
+    /// The last replica is damaged, and the alarm was raised (decision 0020).
+    var needsOperator = false
+    var task: SetTask?
+    /// The disk that the primary backfills for the task.
+    var fill: DiskID?
+    var fillKind = FillKind.copy
+    /// Why the task does not proceed, and when that was determined.
+    var waits: WaitReason?
+    var waitsAsOf = Instant.zero
+    /// A search for a target failed. It is repeated at this time, or when a disk changes.
+    var nextDraw: (time: Instant, generation: UInt64)?
+    /// Disks whose stray replicas may be deleted (C14).
+    var discards: [DiskID] = []
+    var watch = CopyWatch()
+    var avoided = AvoidedPrimaries()
+
+    fileprivate var isEmpty: Bool {
+        held == nil && lacksSince == nil && aloneSince == nil && !needsOperator && task == nil
+            && fill == nil && waits == nil && discards.isEmpty && watch.isEmpty && avoided.isEmpty
+    }
+}
+
+/// A set as the leader sees it.
+struct SetState: Keyed, Sendable {
+    /// The configuration is current. The other fields are those of the last review.
+    private(set) var record: SetRecord
+    private(set) var condition = SetCondition()
+    /// Of members and of other disks, in ascending order of disks.
+    private(set) var replicas: [Replica] = []
+    /// Empty, or one element.
+    private var activities: [SetActivity] = []
+    /// It has not served since then.
+    private(set) var idleSince: Instant?
+    /// A member knows a higher epoch than the log, so the leader leaves the set alone (C10).
+    var isFrozen = false
+    /// A command that changes it is pending.
+    var isChanging = false
+    /// Its member count when this leader last saw it meet the goal.
+    var completeCount = UInt8.max
+
+    /// A set that has not been reviewed yet.
+    init(record: SetRecord, isHeld: Bool) {
+        self.record = record
+        isFrozen = isHeld
+        if isHeld { activity.held = .notOrdered }
+    }
+
+    var id: SetID { record.configuration.set }
+    var key: SetID { id }
+
+    /// Every member has reported the epoch.
+    var isAdopted: Bool { condition.unconfigured == 0 }
+    /// All members are up, in the incarnations for which the epoch was made.
+    var isUsable: Bool { condition.isUp && condition.isCurrent && !isFrozen }
+    var isServing: Bool { isUsable && condition.isPrimaryServing }
+    /// A member is down, has restarted, or has not adopted the epoch yet.
+    var isWaiting: Bool {
+        !(condition.isUp && condition.isCurrent && isAdopted && condition.isPrimaryServing)
+    }
+
+    var hasActivity: Bool { !activities.isEmpty }
+    var activity: SetActivity {
+        get { activities.first ?? SetActivity() }
+        set { activities = newValue.isEmpty ? [] : [newValue] }
+    }
+    var held: HoldReason? { hasActivity ? activities[0].held : nil }
+    var task: SetTask? { hasActivity ? activities[0].task : nil }
+    var fill: DiskID? { hasActivity ? activities[0].fill : nil }
+    var waits: WaitReason? { hasActivity ? activities[0].waits : nil }
+    var discards: [DiskID] { hasActivity ? activities[0].discards : [] }
+    var watch: CopyWatch { hasActivity ? activities[0].watch : CopyWatch() }
+    var avoided: AvoidedPrimaries { hasActivity ? activities[0].avoided : AvoidedPrimaries() }
+
+    /// The last report from any incarnation of the disk.
+    func replica(on disk: DiskID) -> Replica? { replicas.first { $0.disk == disk } }
+
+    mutating func put(_ replica: Replica) {
+        let index = replicas.firstIndex { $0.disk >= replica.disk } ?? replicas.count
+        if index < replicas.count, replicas[index].disk == replica.disk {
+            replicas[index] = replica
+        } else {
+            var grown: [Replica] = []
+            grown.reserveCapacity(replicas.count + 1)
+            grown += replicas
+            grown.insert(replica, at: index)
+            replicas = grown
+        }
+    }
+
+    /// A held set was adopted.
+    mutating func resume() {
+        activity.held = nil
+        isFrozen = false
+    }
+
+    /// Both change together, because the condition refers to the members by position.
+    mutating func set(_ record: SetRecord, _ condition: SetCondition, now: Instant) {
+        self.record = record
+        self.condition = condition
+        if held == nil { idleSince = isWaiting || !isServing ? idleSince ?? now : nil }
+    }
+}

@@ -1,0 +1,216 @@
+// The leader's table of replica sets, with its indexes and running counts (decision 0044).
+//
+// Invariant: every index and count is a function of the states alone. All changes pass through
+// `insert` and `update`, which apply the difference between the old state and the new one.
+
+import Base
+import FileTree
+import MasterState
+
+/// The sets that concern one disk. `ClusterMap` has the index of its members.
+struct SetsOnDisk: Equatable, Sendable {
+    fileprivate struct Roles: OptionSet {
+        let rawValue: UInt8
+        static var stray: Roles { Roles(rawValue: 1) }
+        static var unconfigured: Roles { Roles(rawValue: 2) }
+        static var notFull: Roles { Roles(rawValue: 4) }
+        static var filling: Roles { Roles(rawValue: 8) }
+        static var discard: Roles { Roles(rawValue: 16) }
+        static var unreported: Roles { Roles(rawValue: 32) }
+        static var primary: Roles { Roles(rawValue: 64) }
+        static var open: Roles { Roles(rawValue: 128) }
+    }
+    /// The disk has reported a replica, and is not a member.
+    private(set) var strays = SetIndex()
+    /// The disk is a member and needs the configuration.
+    private(set) var unconfigured = SetIndex()
+    private(set) var notFull = SetIndex()
+    /// The disk is the primary and is to backfill another.
+    private(set) var filling = SetIndex()
+    /// The disk's stray replica may be deleted.
+    private(set) var discards = SetIndex()
+    private(set) var unreportedCount = 0
+    /// Sets that are held after a restore do not count.
+    private(set) var primaryCount = 0
+    private(set) var openCount = 0
+
+    fileprivate mutating func change(_ set: SetID, from old: Roles, to new: Roles) {
+        let changed = old.symmetricDifference(new)
+        func step(_ role: Roles) -> Int { changed.contains(role) ? new.contains(role) ? 1 : -1 : 0 }
+        if step(.stray) != 0 { strays.include(set, if: new.contains(.stray)) }
+        if step(.unconfigured) != 0 { unconfigured.include(set, if: new.contains(.unconfigured)) }
+        if step(.notFull) != 0 { notFull.include(set, if: new.contains(.notFull)) }
+        if step(.filling) != 0 { filling.include(set, if: new.contains(.filling)) }
+        if step(.discard) != 0 { discards.include(set, if: new.contains(.discard)) }
+        unreportedCount += step(.unreported)
+        primaryCount += step(.primary)
+        openCount += step(.open)
+    }
+}
+
+struct SetTable: Sendable {
+    /// Running counts over the sets that are loaded.
+    struct Counts: Equatable, Sendable {
+        var waiting = 0
+        var short = 0
+        /// Neither waiting nor short.
+        var healthy = 0
+        var blockingFences = 0
+    }
+    /// Reports of further sets that the log does not know are ignored.
+    private static let unknownLimit = 65_536
+
+    private var states = OrderedTable<SetState>()
+    private var disks: [DiskID: SetsOnDisk] = [:]
+    private(set) var counts = Counts()
+    /// Usable sets that are not full.
+    private(set) var open = SetIndex()
+    /// Sets that are waiting, short, frozen or damaged, or have a task.
+    private(set) var unhealthy = SetIndex()
+    private(set) var withTask = SetIndex()
+    /// Sets whose task or planned move has made no progress for `CopyWatch.timeout`.
+    private(set) var stalled = SetIndex()
+    /// Sets that were reported and that the log does not know.
+    private(set) var unknown = SetIndex()
+    private var unknownReplicas: [SetID: [Replica]] = [:]
+    private var hasOpenChange = false
+
+    // MARK: Queries
+
+    var count: Int { states.count }
+    subscript(id: SetID) -> SetState? { states[id] }
+    func contains(_ id: SetID) -> Bool { states.contains(id) }
+
+    /// The loaded sets above `last`, in ascending order.
+    func states(after last: SetID) -> some Sequence<SetState> {
+        states.elements(from: last).lazy.drop { $0.id == last }
+    }
+    func on(_ disk: DiskID) -> SetsOnDisk { disks[disk] ?? SetsOnDisk() }
+    func strays(on disk: DiskID) -> SetIndex { disks[disk]?.strays ?? SetIndex() }
+    func openCount(on disk: DiskID) -> Int { disks[disk]?.openCount ?? 0 }
+
+    // MARK: Changes
+
+    mutating func insert(_ state: SetState) {
+        precondition(!states.contains(state.id), "a set is inserted once")
+        var state = state
+        if !unknown.isEmpty {
+            for replica in unknownReplicas.removeValue(forKey: state.id) ?? [] {
+                state.put(replica)
+            }
+        }
+        states.insert(state)
+        reindex(from: nil, to: state)
+    }
+
+    /// Returns the new state, or nil if the set is not loaded.
+    @discardableResult
+    mutating func update(_ id: SetID, _ change: (inout SetState) -> Void) -> SetState? {
+        let versions = states.update(id) { state in
+            let old = state
+            change(&state)
+            return (old: old, new: state)
+        }
+        guard let versions else { return nil }
+        reindex(from: versions.old, to: versions.new)
+        return versions.new
+    }
+
+    /// Keeps the report of a set that the log does not know. Returns true for the first one.
+    mutating func putUnknown(_ replica: Replica, of set: SetID) -> Bool {
+        let isNew = !unknown.contains(set)
+        guard !isNew || unknown.count < Self.unknownLimit else { return false }
+        unknown.insert(set)
+        unknownReplicas[set, default: []].removeAll { $0.disk == replica.disk }
+        unknownReplicas[set]?.append(replica)
+        return isNew
+    }
+
+    /// Whether the choice of sets for new chunks has changed since the last call.
+    mutating func takeOpenChange() -> Bool {
+        defer { hasOpenChange = false }
+        return hasOpenChange
+    }
+
+    /// Frees up to `limit` sets of a table that is no longer used. Returns true if none are left.
+    mutating func release(limit: Int) -> Bool {
+        for _ in 0..<limit {
+            guard let last = states.last?.id else { return true }
+            states.remove(last)
+        }
+        return false
+    }
+
+    private mutating func reindex(from old: SetState?, to new: SetState) {
+        let id = new.id
+        if let old { count(old, -1) }
+        count(new, 1)
+        let wasOpen = old?.isOpen ?? false
+        if wasOpen != new.isOpen {
+            open.include(id, if: new.isOpen)
+            hasOpenChange = true
+        } else if wasOpen {
+            hasOpenChange =
+                hasOpenChange || old?.isServing != new.isServing
+                || old?.record.configuration.epoch != new.record.configuration.epoch
+        }
+        if old?.isUnhealthy ?? false != new.isUnhealthy {
+            unhealthy.include(id, if: new.isUnhealthy)
+        }
+        if (old?.task != nil) != (new.task != nil) { withTask.include(id, if: new.task != nil) }
+        if old?.isStalled ?? false != new.isStalled { stalled.include(id, if: new.isStalled) }
+
+        func reindex(_ disk: DiskID) {
+            let (before, after) = (old?.roles(on: disk) ?? [], new.roles(on: disk))
+            guard before != after else { return }
+            disks[disk, default: SetsOnDisk()].change(id, from: before, to: after)
+        }
+        let members = new.record.configuration.members
+        for disk in members { reindex(disk) }
+        for replica in new.replicas where !members.contains(replica.disk) { reindex(replica.disk) }
+        for disk in old?.record.configuration.members ?? []
+        where !members.contains(disk) && new.replica(on: disk) == nil {
+            reindex(disk)
+        }
+    }
+
+    private mutating func count(_ state: SetState, _ step: Int) {
+        if state.isWaiting { counts.waiting += step }
+        if state.condition.isShort { counts.short += step }
+        if !state.isWaiting, !state.condition.isShort { counts.healthy += step }
+        if state.condition.blocksFences { counts.blockingFences += step }
+    }
+
+    /// Whether the indexes and counts equal those of a table that is built anew. For tests.
+    var isConsistent: Bool {
+        var fresh = SetTable()
+        for state in states { fresh.insert(state) }
+        return counts == fresh.counts && open == fresh.open && unhealthy == fresh.unhealthy
+            && withTask == fresh.withTask && stalled == fresh.stalled
+            && disks.filter { $0.value != SetsOnDisk() }
+                == fresh.disks.filter { $0.value != SetsOnDisk() }
+    }
+}
+
+extension SetState {
+    fileprivate var isOpen: Bool { isUsable && !record.isFull }
+    fileprivate var isUnhealthy: Bool {
+        isWaiting || isFrozen || condition.isShort || condition.isDamaged || task != nil
+    }
+    fileprivate var isStalled: Bool { hasActivity && watch.stalledTime >= CopyWatch.timeout }
+
+    fileprivate func roles(on disk: DiskID) -> SetsOnDisk.Roles {
+        guard let index = record.configuration.members.firstIndex(of: disk) else {
+            guard replicas.contains(where: { $0.disk == disk }) else { return [] }
+            return discards.contains(disk) ? [.stray, .discard] : .stray
+        }
+        var roles: SetsOnDisk.Roles = []
+        if !record.isFull { roles.formUnion(isUsable ? [.notFull, .open] : .notFull) }
+        if !isFrozen, condition.unconfigured >> index & 1 == 1 { roles.insert(.unconfigured) }
+        if !isFrozen, condition.unreported >> index & 1 == 1 { roles.insert(.unreported) }
+        if disk == record.configuration.primary, held == nil {
+            roles.formUnion(fill == nil ? .primary : [.primary, .filling])
+        }
+        return roles
+    }
+}
