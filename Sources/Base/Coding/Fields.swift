@@ -186,12 +186,23 @@ package struct Fields<Owner>: Sendable {
         _ name: String, _ make: @escaping @Sendable (repeat each Value) -> Owner,
         _ fields: repeat Field<Owner, each Value>
     ) {
-        write = { writer, owner in
-            repeat (each fields).coder.write(&writer, (each fields).value(owner))
+        // The closures capture only functions. Using a `Field` or a `Coder` in them would look up
+        // its type metadata on every call, which takes ten times as long as the coding.
+        func writer<Item>(
+            of field: Field<Owner, Item>
+        ) -> @Sendable (inout ByteWriter, Owner) -> Void {
+            { [value = field.value, write = field.coder.write] in write(&$0, value($1)) }
         }
-        read = { (reader) throws(DecodeError) in
-            make(repeat try (each fields).coder.read(&reader))
+        func reader<each Item>(
+            _ make: @escaping @Sendable (repeat each Item) -> Owner,
+            _ reads: repeat @escaping @Sendable (inout ByteReader) throws(DecodeError) -> each Item
+        ) -> @Sendable (inout ByteReader) throws(DecodeError) -> Owner {
+            { (reader) throws(DecodeError) in make(repeat try (each reads)(&reader)) }
         }
+        var writers: [@Sendable (inout ByteWriter, Owner) -> Void] = []
+        repeat writers.append(writer(of: each fields))
+        write = { [writers] writer, owner in for write in writers { write(&writer, owner) } }
+        read = reader(make, repeat (each fields).coder.read)
         var parts: [Shape.Part] = []
         repeat parts.append(
             Shape.Part(name: (each fields).name, shape: (each fields).coder.shape))
