@@ -327,6 +327,23 @@ struct DiskTests {
         whole.close()
     }
 
+    @Test("The inventory lists thousands of segments without their sizes, and counts their space")
+    func largeInventory() throws {
+        let folder = TestFolder()
+        try TestDisk(folder).close()
+        let count = 2_100
+        defer { for number in 0..<count { unlink(folder.segment(number)) } }
+        let file = creat(folder.segment(0), 0o600)
+        try #require(posix_fallocate(file, 0, 1 << 20) == 0)
+        Glibc.close(file)
+        for number in 1..<count { link(folder.segment(0), folder.segment(number)) }
+        let disk = try TestDisk(folder)
+        defer { disk.close() }
+        #expect(disk.inventory.files.map(\.file) == (0..<UInt32(count)).map { .segment($0) })
+        #expect(disk.inventory.files.allSatisfy { $0.size == DiskFileSize.unmeasured })
+        #expect(disk.inventory.capacity > UInt64(count) << 20 && disk.inventory.hostMemory > 0)
+    }
+
     @Test("What was started before the close is carried out")
     func close() throws {
         let folder = TestFolder()
