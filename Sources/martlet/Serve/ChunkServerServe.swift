@@ -55,9 +55,10 @@ struct ChunkServerServe: ParsableCommand {
     @Option(
         help: """
             Memory limit for the index of each disk, at least 1M (K, M, G). A disk counts as full \
-            when its index reaches the limit.
+            when its index reaches the limit. The default is 1/2048 of the disk's capacity, at \
+            most the disk's share of half the host's memory, and at least 1G.
             """)
-    var indexMemory = "\(Limits.indexMemory >> 30)G"
+    var indexMemory: String?
     @OptionGroup var server: ServeOptions
 
     func validate() throws {
@@ -74,7 +75,7 @@ struct ChunkServerServe: ParsableCommand {
         guard let rate = Amounts.bytes(scrubRate), rate > 0 else {
             throw ValidationError("--scrub-rate must be a size such as 50M, not '\(scrubRate)'")
         }
-        guard let memory = Amounts.bytes(indexMemory), memory >= 1 << 20 else {
+        if let indexMemory, Amounts.bytes(indexMemory) ?? 0 < 1 << 20 {
             throw ValidationError(
                 "--index-memory must be a size of at least 1M, not '\(indexMemory)'")
         }
@@ -104,6 +105,10 @@ struct ChunkServerServe: ParsableCommand {
                 .notFound, "\(absent.joined(separator: ", ")): empty; is the disk mounted?")
         }
         if known == nil { try ServerDisks.keep(first, in: server.dir) }
+        let memory = indexMemory.flatMap { Amounts.bytes($0) }
+        let index =
+            memory.map { IndexConfiguration(memory: $0) }
+            ?? IndexConfiguration(sharedBy: disks.count)
         let running = DiskLoops(count: disks.count - absent.count, logger: logger)
         for (position, disk) in disks.enumerated() {
             guard !absent.contains(disk.path) else {
@@ -118,7 +123,7 @@ struct ChunkServerServe: ParsableCommand {
                 scrub: ScrubConfiguration(
                     period: .seconds(Int64(scrubDays) * 86_400),
                     bytesPerSecond: UInt64(Amounts.bytes(scrubRate) ?? 1)),
-                index: IndexConfiguration(memory: Amounts.bytes(indexMemory) ?? 1))
+                index: index)
             var configuration = server.configuration(
                 identity, keys, masters, disk: disk.path, position: position, told: address)
             configuration.host = host
