@@ -77,7 +77,7 @@ package struct Command: Hashable, Sendable {
         case record(CellEvent.Kind, subject: UInt64, name: String)
         /// Abandons the set's move in the open plan. -> done
         case skipMove(plan: UInt64, SetID)
-        /// A closed set takes new chunks again. -> done or conflict
+        /// A closed set takes new chunks again. -> set or conflict
         case reopenSet(SetID)
         /// Replaces the ended moves of a continuing plan with those of this plan, which has the
         /// same id. Without moves, the plan finishes. -> done or conflict

@@ -85,8 +85,8 @@ package struct MasterState: Sendable {
             return changeEpoch(configuration, incarnations)
         case .adoptSet(let configuration, let base, let incarnations):
             return adopt(configuration, base, incarnations)
-        case .setFull(let set): return cluster.mark(set, isFull: true)
-        case .reopenSet(let set): return cluster.mark(set, isFull: false)
+        case .setFull(let set): return cluster.markFull(set)
+        case .reopenSet(let set): return cluster.reopen(set)
         case .confirmDrops(let orders):
             for order in orders {
                 guard let drop = tree.confirmDrop(order) else { continue }

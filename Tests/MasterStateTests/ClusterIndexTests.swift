@@ -57,7 +57,10 @@ extension Cell {
             let disk = disks[random.below(disks.count)]
             switch random.below(8) {
             case 0: _ = cell.run(.createSet(members: [disk], primary: disk))
-            case 1: cell.expect(.done, random.chance(1, of: 2) ? .setFull(set) : .reopenSet(set))
+            case 1:
+                let isFull = random.chance(1, of: 2)
+                _ = cell.run(isFull ? .setFull(set) : .reopenSet(set))
+                #expect(cell.metadata.cluster.set(set)?.isFull == isFull)
             case 2:
                 cell.create("\(step)", set: set)
                 _ = cell.unlink("\(step)")

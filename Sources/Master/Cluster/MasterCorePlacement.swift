@@ -4,6 +4,8 @@
 //  1. Chunks go to sets with most members first, of these to such as serve already.
 //  2. A set with members on fewer servers than the goal is made only when servers had time to
 //     register.
+//  3. Closing a set only steers new chunks away from it. A closed set still takes writes, and chunks
+//     that were placed earlier, so reopening it changes nothing for its replicas.
 
 import Base
 import Consensus
@@ -75,11 +77,11 @@ struct FileSystemShares: Sendable {
 extension MasterCore {
     /// How long servers have to register before sets are made without them.
     private static let registrationTime = Interval.seconds(2)
-    /// New sets of one round, and draws for them.
+    /// The sets that one round opens, and the disks that their draws may examine together.
     private static let setsPerRound = 64
-    private static let drawsPerRound = 256
-    /// Disks that these draws may examine together.
-    private static let drawnDisks = 8_192
+    private static let drawnDisks = 65_536
+    /// The closed sets that are examined before a set is created.
+    private static let reuseCandidates = 64
 
     /// Looks at the cell: once a round, for all choices until the next.
     mutating func refreshView() {
@@ -111,14 +113,9 @@ extension MasterCore {
         view.links = links
         view.rest(resting, goal: goal)
         let places = disks.count { view.obstacle($0.id) == nil }
-        let takesFull = places < PlacementPolicy.minimum(goal: goal)
-        view.takesFull = takesFull
-        let sets = self.sets.choices(in: view).map { openSet($0, in: view) }
-        view = ClusterView(servers: servers, disks: disks, sets: sets)
-        view.links = links
-        view.takesFull = takesFull
+        view.takesFull = places < PlacementPolicy.minimum(goal: goal)
         view.setSize = configuration.setSize
-        view.rest(resting, goal: goal)
+        view.replaceSets(self.sets.choices(in: view).map { openSet($0, in: view) })
         lead?.view = view
     }
 
@@ -141,6 +138,11 @@ extension MasterCore {
 
     /// Closes a set whose members report that it has reached its size. Returns true if it does.
     mutating func reviewSize(of state: SetState) -> Bool {
+        if state.record.isFull {
+            let isReusable = isHalfEmpty(state)
+            lead?.reusable.note(
+                state.id, on: state.record.configuration.members, isReusable: isReusable)
+        }
         guard !state.record.isFull, !state.isChanging else { return false }
         let isFull = state.record.configuration.members.contains { member in
             guard let copy = replica(state, member) else { return false }
@@ -150,6 +152,15 @@ extension MasterCore {
         sets.update(state.id) { $0.isChanging = true }
         submit(.setFull(state.id), for: .fillSet(state.id))
         return true
+    }
+
+    private func isHalfEmpty(_ state: SetState) -> Bool {
+        state.record.chunks <= Limits.setChunks / 2
+            && state.record.configuration.members.allSatisfy { member in
+                guard let copy = replica(state, member) else { return false }
+                return copy.stored <= configuration.setSize / 2
+                    && copy.chunks <= Limits.setChunks / 2
+            }
     }
 
     /// The disks that a server had when it was last heard, each with its share.
@@ -197,55 +208,109 @@ extension MasterCore {
         Set(members.compactMap { view.disk($0)?.server.unit }).count
     }
 
-    /// Keeps `Limits.openSetsPerDisk` usable sets on every disk that is up.
+    /// The copysets of a disk, with those that sets are about to get.
+    func copysets(of disk: DiskID) -> [[DiskID]] {
+        let logged = metadata.cluster.copysets(of: disk)
+        return lead?.copysets.adding(to: logged, of: disk) ?? logged
+    }
+    mutating func noteCopyset(_ members: [DiskID]) {
+        let now = time.now
+        lead?.copysets.note(members, now: now)
+    }
+
+    /// Tiny sets fill up between two reports, so more of them are kept open.
+    private var openSetsPerDisk: Int {
+        configuration.setSize < 1 << 20 ? Self.setsPerRound : Limits.openSetsPerDisk
+    }
+
+    /// Keeps `openSetsPerDisk` usable sets on every disk that is up.
     mutating func createSets() {
-        guard hasLoadedSets, !proposals.isPending(.createSet), let lead else { return }
-        let isPatient =
-            time.now - max(lead.since, lead.lastRegistration) >= Self.registrationTime
-        var view = lead.view
+        let now = time.now
+        lead?.copysets.expire(now: now)
+        guard hasLoadedSets, !proposals.isPending(.createSet), var view = lead?.view,
+            let since = lead.map({ max($0.since, $0.lastRegistration) })
+        else { return }
         // Disks of servers that were not heard yet are not counted on.
         let disks = view.disks.filter { disk in
             view.obstacle(disk.id) == nil && servers.read(disk.server) { $0.heard != nil } == true
         }.preferring { !view.isIsolated($0.server) }.preferring { !awaitsProbe($0.server) }
         guard
             !view.links.isIntact || disks.count < view.disks.count
-                || disks.contains(where: { sets.openCount(on: $0.id) < Limits.openSetsPerDisk })
+                || disks.contains(where: { sets.openCount(on: $0.id) < openSetsPerDisk })
         else { return }
-        view = ClusterView(servers: view.servers, disks: disks, sets: view.sets)
-        view.links = lead.view.links
-        var present: [DiskID: Int] = [:]
+        let allowed = Set(disks.map(\.id))
+        var counts = openCounts(among: allowed, view)
+        var lacking = disks.preferring { !view.isSlow($0) }.map(\.id)
+            .filter { counts[$0] ?? 0 < openSetsPerDisk }
+        lacking.shuffle(using: &random)
+        for _ in 0..<min(Self.setsPerRound, Self.drawnDisks / max(1, view.disks.count) + 1) {
+            lacking.removeAll { counts[$0] ?? 0 >= openSetsPerDisk }
+            guard let disk = lacking.min(by: { counts[$0] ?? 0 < counts[$1] ?? 0 }) else { return }
+            guard let choice = drawMembers(including: disk, among: allowed, view),
+                units(choice.members, view) == goal || now - since >= Self.registrationTime
+            else {
+                lacking.removeAll { $0 == disk }
+                continue
+            }
+            let reopened = reopenSet(on: disk, like: choice.members, among: allowed, view)
+            if reopened == nil { createSet(choice) }
+            for member in reopened?.members ?? choice.members { counts[member, default: 0] += 1 }
+            view.countPrimary(reopened?.primary ?? choice.primary)
+        }
+    }
+
+    /// For each disk, the open sets that have no member outside `allowed`.
+    private func openCounts(among allowed: Set<DiskID>, _ view: ClusterView) -> [DiskID: Int] {
+        var counts: [DiskID: Int] = [:]
         for state in sets.open(in: view) {
-            for member in state.record.configuration.members { present[member, default: 0] += 1 }
+            let members = state.record.configuration.members
+            guard members.allSatisfy(allowed.contains) else { continue }
+            for member in members { counts[member, default: 0] += 1 }
         }
-        var counts = disks.map { present[$0.id] ?? 0 }
-        let draws = min(Self.drawsPerRound, max(4, Self.drawnDisks / max(1, disks.count)))
-        var planned: [ClusterView.OpenSet] = []
-        for _ in 0..<draws where planned.count < Self.setsPerRound {
-            guard counts.contains(where: { $0 < Limits.openSetsPerDisk }),
-                let choice = PlacementPolicy.chooseMembers(
-                    goal: goal, in: view, random: &random),
-                units(choice.members, view) == goal || isPatient
-            else { return }
-            let isWanted = disks.indices.contains { index in
-                counts[index] < Limits.openSetsPerDisk
-                    && choice.members.contains(disks[index].id)
+        return counts
+    }
+
+    private mutating func drawMembers(
+        including disk: DiskID, among allowed: Set<DiskID>, _ view: ClusterView
+    ) -> MemberChoice? {
+        var random = random
+        defer { self.random = random }
+        return PlacementPolicy.chooseMembers(
+            goal: goal, including: disk, in: view, random: &random, isAllowed: allowed.contains,
+            copysets: { copysets(of: $0) })
+    }
+
+    private mutating func createSet(_ choice: MemberChoice) {
+        noteCopyset(choice.members)
+        report("proposes a set: \(choice.reason.text { name(of: $0) })")
+        submit(
+            .createSet(members: choice.members, primary: choice.primary, minMembers: minMembers),
+            for: .createSet)
+    }
+
+    /// Reopens a healthy, half-empty set of the disk that is placed as well as a new one on `model`.
+    private mutating func reopenSet(
+        on disk: DiskID, like model: [DiskID], among allowed: Set<DiskID>, _ view: ClusterView
+    ) -> SetConfiguration? {
+        guard metadata.format >= CellFacts.policyFormat else { return nil }
+        for id in lead?.reusable.next(on: disk, limit: Self.reuseCandidates) ?? [] {
+            work.sets += 1
+            guard let state = sets[id], state.record.isFull, isHalfEmpty(state),
+                state.record.configuration.members.contains(disk)
+            else {
+                lead?.reusable.note(id, on: [disk], isReusable: false)
+                continue
             }
-            guard isWanted else { continue }
-            for index in disks.indices where choice.members.contains(disks[index].id) {
-                counts[index] += 1
-            }
-            planned.append(
-                ClusterView.OpenSet(
-                    set: SetID(rawValue: .max - UInt64(planned.count)), members: choice.members,
-                    primary: choice.primary, stored: 0, recentBytes: 0))
-            view = ClusterView(
-                servers: view.servers, disks: disks, sets: lead.view.sets + planned)
-            view.links = lead.view.links
-            report("proposes a set: \(choice.reason.text { name(of: $0) })")
-            submit(
-                .createSet(
-                    members: choice.members, primary: choice.primary, minMembers: minMembers),
-                for: .createSet)
+            let set = state.record.configuration
+            guard state.isServing, !state.isChanging, state.task == nil, !set.acceptsLoss,
+                !state.condition.isDamaged, set.members.allSatisfy(allowed.contains),
+                view.hasHub(set.members), PlacementPolicy.isAsGood(set.members, as: model, in: view)
+            else { continue }
+            lead?.reusable.note(id, on: set.members, isReusable: false)
+            report("proposes to reopen set \(id), which is at least half empty")
+            submit(.reopenSet(id), for: .createSet)
+            return set
         }
+        return nil
     }
 }

@@ -141,8 +141,7 @@ struct Leadership: Sendable {
     var lastTick: Instant
     /// The fence version at the last tick, and when all sessions are next compared with the log.
     var endedSessions: (fences: UInt64, nextCheck: Instant)
-    /// When it looks next whether disks are equally full.
-    var nextBalance: Instant
+    var balancing: BalanceSchedule
 
     // Chunk servers
     var lastRegistration: Instant
@@ -151,7 +150,9 @@ struct Leadership: Sendable {
     var gray: [GrayDisk] = []
     /// Disks that delay the writes of a set, until the next round judges them.
     var slow: [ReplicaKey] = []
-    var pace = CopyPace()
+    var pacer = MovePacer()
+    var reusable = ReusableSets()
+    var copysets = RecentCopysets()
     var audit = RestoreAudit()
     /// As of the last round.
     var shares = FileSystemShares()
@@ -174,7 +175,7 @@ struct Leadership: Sendable {
         writes = RecentWrites(since: time)
         nextRound = now
         lastTick = now
-        nextBalance = now
+        balancing = BalanceSchedule(now: now)
         lastRegistration = now
         earliestRound = now
         endedSessions = (fences, now)

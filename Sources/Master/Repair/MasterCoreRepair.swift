@@ -173,7 +173,7 @@ extension MasterCore {
             wait(state, .busy(disk))
         case .later: break
         case .fill(let target, let kind):
-            if task.kind == .move { lead?.pace.begun += primary.stored }
+            if task.kind == .move { beginMove(primary, to: target) }
             setFill(of: state, to: target, kind)
             // The return of a host would log a line for each of its sets.
             if kind == .copy {
@@ -300,7 +300,7 @@ extension MasterCore {
             guard canJoin(to, state, view) else {
                 return .wait(.place(UnfitDisk(disk: to, obstacle: nil)))
             }
-            return place(to, view)
+            return place(to, for: state, view)
         }
         guard task.kind == .repair else { return draw(task, state, view, patience: nil) }
         if let back = eligible.first(where: { repairs.isFree($0) }) { return .fill(back, .copy) }
@@ -338,7 +338,7 @@ extension MasterCore {
         }
         guard repairs.admitDraw(for: state) else { return .later }
         let target = drawTarget(task, state, view)
-        if let target, task.kind == .move { return place(target, view) }
+        if let target, task.kind == .move { return place(target, for: state, view) }
         if let target, repairs.isFree(target) { return .fill(target, .copy) }
         // The pause bounds the share of the leader's time that failing searches take.
         let examined = Int64(sets.withTask.count * view.disks.count)

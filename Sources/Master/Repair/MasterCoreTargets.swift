@@ -16,15 +16,6 @@ enum TargetChoice: Sendable {
     case later
 }
 
-/// How much of a plan was begun.
-struct CopyPace: Hashable, Sendable {
-    /// Of the plan that was last carried out.
-    var plan: UInt64 = 0
-    var since = Instant.zero
-    /// Bytes of its moves that were begun since then.
-    var begun: UInt64 = 0
-}
-
 extension MasterCore {
     /// The best disk for a new replica. It may be busy with other copies.
     mutating func drawTarget(_ task: SetTask, _ state: SetState, _ view: ClusterView) -> DiskID? {
@@ -33,40 +24,42 @@ extension MasterCore {
         let bytes = replica(state, current.primary)?.stored ?? 0
         let isRelocation =
             task.kind == .drain && task.from.map(metadata.cluster.isDraining) == false
-        let allowed = Set(
-            view.disks.map(\.id).filter { disk in
-                guard !current.members.contains(disk), canJoin(disk, state, view),
-                    replica(state, disk).map(isUnseen) != true
-                else { return false }
-                if isRelocation, isAvoided(disk, state) { return false }
-                guard task.kind == .move, let source = task.from else { return true }
-                return PlacementPolicy.isSubstitute(
-                    disk, source: source, beside: stay, bytes: bytes, in: view)
-            })
-        return PlacementPolicy.chooseLearner(
-            beside: stay, goal: goal, in: view, random: &random, isAllowed: allowed.contains,
-            isFree: { [repairs] in repairs.isFree($0) })?.disk
+        func isAllowed(_ disk: DiskID) -> Bool {
+            guard !current.members.contains(disk), canJoin(disk, state, view),
+                replica(state, disk).map(isUnseen) != true
+            else { return false }
+            if isRelocation, isAvoided(disk, state) { return false }
+            guard task.kind == .move, let source = task.from else { return true }
+            return PlacementPolicy.isSubstitute(
+                disk, source: source, beside: stay, bytes: bytes, in: view)
+        }
+        var random = random
+        let target = PlacementPolicy.chooseLearner(
+            beside: stay, goal: goal, in: view, random: &random, isAllowed: isAllowed,
+            isFree: { repairs.isFree($0) }, copysets: { copysets(of: $0) })?.disk
+        self.random = random
+        if let target, repairs.isFree(target) { noteCopyset(stay + [target]) }
+        return target
     }
 
     /// The place of a plan's move, if it may be used now.
-    mutating func place(_ disk: DiskID, _ view: ClusterView) -> TargetChoice {
+    func place(_ disk: DiskID, for state: SetState, _ view: ClusterView) -> TargetChoice {
         if let obstacle = view.obstacle(disk) {
             return .wait(.place(UnfitDisk(disk: disk, obstacle: obstacle)))
         }
         guard repairs.isFree(disk) else { return .queue(disk, .copy) }
-        guard let plan = metadata.rebalancer.plan, mayBegin(plan) else { return .wait(.planRate) }
+        let disks = [state.record.configuration.primary, disk]
+        guard let plan = metadata.rebalancer.plan?.id,
+            lead?.pacer.allows(disks, in: plan, now: time.now) == true
+        else { return .wait(.planRate) }
         return .fill(disk, .copy)
     }
 
-    /// Moves begin as the limit lets them, counted from the plan's start here.
-    private mutating func mayBegin(_ plan: Rebalance) -> Bool {
-        if lead?.pace.plan != plan.id {
-            lead?.pace.plan = plan.id
-            lead?.pace.since = time.now
-            lead?.pace.begun = 0
-        }
-        guard plan.bytesPerSecond > 0, let pace = lead?.pace else { return true }
-        let elapsed = UInt128((time.now - pace.since).nanoseconds)
-        return UInt128(pace.begun) * 1_000_000_000 <= UInt128(plan.bytesPerSecond) * elapsed
+    /// Charges a move to the rate of its plan and, in an automatic plan, to those of its disks.
+    mutating func beginMove(_ copy: SetReport, to target: DiskID) {
+        guard let plan = metadata.rebalancer.plan else { return }
+        let paced = plan.id == metadata.settings.ownPlan ? [copy.disk, target] : []
+        let (disks, now) = (paced.compactMap { lead?.view.disk($0) }, time.now)
+        lead?.pacer.begin(bytes: copy.stored, limited: disks, in: plan, now: now)
     }
 }

@@ -293,9 +293,13 @@ package struct ClusterMap: Sendable {
         return true
     }
 
-    /// Closes or reopens a set.
-    mutating func mark(_ set: SetID, isFull: Bool) -> Outcome {
-        setTable.setFull(set, isFull) ? .done : .conflict
+    mutating func markFull(_ set: SetID) -> Outcome {
+        setTable.setFull(set, true) ? .done : .conflict
+    }
+
+    mutating func reopen(_ set: SetID) -> Outcome {
+        guard setTable.setFull(set, false), let record = setTable[set] else { return .conflict }
+        return .set(record.configuration)
     }
 
     /// Clears `memberLeft` in every set, so that stray replicas may be deleted.
