@@ -171,19 +171,14 @@ package struct CellOverview {
     /// The input of the placement rules: every disk with its usage.
     package var view: ClusterView {
         var view = ClusterView(
-            servers: status.servers.map { server in
+            servers: status.servers.map {
                 ClusterView.Server(
-                    id: server.id,
-                    host: server.address.machine.isEmpty
-                        ? "server \(server.id)" : server.address.machine,
-                    rack: server.rack, isUp: server.isUp, isDraining: isDraining(server))
+                    $0.id, at: $0.address, rack: $0.rack, isUp: $0.isUp, isDraining: isDraining($0))
             },
-            disks: status.servers.flatMap { server in
-                server.disks.map { disk in
-                    ClusterView.Disk(
-                        id: disk.disk, server: server.id, capacity: disk.capacity,
-                        used: disk.used, recentBytes: disk.recentBytes,
-                        hasFailed: disk.hasFailed)
+            disks: status.servers.enumerated().flatMap { index, server in
+                // Two servers may report one disk if it was cloned or moved.
+                server.disks.filter { homes[$0.disk] == index }.map {
+                    ClusterView.Disk($0, of: server.id)
                 }
             },
             sets: [])

@@ -74,8 +74,7 @@ package struct StatusReport: PlainReport {
         }
         if overview.summary.uncounted > 0 {
             notes.append(
-                "counting      the byte totals omit recent changes of "
-                    + "\(overview.summary.uncounted) sets")
+                "counting      the new leader's totals omit \(overview.summary.uncounted) sets")
         }
         notes += removed.map {
             "\($0) was removed from the cell but is still running: stop it, and remove it from the "

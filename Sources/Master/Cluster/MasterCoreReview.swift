@@ -109,6 +109,7 @@ extension MasterCore {
         watchWornDisks()
         watchResizes()
         watchEnds()
+        watchFailureDomains()
         chooseJournals()
         watchFormat()
         let conditions = cellConditions
@@ -232,9 +233,6 @@ extension MasterCore {
         reviews.watch(state.id, if: dependsOnTime(state))
         didReview(state)
     }
-
-    /// Every change of a set ends here, within the budget of a turn.
-    mutating func didReview(_ state: SetState) {}
 
     /// Whether the set may need a step although nothing that it depends on is reported to change.
     private func dependsOnTime(_ state: SetState) -> Bool {

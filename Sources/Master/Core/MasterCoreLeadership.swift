@@ -113,6 +113,7 @@ struct Leadership: Sendable {
     /// The lowest goal that keeps all replicas of existing data; see `inferGoal`.
     var inferredGoal = 1
     var transitions = TransitionWatch()
+    var census = SetCensus()
 
     // Clients
     var changes: [QueuedChange] = []

@@ -16,10 +16,12 @@ extension MasterCore {
         case .clients(let last):
             .clients(metadata.clients(after: last).map { detail(of: $0.session, $0.label) })
         case .expiredKeys: .expiredKeys(metadata.keys.expiredKeys)
-        case .status(let last): .page(of: status, after: last)
+        case .status(let last): statusPage(after: last)
         case .restoreLosses(let cursor):
             .restoreLosses(lead?.audit.losses(after: cursor, in: metadata) ?? RestoreLosses())
-        case .summary, .sets, .faults: .sets([], next: nil)
+        case .summary: .summary(setSummary)
+        case .sets(let selection, let last): selectedSets(selection, after: last)
+        case .faults(let last): faults(after: last)
         }
     }
 

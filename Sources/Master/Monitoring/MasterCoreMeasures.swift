@@ -16,32 +16,35 @@ extension MasterCore {
             Measure(.unpermitted, unpermitted),
         ]
         guard lead != nil else { return own }
-        let (status, operations) = (status, operations)
-        let resting = metadata.resting.map(\.server)
-        let masters = status.masters.map { master in
+        let (counts, setCounts, operations) = (metadata.counts, setCounts, operations)
+        let resting = Set(metadata.resting.map(\.server))
+        let masters = masterStatus.map { master in
             Measure(.masterUp, master.isUp ? 1 : 0, MeasureLabel("master", "\(master.id)"))
         }
-        let servers = status.servers.flatMap { server in
+        let servers = metadata.cluster.serverRecords.flatMap { server in
+            let state = self.servers[server.id]
+            let disks = disks(of: server.id, state)
             let label = MeasureLabel("chunkserver", name(of: server.id))
             return [
-                Measure(.serverUp, server.isUp ? 1 : 0, label),
+                Measure(.serverUp, state?.isUp == true ? 1 : 0, label),
                 Measure(.resting, resting.contains(server.id) ? 1 : 0, label),
-                Measure(.capacity, server.disks.reduce(0) { $0 + $1.capacity }, label),
-                Measure(.used, server.disks.reduce(0) { $0 + $1.used }, label),
+                Measure(.capacity, disks.reduce(0) { $0 + $1.capacity }, label),
+                Measure(.used, disks.reduce(0) { $0 + $1.used }, label),
             ]
         }
         let sets = [
-            ("healthy", status.sets.healthy), ("waiting", status.sets.waiting),
-            ("under_replicated", status.sets.underReplicated),
+            ("healthy", setCounts.healthy), ("waiting", setCounts.waiting),
+            ("under_replicated", setCounts.underReplicated),
         ].map { Measure(.sets, $0.1, MeasureLabel("state", $0.0)) }
         let kept = metadata.tree.locks.counts
-        return own + masters + servers + sets + [
-            Measure(.files, status.files), Measure(.directories, status.directories),
-            Measure(.fileBytes, status.fileBytes), Measure(.sessions, status.sessions),
+        // The chunk servers come last, because a reply that exceeds a frame is truncated.
+        return own + masters + sets + [
+            Measure(.files, counts.files), Measure(.directories, counts.directories),
+            Measure(.fileBytes, counts.fileBytes), Measure(.sessions, counts.sessions),
             Measure(.rights, UInt64(kept.directories)), Measure(.locks, UInt64(kept.locks)),
             Measure(.repairBytes, operations.repairBytes),
             Measure(.copyRate, operations.copyRate),
             Measure(.drops, UInt64(metadata.tree.chunks.pendingCounts.drops)),
-        ] + clientUse.measures
+        ] + clientUse.measures + servers
     }
 }

@@ -1,7 +1,7 @@
 // What monitoring derives from the status of a set. The leader applies these rules to the sets that
 // change. Commands apply them to the whole map for fsck, and if the leader runs an older release.
 
-import Base
+package import Base
 package import Placement
 package import Wire
 
@@ -29,29 +29,32 @@ extension SetStatus {
     package var strays: [CopyStatus] {
         copies.filter { !configuration.members.contains($0.disk) && $0.disk != task?.to }
     }
+
+    /// Whether the set is regular, as far as that does not depend on the rest of the cell.
+    func isSound(goal: Int) -> Bool {
+        let (members, epoch) = (configuration.members, configuration.epoch)
+        guard isServing, !isFrozen, held == nil, task == nil, members.count == goal else {
+            return false
+        }
+        var intact = 0
+        for copy in copies {
+            if members.contains(copy.disk) {
+                if copy.epoch == epoch, !copy.hasRot { intact += 1 }
+            } else if copy.hasContent || copy.epoch > epoch {
+                return false
+            }
+        }
+        return intact == goal
+    }
 }
 
 extension CellCheck {
     /// Whether the set has a fault, a task or a stray replica. This is true of every set for which
     /// health or fsck has a finding.
     package func isIrregular(_ set: SetStatus) -> Bool {
-        !isSound(set) || domains.spread(of: set.configuration.members) == .avoidable
-    }
-
-    /// Whether the set is regular, apart from its failure domains.
-    func isSound(_ set: SetStatus) -> Bool {
-        let (members, epoch) = (set.configuration.members, set.configuration.epoch)
-        guard set.isServing, !set.isFrozen, set.held == nil, set.task == nil, members.count == goal
-        else { return false }
-        var intact = 0
-        for copy in set.copies {
-            if members.contains(copy.disk) {
-                if copy.epoch == epoch, !copy.hasRot, domains.isUp(copy.disk) { intact += 1 }
-            } else if copy.hasContent || copy.epoch > epoch {
-                return false
-            }
-        }
-        return intact == goal
+        let members = set.configuration.members
+        return !set.isSound(goal: goal) || !members.allSatisfy(domains.isUp)
+            || domains.spread(of: members) == .avoidable
     }
 
     /// Nil if the health rules have nothing to say about the set.
@@ -66,6 +69,23 @@ extension CellCheck {
         }
         guard !conditions.isEmpty else { return nil }
         return SetFault(set: set.id, conditions: conditions.rawValue, repairWait: set.repairWait)
+    }
+}
+
+extension ClusterView.Server {
+    package init(
+        _ id: ServerID, at address: PeerAddress, rack: String, isUp: Bool, isDraining: Bool
+    ) {
+        let host = address.machine.isEmpty ? "server \(id)" : address.machine
+        self.init(id: id, host: host, rack: rack, isUp: isUp, isDraining: isDraining)
+    }
+}
+
+extension ClusterView.Disk {
+    package init(_ report: DiskReport, of server: ServerID) {
+        self.init(
+            id: report.disk, server: server, capacity: report.capacity, used: report.used,
+            recentBytes: report.recentBytes, hasFailed: report.hasFailed)
     }
 }
 

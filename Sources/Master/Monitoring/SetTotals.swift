@@ -38,6 +38,8 @@ struct SetTotals: Sendable {
     private var targets: [DiskID: Set<SetID>] = [:]
     /// The number of sets for each `Entry.repairStart`.
     private var repairStarts: [UInt32: UInt64] = [:]
+    /// The number of sets in the totals.
+    var count: Int { Int(setsByMembers.reduce(0, +)) }
     private(set) var repairBytes: UInt64 = 0
     private(set) var copyRate: UInt64 = 0
 

@@ -383,15 +383,6 @@ extension MasterCore {
                 || !hubs(of: state, reaching: all).isEmpty)
     }
 
-    /// Bytes a second of all copies under way, each over its whole time.
-    var copyRate: UInt64 {
-        sets.withTask.reduce(0) { sum, set in
-            guard let learner = sets[set].flatMap(learner), learner.milliseconds >= 1_000 else {
-                return sum
-            }
-            return sum + learner.copied * 1_000 / learner.milliseconds
-        }
-    }
     /// Of the stored bytes of a set, how many its learner has. Records that were overwritten cost
     /// nothing, so their numbers say little.
     func filledBytes(_ state: SetState) -> UInt64 {

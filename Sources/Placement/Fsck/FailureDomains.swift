@@ -95,17 +95,15 @@ package struct FailureDomains: Sendable {
 
     // MARK: Changes
 
-    /// The disks that appeared, disappeared, moved, went down or came up, in ascending order.
-    package func disks(changedSince old: FailureDomains) -> [DiskID] {
-        let changed = places.values.filter { place in
-            guard let before = old.places[place.disk], before.isUp == place.isUp else {
-                return true
-            }
+    /// The disks that are new or in another domain, in ascending order.
+    package func disks(movedSince old: FailureDomains) -> [DiskID] {
+        let moved = places.values.filter { place in
+            guard let before = old.places[place.disk] else { return true }
             return Self.levels.contains {
                 names[Int(place.domains[$0])] != old.names[Int(before.domains[$0])]
             }
         }
-        return (changed.map(\.disk) + old.places.keys.filter { places[$0] == nil }).sorted()
+        return moved.map(\.disk).sorted()
     }
 
     /// Whether a spread may have changed between `forced` and `avoidable`.

@@ -88,8 +88,7 @@ package struct SetSummary: Hashable, Listed {
     package var setsByMembers: [UInt64]
     /// A value that changes whenever a task makes progress.
     package var progress: UInt64
-    /// The number of sets whose latest change is not in these totals yet. It is 0 unless many
-    /// thousands of sets have just changed.
+    /// The number of sets that a new leader has not included in these totals yet.
     package var uncounted: UInt64
     /// In ascending order. Disks without members or stray bytes are omitted.
     package var disks: [DiskSets]
