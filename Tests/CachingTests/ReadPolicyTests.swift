@@ -115,11 +115,14 @@ private func number(_ value: UInt64) -> RecordNumber { RecordNumber(rawValue: va
         #expect(choice.backup(of: set, at: at(2)) == nil)
     }
 
-    @Test("A change of the file drops a choice that was being made")
+    @Test("A change of the file drops a choice, and one that is being made")
     func invalidation() {
         var choice = ReplicaChoice()
+        choice.finish(choice.begin(set), of: set, backup: (disk, number(4)), at: at(1))
+        #expect(choice.backup(of: set, at: at(1))?.disk == disk)
         let old = choice.begin(set)
         choice.invalidate()
+        #expect(choice.backup(of: set, at: at(1)) == nil)
         _ = choice.begin(set)
         choice.finish(old, of: set, backup: (disk, number(5)), at: at(1))
         #expect(choice.backup(of: set, at: at(1)) == nil)
