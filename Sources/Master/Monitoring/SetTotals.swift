@@ -11,8 +11,8 @@ struct SetTotals: Sendable {
     private struct Entry: Sendable {
         var stored: UInt64 = 0
         var repairBytes: UInt64 = 0
-        /// The second at which its repair stops waiting for a disk; 0 if it does not wait.
-        var repairStart: UInt32 = 0
+        /// When its repair stops waiting for a disk; zero if it does not wait.
+        var repairStart = Instant.zero
         /// 0 if the set is not counted.
         var members: UInt8 = 0
         var progress: UInt8 = 0
@@ -37,7 +37,7 @@ struct SetTotals: Sendable {
     private var strayBytes: [DiskID: UInt64] = [:]
     private var targets: [DiskID: Set<SetID>] = [:]
     /// The number of sets for each `Entry.repairStart`.
-    private var repairStarts: [UInt32: UInt64] = [:]
+    private var repairStarts: [Instant: UInt64] = [:]
     /// The number of sets in the totals.
     var count: Int { Int(setsByMembers.reduce(0, +)) }
     private(set) var repairBytes: UInt64 = 0
@@ -51,7 +51,7 @@ struct SetTotals: Sendable {
         let members = set.configuration.members.count
         let entry = Entry(
             stored: set.stored, repairBytes: repairBytes,
-            repairStart: set.repairWait.map { UInt32(clamping: Self.second(now) + Int($0)) } ?? 0,
+            repairStart: set.repairWait.map { now + .seconds(Int64($0)) } ?? .zero,
             members: UInt8(clamping: members), progress: set.task.map { 1 &+ $0.percent } ?? 0,
             isOpen: set.isServing && !set.isFull)
         // A former member of an under-replicated set may rejoin it, so it is not a stray.
@@ -92,18 +92,16 @@ struct SetTotals: Sendable {
         if entry.isOpen { openSets &+= sign }
         while setsByMembers.count <= entry.members { setsByMembers.append(0) }
         setsByMembers[Int(entry.members)] &+= sign
-        if entry.repairStart > 0 { repairStarts.add(sign, to: entry.repairStart) }
+        if entry.repairStart > .zero { repairStarts.add(sign, to: entry.repairStart) }
     }
     private mutating func add(_ extra: Extra, sign: UInt64) {
         copyRate &+= sign &* extra.copyRate
         for copy in extra.strays { strayBytes.add(sign &* copy.stored, to: copy.disk) }
     }
 
-    private static func second(_ now: Instant) -> Int { Int((now - .zero).wholeSeconds) }
-
     /// The seconds until no repair waits for a missing disk.
     func repairWait(now: Instant) -> UInt32 {
-        UInt32(clamping: Int(repairStarts.keys.max() ?? 0) - Self.second(now))
+        repairStarts.keys.max().map { (max($0, now) - now).wholeSeconds } ?? 0
     }
 
     /// The sets whose task has the disk as its target.
