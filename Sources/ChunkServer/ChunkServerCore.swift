@@ -12,6 +12,7 @@
 //     (S2); the replicas see to that.
 //  2. Every request gets its last reply exactly once, or its connection is gone.
 //  3. Waiting requests are bounded in number and bytes (S10).
+//  4. A turn visits only the sets that have work. Each part keeps its own index of them.
 
 package import Base
 import DequeModule
@@ -69,6 +70,9 @@ package struct ChunkServerConfiguration: Hashable, Sendable {
 package struct ChunkServerCore: NodeCore {
     enum Phase: Hashable, Sendable { case recovering, serving, failed }
 
+    /// The most sets that one kind of background work visits in a turn.
+    static var setsPerTurn: Int { 256 }
+
     let configuration: ChunkServerConfiguration
     var phase = Phase.recovering
     package internal(set) var store: DiskStore
@@ -77,19 +81,14 @@ package struct ChunkServerCore: NodeCore {
     var incarnation = Incarnation(rawValue: 0)
     var surroundings = NodeSurroundings(space: DiskSpace(), connections: ConnectionCounts())
 
-    /// In the order in which they came here; a set is never removed.
-    var sets: [HostedSet] = []
-    var places: [SetID: Int] = [:]
-    /// Sets with appends on their way to the disk, ascending.
-    var unsynced: [Int] = []
-    /// Sets whose queue may go on.
-    var drainable: [Int] = []
-    /// Bytes of prepares on their way to each server.
-    var credit: [ServerID: Int] = [:]
-    /// Sets whose queue waits for credit.
-    var thirsty: [Int] = []
-    /// Sets whose queue waits for the cleaner.
-    var cramped: [Int] = []
+    var sets = ReplicaTable()
+    var peers = PeerTable()
+    var backlog = WriteBacklog()
+    var backfills = BackfillScheduler()
+    var fences = Fences()
+    var scrub = ReplicaScrub()
+    var reporter: Reporter
+
     /// Who waits for a replica or for the disk.
     var waiters: [UInt64: Waiter] = [:]
     var lastTag: UInt64 = 0
@@ -98,26 +97,19 @@ package struct ChunkServerCore: NodeCore {
     var isLoading = false
     /// Requests without an answer.
     var openRequests: [ConnectionID: Int] = [:]
-    /// Bytes of the writes that wait for a replica.
-    var queuedBytes = 0
-    var leader: LeaderContact
     /// Bytes written and read in this second and in the one before.
     var recent = RecentBytes()
     var load = DiskLoad()
     var clientUse = ClientUse()
-    var fences = Fences()
     var permits = PermitBook()
     /// Clients with keys of their own, and the numbers of these.
     var guests: [ConnectionID: UInt64] = [:]
     /// Requests without a good permit.
     var unpermitted: UInt64 = 0
-    var copies = CopyScrub()
     /// A block is being read, or written, as one extent.
     var isFolding = false
     /// The operator was told that the index takes all the memory it may.
     var saidIndexFull = false
-    /// Blocks that are written anew when their right content has come, the oldest first.
-    var rewrites: [Rewrite] = []
     /// Copies inside the cell whose old blocks are being read, by who asked.
     var transfers: [Asker: CopyRequest] = [:]
 
@@ -129,7 +121,7 @@ package struct ChunkServerCore: NodeCore {
         precondition(!configuration.masters.isEmpty, "a cell without masters")
         self.configuration = configuration
         disk = configuration.disk
-        leader = LeaderContact(masters: configuration.masters)
+        reporter = Reporter(masters: configuration.masters)
         let log = LogConfiguration(
             cell: configuration.cell, owner: .server(configuration.server),
             disk: configuration.disk, segmentSize: configuration.segmentSize)
@@ -147,9 +139,9 @@ package struct ChunkServerCore: NodeCore {
         for event in events where phase != .failed { take(event) }
         if phase == .serving {
             wakeSets()
-            logFences()
-            settleFences()
+            advanceFences()
             drainQueues()
+            advanceBackfills()
             apply(store.scrub(now: now, wall: time.wall))
             compareCopies(time.wall)
             foldBlocks()
@@ -165,11 +157,11 @@ package struct ChunkServerCore: NodeCore {
     package var wakeTime: Instant {
         var first = store.wakeTime
         guard phase == .serving else { return first }
-        first = min(first, leader.nextReport, store.scrubTime(now))
+        first = min(first, reporter.wakeTime, store.scrubTime(now))
         if !isFolding { first = min(first, store.foldTime(now)) }
-        for index in sets.indices {
-            if let deadline = sets[index].deadline { first = min(first, deadline) }
-        }
+        if let deadline = sets.nextDeadline { first = min(first, deadline) }
+        if let start = backfills.wakeTime(peers) { first = min(first, max(start, now)) }
+        if fences.hasDueSets { first = min(first, now) }
         return first
     }
 
@@ -219,7 +211,7 @@ package struct ChunkServerCore: NodeCore {
                 transfers[asker] = nil
             }
         case .server(let server): loseServer(server)
-        case .master(let master): leader.lose(master, now: now)
+        case .master(let master): reporter.lose(master, now: now)
         }
     }
 
@@ -230,6 +222,7 @@ package struct ChunkServerCore: NodeCore {
         let open = openRequests[asker.connection, default: 0]
         guard open < Limits.requestsPerConnection else { return false }
         openRequests[asker.connection] = open + 1
+        backfills.noteClientRequest()
         return true
     }
 

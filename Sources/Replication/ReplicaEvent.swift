@@ -92,6 +92,8 @@ package enum ReplicaEvent: Hashable, Sendable {
     /// By order of the masters: every member has the set in this epoch, and this disk is none of
     /// them; what it has is emptied (C14). Ignored by a member, and once it heard of a later epoch.
     case discard(SetConfiguration)
+    /// The host lets the primary load the next batch for its learner; see `backfillTarget`.
+    case backfill
     /// A read waits for the primary's lease (C11).
     case wantLease
     /// The disk of a backup has no space for data, and blocks of the set that want folding.

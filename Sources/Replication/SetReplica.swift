@@ -87,6 +87,8 @@ package struct SetReplica: Hashable, Sendable {
     let startedIn: Epoch
     /// A start of an epoch up to this one kills nothing: damage had taken it from this disk.
     let recordEpoch: Epoch
+    /// The host decides when to load records for a learner, and sends `backfill` events.
+    let isBackfillScheduled: Bool
 
     var phase = Phase.waiting
     /// The highest epoch it heard of; it refuses lower ones (C3).
@@ -152,8 +154,9 @@ package struct SetReplica: Hashable, Sendable {
     /// brings a new one (C10).
     package init(
         set: SetID, disk: DiskID, incarnation: Incarnation, restored: RestoredReplica,
-        now: Instant = .zero
+        now: Instant = .zero, isBackfillScheduled: Bool = false
     ) {
+        self.isBackfillScheduled = isBackfillScheduled
         self.set = set
         self.disk = disk
         self.incarnation = incarnation
@@ -189,6 +192,8 @@ package struct SetReplica: Hashable, Sendable {
     package var hasRot: Bool { !repairs.isEmpty }
     /// Something it appended is not durable yet.
     package var isAppending: Bool { !appended.isEmpty }
+    /// The host has not answered every `load` yet.
+    package var isLoading: Bool { !loading.isEmpty }
     /// What the other members' disks can take, as the primary heard: the worst of it (C20).
     package var othersFill: DiskFill { peers.reduce(.roomy) { max($0, $1.fill) } }
     /// It is filled as a learner.
@@ -218,6 +223,7 @@ package struct SetReplica: Hashable, Sendable {
         case .configure(let configuration): configure(configuration)
         case .fill(let epoch, let learner): fill(epoch, learner)
         case .discard(let configuration): discard(configuration)
+        case .backfill: loadBackfill()
         case .wantLease: wantLease()
         case .wantFold: tellFill()
         case .writes(let writes): number(writes)

@@ -10,12 +10,17 @@ import Testing
         _ world: inout ReplicaWorld, _ time: Interval, losesFrom slow: Int?
     ) {
         let end = world.now + time
+        var rounds = 0
         while world.now < end {
             if let slow {
                 world.links[slow * world.members.count + world.primary] = []
             }
-            world.nextWrite += 1
-            world.open.append(world.nextWrite)
+            // The world's checks are linear in the log, so the log is kept short.
+            if rounds % 5 == 0 {
+                world.nextWrite += 1
+                world.open.append(world.nextWrite)
+            }
+            rounds += 1
             world.round()
         }
     }

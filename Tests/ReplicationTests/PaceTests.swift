@@ -63,6 +63,17 @@ import Testing
         #expect(times[0] * 5 < times[1] * 4, "\(times)")
     }
 
+    @Test("The window grows until a hard disk is written near its sequential rate")
+    func sequential() throws {
+        var set = PacedSet(members: 2)
+        set.blockCount = 4_096
+        for index in set.disks.indices { set.disks[index].rate = 200 << 20 }
+        while set.writes < set.blockCount { set.run(seconds: 1) }
+        let filled = set.fill(within: 10, writes: false)
+        // 256 MiB at more than two thirds of the rate.
+        #expect(try #require(filled) < .milliseconds(1_900))
+    }
+
     @Test("A learner hears of each drop, though the disk of the primary has forgotten it")
     func drops() throws {
         var set = PacedSet(members: 2)

@@ -20,10 +20,10 @@ extension ChunkServerCore {
             case .read(let token, let blocks): finishRead(token, blocks)
             case .record(let token, let record): finishLoad(token, record)
             case .damaged(let set, _, let number):
-                // Said once: a reader or a copy may come for it again and again.
-                guard let index = places[set], !sets[index].replica.isDamaged(number) else {
-                    break
-                }
+                guard let index = sets.index(of: set) else { break }
+                reporter.noteChange(index)
+                // One alarm is enough, although readers may hit the record again and again.
+                guard !sets[index].replica.isDamaged(number) else { break }
                 let place = store.damagedPlace(set, number).map {
                     ": inode \($0.chunk.inode), the \(Limits.block) bytes from \($0.offset)"
                 }
@@ -77,9 +77,10 @@ extension ChunkServerCore {
         }
     }
 
-    mutating func repair(_ record: Record) {
+    mutating func repair(_ record: Record, _ index: Int) {
         do throws(StoreError) {
-            _ = try store.repair(record.set, record)
+            // The store forgets the damage when the record is durable, which changes the report.
+            sets.awaitSync(of: try store.repair(record.set, record), index)
         } catch {
             alarm("record \(record.number) of set \(record.set) is not repaired: \(error)")
         }
@@ -92,7 +93,7 @@ extension ChunkServerCore {
             let record = store.lostRecord(number, set)
         else { return }
         // The commit that let it be given up may have replaced it.
-        guard store.isDamaged(set, number) else { return repair(record) }
+        guard store.isDamaged(set, number) else { return repair(record, index) }
         var what = "(content unknown)"
         if case .write(let extent) = record.body {
             let place = DamagedPlace(chunk: extent.chunk, block: extent.block)
@@ -100,7 +101,7 @@ extension ChunkServerCore {
             what = "(inode \(extent.chunk.inode), \(extent.length) bytes from \(offset))"
         }
         alarm("record \(number) of set \(set) \(what) is lost: no replica has it")
-        repair(record)
+        repair(record, index)
     }
 
     /// A record that was replaced is answered at once, and then the replica asks for the next: one

@@ -18,10 +18,10 @@ extension ChunkServerCore {
     mutating func foldBlocks() {
         guard !isFolding, let basis = store.nextFold(now: now) else { return }
         let target = basis.target
-        guard let index = places[target.set], sets[index].replica.takesWrites,
+        guard let index = sets.index(of: target.set), sets[index].replica.takesWrites,
             store.isUnchanged(basis)
         else {
-            let index = places[target.set]
+            let index = sets.index(of: target.set)
             if let index, store.fill != .roomy { step(index, .wantFold) }
             return store.skipFold()
         }

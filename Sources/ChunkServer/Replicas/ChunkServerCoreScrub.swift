@@ -20,30 +20,6 @@ import Replication
 import Store
 import Wire
 
-/// A comparison under way.
-struct Comparison: Sendable {
-    var request: CompareRequest
-    var set: Int
-    var epoch: Epoch
-    /// Of the chunk, when it began.
-    var truncation: UInt32
-    var answers: [(disk: DiskID, digests: [BlockDigest?])] = []
-    var deadline: Instant
-}
-
-/// Where the comparison of copies is.
-struct CopyScrub: Sendable {
-    /// The set under way, and its chunks that are still to come.
-    var set: SetID?
-    var chunks: ArraySlice<ChunkID> = []
-    /// The next block of the first chunk, and how many blocks any copy of it has.
-    var block = 0
-    var blocks = 0
-    /// Tries of these blocks.
-    var attempts = 0
-    var open: Comparison?
-}
-
 /// Blocks whose content is being read for a comparison.
 struct DigestWork: Sendable {
     var request: CompareRequest
@@ -55,98 +31,70 @@ struct DigestWork: Sendable {
     var asker: DiskID?
 }
 
-/// A block that the primary writes anew.
-struct Rewrite: Sendable {
-    /// Of that block alone.
-    var request: CompareRequest
-    var set: Int
-    var epoch: Epoch
-    var truncation: UInt32
-    /// The last record that it is made of here.
-    var newest: RecordNumber
-    /// What it is to be.
-    var content: Checksum
-}
-
 extension ChunkServerCore {
-    private static var comparePatience: Interval { .seconds(5) }
+    private static var compareTimeout: Interval { .seconds(5) }
     private static var comparePause: Interval { .milliseconds(200) }
-    private static var compareAttempts: Int { 5 }
 
-    /// Goes on with the comparison, if it is time.
+    /// Starts the next comparison if it is due.
     mutating func compareCopies(_ wall: Timestamp) {
         guard store.isComparing else {
-            copies = CopyScrub()
+            if scrub.set != nil { scrub.move(to: nil) }
             return
         }
-        if let open = copies.open {
-            let replica = sets[open.set].replica
-            guard open.deadline <= now || !replica.isServing || replica.promised != open.epoch
+        if let open = scrub.open {
+            guard
+                open.deadline <= now || !sets[open.set].isServing
+                    || sets[open.set].replica.promised != open.epoch
             else { return }
             compareAgain()
         }
         guard store.mayCompare(now: now) else { return }
-        guard let (index, request) = nextComparison() else {
-            return store.endComparison(now: now, wall: wall)
+        for _ in 0..<Self.setsPerTurn {
+            if let (index, request) = nextComparison() { return begin(request, index) }
+            if let set = scrub.set { store.noteCompared(set) }
+            guard let next = sets.successor(of: store.comparedThrough) else {
+                scrub.move(to: nil)
+                return store.endComparison(now: now, wall: wall)
+            }
+            scrub.move(to: next, chunks: comparable(next) == nil ? [] : store.chunks(of: next))
         }
-        begin(request, index)
+        store.holdComparison(until: now + .milliseconds(1))
     }
 
-    /// The same blocks again, or the next ones if that was tried often enough.
     private mutating func compareAgain() {
-        copies.open = nil
-        copies.attempts += 1
-        if copies.attempts >= Self.compareAttempts { skipBlocks() }
+        scrub.retry()
         store.holdComparison(until: now + Self.comparePause)
     }
 
-    private mutating func skipBlocks() {
-        copies.block += CompareRequest.blocks
-        copies.attempts = 0
-    }
-
-    /// The next blocks of a set that this disk is the serving primary of; nil at the end.
+    /// The next blocks of the current set; nil at its end.
     private mutating func nextComparison() -> (Int, CompareRequest)? {
-        while true {
-            if let set = copies.set, let index = places[set], isComparable(sets[index].replica),
-                let chunk = copies.chunks.first
-            {
-                copies.blocks = max(copies.blocks, store.blockCount(chunk))
-                let left = copies.blocks - copies.block
-                if left > 0 {
-                    let request = CompareRequest(
-                        chunk: chunk, first: UInt16(copies.block),
-                        count: UInt8(min(left, CompareRequest.blocks)),
-                        number: store.committed(set))
-                    return (index, request)
-                }
-                copies.chunks.removeFirst()
-                (copies.block, copies.blocks, copies.attempts) = (0, 0, 0)
-                continue
-            }
-            if let set = copies.set { store.noteCompared(set) }
-            let rest = sets.indices.filter {
-                isComparable(sets[$0].replica) && sets[$0].replica.set > store.comparedThrough
-            }
-            let next = rest.map { sets[$0].replica.set }.min()
-            copies = CopyScrub()
-            guard let next else { return nil }
-            copies.set = next
-            copies.chunks = store.chunks(of: next)[...]
+        guard let set = scrub.set, let index = comparable(set) else { return nil }
+        while let chunk = scrub.chunk {
+            guard let blocks = scrub.nextBlocks(count: store.blockCount(chunk)) else { continue }
+            let request = CompareRequest(
+                chunk: chunk, first: UInt16(blocks.lowerBound), count: UInt8(blocks.count),
+                number: store.committed(set))
+            return (index, request)
         }
+        return nil
     }
 
-    private func isComparable(_ replica: SetReplica) -> Bool {
-        replica.isServing && replica.configuration?.backups.isEmpty == false
+    /// The position of a set, if this disk is its serving primary and it has backups.
+    private func comparable(_ set: SetID) -> Int? {
+        guard let index = sets.index(of: set), sets[index].isServing,
+            sets[index].replica.configuration?.backups.isEmpty == false
+        else { return nil }
+        return index
     }
 
     private mutating func begin(_ request: CompareRequest, _ index: Int) {
         let replica = sets[index].replica
-        copies.open = Comparison(
-            request: request, set: index, epoch: replica.promised,
-            truncation: store.truncation(replica.set, request.chunk),
-            deadline: now + Self.comparePatience)
-        store.holdComparison(until: now + Self.comparePatience)
+        scrub.begin(
+            Comparison(
+                request: request, set: index, epoch: replica.promised,
+                truncation: store.truncation(replica.set, request.chunk),
+                deadline: now + Self.compareTimeout))
+        store.holdComparison(until: now + Self.compareTimeout)
         for backup in replica.configuration?.backups ?? [] {
             send(.compare(request), to: backup, index)
         }
@@ -158,7 +106,7 @@ extension ChunkServerCore {
         send(
             ReplicationMessage(
                 set: replica.set, sender: self.disk, receiver: disk, epoch: replica.promised,
-                body: body), index)
+                body: body))
     }
 
     // MARK: a member
@@ -172,7 +120,7 @@ extension ChunkServerCore {
             replica.configuration?.primary == sender
         else { return }
         if store.committed(replica.set) < request.number {
-            sets[index].held = (request, sender, epoch)
+            scrub.hold(.init(request: request, primary: sender, epoch: epoch), index)
         } else {
             digest(request, index, for: sender)
         }
@@ -181,10 +129,11 @@ extension ChunkServerCore {
     /// Every record up to this is committed; what waits for one of them is looked at on the way.
     mutating func commit(through number: RecordNumber, _ index: Int) {
         let set = sets[index].replica.set
-        if let (request, sender, epoch) = sets[index].held, request.number <= number {
-            sets[index].held = nil
-            store.commit(set, through: request.number)
-            if sets[index].replica.promised == epoch { digest(request, index, for: sender) }
+        if let held = scrub.release(index, through: number) {
+            store.commit(set, through: held.request.number)
+            if sets[index].replica.promised == held.epoch {
+                digest(held.request, index, for: held.primary)
+            }
         }
         store.commit(set, through: number)
     }
@@ -228,18 +177,18 @@ extension ChunkServerCore {
     mutating func takeCompared(
         _ answer: CompareAnswer, from sender: DiskID, _ epoch: Epoch, _ index: Int
     ) {
-        guard let open = copies.open, open.set == index, open.epoch == epoch,
+        guard let open = scrub.open, open.set == index, open.epoch == epoch,
             open.request == answer.request, !open.answers.contains(where: { $0.disk == sender }),
             let members = sets[index].replica.configuration?.members, members.contains(sender)
         else { return }
-        copies.open?.answers.append((sender, answer.digests))
-        copies.blocks = max(copies.blocks, Int(answer.blocks))
-        guard let open = copies.open, open.answers.count == members.count else { return }
+        guard let open = scrub.add(answer, from: sender), open.answers.count == members.count else {
+            return
+        }
         let isClear = open.answers.allSatisfy { answer in
             !answer.digests.isEmpty && answer.digests.allSatisfy { $0 != nil }
         }
         guard isClear else { return compareAgain() }
-        copies.open = nil
+        scrub.finish()
         for (offset, block) in open.request.range.enumerated() {
             let digests = open.answers.compactMap { answer in
                 answer.digests[offset].map { (disk: answer.disk, digest: $0) }
@@ -248,7 +197,6 @@ extension ChunkServerCore {
         }
         store.noteCompared(
             bytes: store.storedBytes(open.request.chunk, open.request.range), now: now)
-        skipBlocks()
     }
 
     /// Copies of a block differ, and the checksums of all are right.
@@ -283,7 +231,7 @@ extension ChunkServerCore {
         if own.content == right.digest.content {
             read(request, for: .rewrite(rewrite), replica.set)
         } else {
-            rewrites = rewrites.suffix(CompareRequest.blocks - 1) + [rewrite]
+            scrub.awaitContent(of: rewrite)
             send(.copy(request), to: right.disk, open.set)
         }
     }
@@ -320,12 +268,7 @@ extension ChunkServerCore {
     mutating func takeCopied(
         _ request: CompareRequest, _ extent: Extent, _ epoch: Epoch, _ index: Int
     ) {
-        guard
-            let place = rewrites.firstIndex(where: {
-                $0.request == request && $0.set == index && $0.epoch == epoch
-            })
-        else { return }
-        write(rewrites.remove(at: place), extent)
+        if let rewrite = scrub.takeRewrite(request, index, epoch) { write(rewrite, extent) }
     }
 
     /// The block as one extent; nil if it is damaged.
@@ -372,7 +315,7 @@ extension ChunkServerCore {
     }
 
     private func presence(of probe: ChunkProbe) -> ChunkPresence {
-        guard let index = places[probe.set], sets[index].isServing,
+        guard let index = sets.index(of: probe.set), sets[index].isServing,
             mayServeReads(index, from: .none)
         else { return .unknown }
         if store.isDropped(probe.chunk) { return .destroyed }

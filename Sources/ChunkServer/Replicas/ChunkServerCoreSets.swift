@@ -1,99 +1,10 @@
 // The sets of a disk: what a replica wants done, what its peers say, and what the masters order.
 
 import Base
-import DequeModule
 import Node
 import Replication
 import Store
 import Wire
-
-/// A replica with what the host keeps for it.
-struct HostedSet: Sendable {
-    var replica: SetReplica
-    /// Where the members are, as far as known.
-    var servers: [(disk: DiskID, server: ServerID)] = []
-    /// Writes that wait for the replica, oldest first.
-    var waiting = Deque<PendingWrite>()
-    /// Trims that were logged and are not committed: the highest of each chunk.
-    var trims: [ChunkID: UInt32] = [:]
-    /// Reads that wait for a trim of their chunk.
-    var afterTrim: [(asker: Asker, request: ReadRequest)] = []
-    /// Reads that wait for the primary's lease (C11), and until when.
-    var afterLease: [(asker: Asker, request: ReadRequest)] = []
-    var leasePatience = Instant.zero
-    /// The last read that waited for the lease did not get it.
-    var isLeaseLost = false
-    /// What it has taken of the credit of other servers.
-    var charged: [(server: ServerID, bytes: Int)] = []
-    /// As the last step left the replica, which is copied for each question.
-    private(set) var isServing = false
-    /// When the replica wants to be stepped.
-    var deadline: Instant?
-    /// A comparison that waits for the commit of its record, and whose it is.
-    var held: (request: CompareRequest, primary: DiskID, epoch: Epoch)?
-    /// What the leader acknowledged last.
-    var reported: SetReport?
-
-    mutating func learn(_ disk: DiskID, at server: ServerID) {
-        if let index = servers.firstIndex(where: { $0.disk == disk }) {
-            servers[index].server = server
-        } else {
-            servers.append((disk, server))
-        }
-    }
-
-    /// Steps the replica where it is: a copy of it for each question costs as much as the step.
-    /// `isNews`: the leader wants to hear of it at once. `isPressed`: it serves, and another member
-    /// has no space.
-    mutating func step(
-        _ event: ReplicaEvent, fill: DiskFill, now: Instant
-    ) -> (effects: [ReplicaEffect], isNews: Bool, isPressed: Bool) {
-        replica.diskFill = fill
-        let before = Standing(replica)
-        let effects = replica.step(event, now: now)
-        deadline = replica.deadline
-        isServing = replica.isServing
-        let isPressed = isServing && replica.othersFill != .roomy
-        return (effects, Standing(replica) != before, isPressed)
-    }
-
-    /// Takes from the credit of other servers what is on its way to them now, and gives back the
-    /// rest: the changes.
-    mutating func recharge() -> [(server: ServerID, change: Int)] {
-        let inFlight = replica.inFlight
-        if inFlight.isEmpty, charged.isEmpty { return [] }
-        var changes = charged.map { (server: $0.server, change: -$0.bytes) }
-        charged = inFlight.compactMap { peer in
-            let home = servers.first { $0.disk == peer.disk }
-            return home.map { ($0.server, peer.bytes) }
-        }
-        for new in charged {
-            if let index = changes.firstIndex(where: { $0.server == new.server }) {
-                changes[index].change += new.bytes
-            } else {
-                changes.append((new.server, new.bytes))
-            }
-        }
-        return changes
-    }
-}
-
-/// What the leader wants to hear of at once.
-private struct Standing: Hashable {
-    var adopted: Epoch
-    var isServing: Bool
-    var hasRot: Bool
-    var isLearnerReady: Bool
-    var silent: Int
-
-    init(_ replica: SetReplica) {
-        adopted = replica.adopted
-        isServing = replica.isServing
-        hasRot = replica.hasRot
-        isLearnerReady = replica.learner?.isReady ?? false
-        silent = replica.silent.count
-    }
-}
 
 extension ChunkServerCore {
     /// Takes over what the store found; from now on the core serves (C10).
@@ -109,51 +20,40 @@ extension ChunkServerCore {
             if damaged > 0 { alarm("\(damaged) records of set \(set) are damaged on disk \(disk)") }
         }
         phase = .serving
-        leader.nextReport = now
     }
 
     @discardableResult
     private mutating func addSet(_ set: SetID) -> Int {
-        let index = sets.count
-        sets.append(
-            HostedSet(
-                replica: SetReplica(
-                    set: set, disk: disk, incarnation: incarnation, restored: restored(set),
-                    now: now)))
-        places[set] = index
+        let index = sets.add(
+            SetReplica(
+                set: set, disk: disk, incarnation: incarnation, restored: restored(set), now: now,
+                isBackfillScheduled: true))
+        reporter.noteChange(index)
         return index
     }
 
     // MARK: stepping
 
-    /// Steps a replica and carries out what it wants.
+    /// Steps a replica, carries out its effects, and queues the work that follows from them.
     mutating func step(_ index: Int, _ event: ReplicaEvent) {
-        let wasServing = sets[index].isServing
-        let (wanted, isNews, isPressed) = sets[index].step(event, fill: store.fill, now: now)
-        store.press(sets[index].replica.set, isPressed)
-        for effect in wanted { carryOut(effect, index) }
-        charge(index)
-        if isNews { leader.isUrgent = true }
-        if !wasServing, sets[index].isServing { fences.due.append(index) }
-        if !sets[index].waiting.isEmpty { drainable.append(index) }
+        let outcome = sets.step(index, event, fill: store.fill, peers: peers, now: now)
+        store.press(sets[index].replica.set, outcome.isPressed)
+        reporter.noteChange(index)
+        for effect in outcome.effects { carryOut(effect, index) }
+        if sets[index].recharge(&peers) { backlog.retryCredit() }
+        if outcome.isUrgent { reporter.expedite() }
+        if outcome.beganServing { fences.schedule(index) }
+        if fences.isBlocked(index), sets[index].replica.takesWrites { fences.unblock(index) }
+        if let learner = sets[index].replica.backfillTarget {
+            backfills.request(index, for: learner)
+        }
+        if !sets[index].waiting.isEmpty { backlog.wake(index) }
         wakeReads(index)
     }
 
-    /// Counts what the set has on its way to other servers (S10).
-    private mutating func charge(_ index: Int) {
-        var isFreed = false
-        for (server, change) in sets[index].recharge() {
-            credit[server, default: 0] += change
-            if change < 0 { isFreed = true }
-        }
-        guard isFreed else { return }
-        drainable += thirsty
-        thirsty = []
-    }
-
-    /// Whether every other member's server may be sent more.
+    /// Whether every peer of a set may be sent more records (S10).
     func hasCredit(_ index: Int) -> Bool {
-        sets[index].charged.allSatisfy { credit[$0.server, default: 0] < Limits.prepareCredit }
+        sets[index].charged.allSatisfy { peers.hasCredit($0.disk) }
     }
 
     private mutating func carryOut(_ effect: ReplicaEffect, _ index: Int) {
@@ -162,56 +62,61 @@ extension ChunkServerCore {
         case .appendEpoch(let start): adopt(start, index)
         case .append(let record): append(record, index)
         case .commit(let through): commit(through: through, index)
-        case .send(let message): send(message, index)
+        case .send(let message): send(message)
         case .load(let number): load(number, index)
         case .answer(let tag, let outcome): finishWrite(tag, outcome)
-        case .repaired(let record): repair(record)
+        case .repaired(let record): repair(record, index)
         case .givenUp(let number): giveUp(number, index)
         case .alarm(let text): alarm(text)
         }
     }
 
     mutating func placed(_ index: Int, at place: LogNumber) {
-        sets[index].replica.placed(at: place)
+        sets[index].placed(at: place)
+        sets.awaitSync(of: place, index)
         load.appended(at: place, now)
-        guard !unsynced.contains(index) else { return }
-        unsynced.append(index)
-        unsynced.sort()
     }
 
-    /// Tells the replicas what is durable now.
+    /// Tells the replicas which of their appends are durable now.
     mutating func becomeDurable(through place: LogNumber) {
-        load.durable(through: place, now)
-        let waiting = unsynced
-        unsynced = []
-        for index in waiting {
-            step(index, .durable(through: place))
-            if sets[index].replica.isAppending, !unsynced.contains(index) {
-                unsynced.append(index)
-            }
+        if let time = load.durable(through: place, now) {
+            peers.noteSync(of: disk, took: time, now: now)
         }
-        unsynced.sort()
+        for index in sets.takeSynced(through: place) { step(index, .durable(through: place)) }
     }
 
-    /// Steps the replicas whose time has come.
+    /// Steps the replicas whose deadline has passed.
     mutating func wakeSets() {
-        for index in sets.indices {
-            guard let deadline = sets[index].deadline, deadline <= now else { continue }
-            step(index, .tick)
+        for index in sets.takeDue(now, limit: Self.setsPerTurn) { step(index, .tick) }
+    }
+
+    /// Ends the batch of a backfill when it is read, and starts the next one. A batch of superseded
+    /// records needs no read, so several can end in one turn.
+    mutating func advanceBackfills() {
+        finishBatchIfRead()
+        for _ in 0..<4 {
+            guard let index = backfills.begin(peers, now: now) else { return }
+            step(index, .backfill)
+            finishBatchIfRead()
         }
+    }
+
+    private mutating func finishBatchIfRead() {
+        guard let index = backfills.reading, !sets[index].replica.isLoading else { return }
+        backfills.finish(now: now)
     }
 
     // MARK: peers
 
-    mutating func send(_ message: ReplicationMessage, _ index: Int) {
-        let home = sets[index].servers.first { $0.disk == message.receiver }
-        // Where a member is comes with the masters' orders; until then the message counts as lost.
-        guard let home else { return }
+    mutating func send(_ message: ReplicationMessage) {
+        // Locations come with the masters' orders. Until then the message counts as lost.
+        guard let server = peers.server(of: message.receiver) else { return }
+        peers.noteSent(message, now: now)
         var writer = ByteWriter(capacity: 160)
         message.encode(into: &writer)
         let frame = Frame(
             kind: .replication, request: 0, head: writer.bytes, pieces: message.payloads)
-        effects.append(.send(.server(home.server), frame))
+        effects.append(.send(.server(server), frame))
     }
 
     mutating func takeReplication(_ frame: Frame, from server: ServerID) {
@@ -229,7 +134,9 @@ extension ChunkServerCore {
             return
         }
         guard let index = place(of: message) else { return }
-        sets[index].learn(message.sender, at: server)
+        peers.learn(message.sender, at: server)
+        peers.noteReceived(
+            message, advancesJoin: sets[index].replica.advancesJoin(message), now: now)
         switch message.body {
         case .compare(let request):
             takeCompare(request, from: message.sender, message.epoch, index)
@@ -251,7 +158,7 @@ extension ChunkServerCore {
     /// The set of a message; the query for a new set may come before the masters' order, and a
     /// learner gets none of them.
     private mutating func place(of message: ReplicationMessage) -> Int? {
-        if let index = places[message.set] { return index }
+        if let index = sets.index(of: message.set) { return index }
         guard case .query = message.body else { return nil }
         return addSet(message.set)
     }
@@ -272,9 +179,9 @@ extension ChunkServerCore {
     }
 
     mutating func loseServer(_ server: ServerID) {
-        for index in sets.indices {
-            for home in sets[index].servers where home.server == server {
-                step(index, .lost(home.disk))
+        for index in sets.active {
+            for sent in sets[index].charged where peers.server(of: sent.disk) == server {
+                step(index, .lost(sent.disk))
             }
         }
     }
@@ -285,15 +192,14 @@ extension ChunkServerCore {
     mutating func configure(_ view: SetView, isAnswer: Bool) {
         let next = view.configuration
         guard next.members.contains(disk) else { return }
-        let index = places[next.set] ?? addSet(next.set)
+        let index = sets.index(of: next.set) ?? addSet(next.set)
         for location in view.locations where location.disk != disk {
-            sets[index].learn(location.disk, at: location.server)
+            peers.learn(location.disk, at: location.server)
             effects.append(.address(.server(location.server), location.address))
         }
-        if isAnswer, let reported = sets[index].reported, next.epoch < reported.epoch {
+        if isAnswer, let epoch = reporter.acknowledgedEpoch(index), next.epoch < epoch {
             // The masters lost state: nothing is changed or deleted, an operator must look (C10).
-            alarm(
-                "set \(next.set) is in epoch \(reported.epoch) here, \(next.epoch) at the masters")
+            alarm("set \(next.set) is in epoch \(epoch) here, \(next.epoch) at the masters")
             return
         }
         step(index, .configure(next))
@@ -301,16 +207,16 @@ extension ChunkServerCore {
 
     /// A disk that is to become a member (C9).
     mutating func carryOut(_ fill: FillOrder) {
-        guard let index = places[fill.set] else { return }
+        guard let index = sets.index(of: fill.set) else { return }
         let learner = fill.learner
-        sets[index].learn(learner.disk, at: learner.server)
+        peers.learn(learner.disk, at: learner.server)
         effects.append(.address(.server(learner.server), learner.address))
         step(index, .fill(fill.epoch, learner: learner.disk))
     }
 
     /// A set whose copy here is in the way (C14).
     mutating func carryOut(discard configuration: SetConfiguration) {
-        guard let index = places[configuration.set] else { return }
+        guard let index = sets.index(of: configuration.set) else { return }
         step(index, .discard(configuration))
     }
 }

@@ -1,7 +1,6 @@
 // What a disk of a chunk server tells of itself, beside what its loop measures.
 
 import Base
-import Replication
 import Store
 import Wire
 
@@ -9,14 +8,14 @@ extension ChunkServerCore {
     var measures: [Measure] {
         let (usage, cleaning) = (store.usage, store.cleaningReport)
         let scrub = store.scrubProgress
-        let primaries = sets.count { $0.replica.isPrimary && $0.replica.isServing }
+        let primaries = sets.servingCount
         return [
             Measure(.diskCapacity, store.usable), Measure(.diskUsed, store.living),
             Measure(.stored, usage.stored), Measure(.content, usage.logical),
             Measure(.refusesData, store.fill == .full ? 1 : 0),
             Measure(.waiting, UInt64(waiters.count)), Measure(.unpermitted, unpermitted),
             Measure(.copies, UInt64(primaries), MeasureLabel("role", "primary")),
-            Measure(.copies, UInt64(sets.count - primaries), MeasureLabel("role", "other")),
+            Measure(.copies, UInt64(sets.indices.count - primaries), MeasureLabel("role", "other")),
             Measure(.appended, cleaning.appended), Measure(.moved, cleaning.moved),
             Measure(.cleaned, cleaning.segments), Measure(.scrubbed, scrub.verified),
             Measure(.passes, scrub.passes), Measure(.found, scrub.found + scrub.met),

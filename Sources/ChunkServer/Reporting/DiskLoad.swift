@@ -36,11 +36,12 @@ struct DiskLoad: Sendable {
     mutating func appended(at place: LogNumber, _ now: Instant) {
         append.appended(at: place, now)
     }
-    /// Everything up to there is durable.
-    mutating func durable(through place: LogNumber, _ now: Instant) {
-        guard let time = append.durable(through: place, now) else { return }
+    /// Everything up to there is durable. Returns the time that the followed append took.
+    mutating func durable(through place: LogNumber, _ now: Instant) -> Interval? {
+        guard let time = append.durable(through: place, now) else { return nil }
         let micros = UInt64(max(0, time.nanoseconds / 1_000)) * 16
         flush = flush == 0 ? micros : (flush * 15 + micros) / 16
+        return time
     }
 
     /// Before a report: how many requests wait, and what is overdue.

@@ -16,8 +16,9 @@ import Wire
 extension ChunkServerCore {
     mutating func takeCopy(_ frame: Frame, _ asker: Asker) {
         guard phase == .serving, let request = try? CopyRequest(frame),
-            request.context.session != .none, let target = places[request.context.set],
-            let source = places[request.source.context.set], request.source.context.hasSoundCuts
+            request.context.session != .none, let target = sets.index(of: request.context.set),
+            let source = sets.index(of: request.source.context.set),
+            request.source.context.hasSoundCuts
         else {
             return send(asker, WriteReply(status: .unknownSet, epoch: .none, number: .none))
         }
@@ -37,7 +38,7 @@ extension ChunkServerCore {
 
     /// The content of the old blocks is there, as of a moment since the request came.
     mutating func write(_ copy: CopyRequest, _ blocks: [StoredBlock], _ asker: Asker) {
-        guard let index = places[copy.context.set] else { return }
+        guard let index = sets.index(of: copy.context.set) else { return }
         let epoch = sets[index].replica.promised
         func end(_ core: inout ChunkServerCore, _ status: ChunkStatus) {
             core.finish(asker, WriteReply(status: status, epoch: epoch, number: .none))

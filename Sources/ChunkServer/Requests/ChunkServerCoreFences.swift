@@ -1,119 +1,65 @@
-// Fences: a session that the masters' log let expire writes no more (C16). The list comes with the
-// masters' orders, and before any configuration in them, so a new primary has it before it serves.
-// It refuses such writes at once, and logs the end of the session's writes in each of its sets
-// that knows the session: a record of the session without content, whose number is the last and
-// below which nothing is open. That stays in what the set remembers of the session (C15), on
-// every member, also when the masters have forgotten the fence.
+// Fences: a session that has expired in the masters' log cannot write any more (C16).
 //
-// The masters give what such a session had to others when they hear that the list is kept to. That
-// is not said before all that was numbered without it is committed, so that nothing of the session
-// comes later than that.
+// The list arrives with the masters' orders and is installed before their configurations, so a new
+// primary has it before it serves. The primary refuses the session's writes at once. It also logs
+// an end record in each set that knows the session: an empty record with the highest sequence
+// number and no unacknowledged request below it. Every member keeps that record in its duplicate
+// table (C15), even after the masters have forgotten the fence.
+//
+// The masters release the session's locks and delegations when this disk reports the list. It does
+// so only after all records numbered without the list are committed, so that no write of the
+// session can follow.
 
 import Base
 import Replication
 import Store
 import Wire
 
-/// The sessions that may not write any more.
-struct Fences: Sendable {
-    /// Of the list that the masters sent last; 0: none came since the start.
-    private(set) var version: UInt64 = 0
-    /// Ascending.
-    private(set) var sessions: [SessionID] = []
-    /// Sets whose primary this disk is that are to be gone over.
-    var due: [Int] = []
-    /// The list that is kept to, with nothing on its way that was numbered without it.
-    var settled: UInt64 = 0
-    /// What was on its way when the last list came: up to this record of the set. It is waited for
-    /// until then only, whatever lists come: a set whose members are down may take for ever.
-    var open: [(index: Int, last: RecordNumber, end: Instant)] = []
-
-    /// Takes over a list; false if it is no news.
-    mutating func install(_ list: FenceList) -> Bool {
-        guard let listed = list.sessions, list.version > version else { return false }
-        version = list.version
-        sessions = listed.sorted()
-        return true
-    }
-
-    func contains(_ session: SessionID) -> Bool {
-        var low = 0
-        var high = sessions.count
-        while low < high {
-            let middle = (low + high) / 2
-            if sessions[middle] < session { low = middle + 1 } else { high = middle }
-        }
-        return low < sessions.count && sessions[low] == session
-    }
-}
-
 extension ChunkServerCore {
-    /// The number of the record that ends the writes of a session.
+    /// The sequence number of the record that ends the writes of a session.
     private static var end: RequestNumber { RequestNumber(rawValue: .max) }
 
-    /// Takes over the masters' list. False: this server must hear of it before it becomes the
-    /// primary of anything.
+    /// Installs the masters' list. Returns false if this server lacks the current list, and so
+    /// must not become the primary of any set.
     mutating func install(_ list: FenceList) -> Bool {
-        if fences.install(list) {
-            fences.due = sets.indices.filter { sets[$0].replica.isPrimary }
-            let ends = Dictionary(uniqueKeysWithValues: fences.open.map { ($0.index, $0.end) })
-            fences.open = fences.due.map { index in
-                (index, sets[index].replica.prepared, ends[index] ?? now + Limits.evictionGrace)
-            }
-            leader.isUrgent = true
+        if fences.install(list, sets, now: now) || list.version > fences.version {
+            reporter.expedite()
         }
-        if list.version > fences.version { leader.isUrgent = true }
         return list.version <= fences.version
     }
 
-    /// The list that the masters may count on. A set that does not serve, or has too few members to
-    /// commit anything, is not waited for.
-    mutating func settleFences() {
-        guard fences.settled != fences.version else { return }
-        fences.open.removeAll { index, last, end in
-            let replica = sets[index].replica
-            return now >= end || !replica.isPrimary || !replica.isServing
-                || !replica.hasEnoughMembers || replica.committed >= last
-        }
-        guard fences.open.isEmpty else { return }
-        fences.settled = fences.version
-        leader.isUrgent = true
-    }
-
-    /// Whether the session's writes are over, by the list or by the set's own log.
+    /// Whether the list or the set's own log has ended the session's writes.
     func isFenced(_ session: SessionID, _ index: Int) -> Bool {
-        fences.contains(session) || hasEnded(session, index)
+        fences.contains(session) || hasEnded(session, sets[index].replica.set)
     }
 
-    private func hasEnded(_ session: SessionID, _ index: Int) -> Bool {
-        let replica = sets[index].replica
+    private func hasEnded(_ session: SessionID, _ set: SetID) -> Bool {
         let before = RequestNumber(rawValue: Self.end.rawValue - 1)
-        return store.duplicate(replica.set, session, before) == .forgotten
+        return store.duplicate(set, session, before) == .forgotten
     }
 
-    /// Logs the ends that are missing.
-    mutating func logFences() {
-        guard !fences.due.isEmpty else { return }
-        let due = fences.due
-        fences.due = []
-        for index in due where sets[index].replica.isPrimary {
-            for session in fences.sessions where isOpen(session, index) {
-                guard sets[index].replica.takesWrites else {
-                    fences.due.append(index)
-                    break
-                }
+    /// Logs missing end records, and reports the list once it is settled.
+    mutating func advanceFences() {
+        for _ in 0..<Self.setsPerTurn {
+            guard let index = fences.nextDueSet() else { break }
+            if sets[index].isServing { endFencedSessions(index) }
+        }
+        if fences.settle(sets, now: now) { reporter.expedite() }
+    }
+
+    private mutating func endFencedSessions(_ index: Int) {
+        let set = sets[index].replica.set
+        for session in store.sessions(of: set) where !hasEnded(session, set) {
+            if !fences.contains(session) {
+                fences.noteWriter(session, of: index)
+            } else if sets[index].replica.takesWrites {
                 let draft = RecordDraft(
                     session: session, sequence: Self.end, firstUnacked: Self.end, truncation: 0,
                     body: .nothing)
                 step(index, .write(tag: newTag(.fence), [draft]))
+            } else {
+                fences.block(index)
             }
         }
-    }
-
-    /// The set knows the session, and not that it has ended.
-    private func isOpen(_ session: SessionID, _ index: Int) -> Bool {
-        let replica = sets[index].replica
-        return store.duplicate(replica.set, session, RequestNumber(rawValue: 0)) == .forgotten
-            && !hasEnded(session, index)
     }
 }

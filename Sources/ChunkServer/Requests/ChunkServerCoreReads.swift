@@ -38,8 +38,8 @@ extension ChunkServerCore {
         if let status = refusal(asker, request.context, CollectionOfOne(request.chunk), .read) {
             return send(asker, Self.refusal(status, .none))
         }
-        guard let index = places[request.context.set] else {
-            leader.isUrgent = true
+        guard let index = sets.index(of: request.context.set) else {
+            reporter.expedite()
             return send(asker, Self.refusal(.unknownSet, .none))
         }
         guard admit(asker) else {
@@ -88,7 +88,7 @@ extension ChunkServerCore {
             }
             if sets[index].replica.hasLease(now: now) {
                 sets[index].isLeaseLost = false
-                sets[index].replica.keepLeaseWanted(now: now)
+                sets[index].keepLeaseWanted(now: now)
                 return readDisk(
                     ReadUnderWay(
                         asker: asker, request: request, set: index, epoch: epoch,
@@ -126,14 +126,14 @@ extension ChunkServerCore {
     }
     /// Whether it may answer reads of a set that it serves (C11).
     package func hasLease(_ set: SetID, now: Instant) -> Bool {
-        places[set].map { sets[$0].replica.hasLease(now: now) } ?? false
+        sets.index(of: set).map { sets[$0].replica.hasLease(now: now) } ?? false
     }
 
     /// Reads that wait for the lease of their set's primary: on, or away if it took too long.
     mutating func wakeReads(_ index: Int) {
         guard !sets[index].afterLease.isEmpty else { return }
         let hasLease = sets[index].replica.hasLease(now: now)
-        guard hasLease || !sets[index].isServing || sets[index].leasePatience <= now
+        guard hasLease || !sets[index].isServing || sets[index].leaseDeadline <= now
         else { return }
         let reads = sets[index].afterLease
         sets[index].afterLease = []
@@ -148,12 +148,12 @@ extension ChunkServerCore {
     }
 
     private mutating func awaitLease(_ asker: Asker, _ request: ReadRequest, _ index: Int) {
-        if sets[index].afterLease.isEmpty { sets[index].leasePatience = now + Self.leasePatience }
+        if sets[index].afterLease.isEmpty { sets[index].leaseDeadline = now + Self.leaseTimeout }
         sets[index].afterLease.append((asker, request))
         step(index, .wantLease)
     }
     /// So long a read waits for a lease; then it gets what any copy may give, or is refused.
-    private static var leasePatience: Interval { .milliseconds(500) }
+    private static var leaseTimeout: Interval { .milliseconds(500) }
 
     /// The blocks that one reply can hold if they are well compressed.
     private func blocks(of request: ReadRequest) -> Range<Int> {

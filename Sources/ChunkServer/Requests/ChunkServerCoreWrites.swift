@@ -37,8 +37,8 @@ extension ChunkServerCore {
         if let status = refusal(asker, request.context, chunks, .write) {
             return refuse(&self, status, .none)
         }
-        guard let index = places[request.context.set] else {
-            leader.isUrgent = true
+        guard let index = sets.index(of: request.context.set) else {
+            reporter.expedite()
             return refuse(&self, .unknownSet, .none)
         }
         let isFenced = fences.contains(request.context.session)
@@ -46,14 +46,13 @@ extension ChunkServerCore {
             return refuse(&self, status, sets[index].replica.promised)
         }
         let size = frame.payload.count
-        guard queuedBytes + size <= Limits.clientBudget, admit(asker) else {
+        guard backlog.hasRoom(for: size), admit(asker) else {
             return refuse(&self, .busy, sets[index].replica.promised)
         }
-        queuedBytes += size
         clientUse.add(
             request.context.session, bytes: request.extents.reduce(0) { $0 + Int($1.length) })
         sets[index].waiting.append(PendingWrite(asker: asker, request: request, size: size))
-        drainable.append(index)
+        backlog.add(bytes: size, to: index)
     }
 
     /// Extents with good checksums, of one chunk if there are cuts: truncation and cuts are said
@@ -81,9 +80,10 @@ extension ChunkServerCore {
     // MARK: the queue of a set
 
     mutating func drainQueues() {
-        drainable += cramped
-        cramped = []
-        while let index = drainable.popLast() {
+        backlog.retrySpace()
+        while let index = backlog.nextReady() {
+            // The report says whether the set's writes wait for space.
+            reporter.noteChange(index)
             let reads = sets[index].afterTrim
             sets[index].afterTrim = []
             for read in reads { startRead(read.asker, read.request, index) }
@@ -107,15 +107,15 @@ extension ChunkServerCore {
             let takesWrites = sets[index].replica.takesWrites
             if !isLost, takesWrites, awaitsSpace(write.size, index) {
                 // Meanwhile the client's credit runs out.
-                if !cramped.contains(index) { cramped.append(index) }
+                backlog.awaitSpace(index)
                 break
             }
             guard isLost || (takesWrites && hasCredit(index)) else {
-                if takesWrites, !thirsty.contains(index) { thirsty.append(index) }
+                if takesWrites { backlog.awaitCredit(index) }
                 break
             }
             _ = sets[index].waiting.removeFirst()
-            queuedBytes -= write.size
+            backlog.remove(bytes: write.size)
             if let status = isLost ? .notPrimary : start(write, index, &taken) {
                 let epoch = sets[index].replica.promised
                 finish(
@@ -137,16 +137,11 @@ extension ChunkServerCore {
     private mutating func awaitsSpace(_ bytes: Int, _ index: Int) -> Bool {
         let others = sets[index].replica.othersFill
         let isKnown = sets[index].replica.isFillFresh(now: now)
-        if others != .roomy { askWhoIsFull(index) }
+        if others != .roomy { sets.askWhoIsFull(index, now: now) }
         if store.hasRoom(forData: bytes) {
             return store.isShort || others == .folding || (others == .full && !isKnown)
         }
         return store.fill == .folding && !(others == .full && isKnown)
-    }
-
-    private mutating func askWhoIsFull(_ index: Int) {
-        sets[index].replica.askWhoIsFull(now: now)
-        sets[index].deadline = sets[index].replica.deadline
     }
 
     /// Takes a write whose turn has come among those to be numbered; the status if that cannot be.
@@ -198,6 +193,7 @@ extension ChunkServerCore {
             number(&taken, index)
             logCuts(context, chunk, index)
         }
+        fences.noteWriter(context.session, of: index)
         let tag = newTag(.write(write.asker, set: index))
         taken.append(WriteDraft(tag: tag, drafts))
         return nil
@@ -218,7 +214,7 @@ extension ChunkServerCore {
         case .ends(let ends):
             if outcome != .notPrimary { finishEnds(ends) }
         case .drop(let order):
-            leader.finishDrop(order, isDone: outcome != .notPrimary)
+            reporter.finishDrop(order, isDone: outcome != .notPrimary)
         case .folded: endFold(outcome)
         default: break
         }
@@ -263,16 +259,16 @@ extension ChunkServerCore {
         _ cut: CutOrder, _ index: Int, _ outcome: WriteOutcome
     ) {
         if sets[index].trims[cut.chunk] == cut.truncation { sets[index].trims[cut.chunk] = nil }
-        leader.finishCut(cut, isDone: outcome != .notPrimary)
-        drainable.append(index)
+        if outcome != .notPrimary { reporter.finishCut(cut) }
+        backlog.wake(index)
     }
 
     // MARK: orders
 
     /// Drops chunks by order of the masters' log (S6), once the set can take it.
     mutating func carryOut(_ drop: DropOrder) {
-        guard let index = places[drop.set], sets[index].replica.takesWrites,
-            store.takesNumbered(data: 0), leader.beginDrop(drop.order)
+        guard let index = sets.index(of: drop.set), sets[index].replica.takesWrites,
+            store.takesNumbered(data: 0), reporter.beginDrop(drop.order)
         else { return }
         let tag = newTag(.drop(order: drop.order))
         let draft = RecordDraft(.drop(drop.chunks))
@@ -281,23 +277,23 @@ extension ChunkServerCore {
 
     /// Logs a cut by order of the masters, or confirms one that is committed.
     mutating func carryOut(_ cut: CutOrder) {
-        guard let index = places[cut.set], sets[index].replica.takesWrites,
+        guard let index = sets.index(of: cut.set), sets[index].replica.takesWrites,
             store.takesNumbered(data: 0)
         else { return }
         if truncation(of: cut.chunk, index) < cut.truncation {
             logTrim(cut, index)
         } else if sets[index].trims[cut.chunk] == nil {
-            leader.finishCut(cut, isDone: true)
+            reporter.finishCut(cut)
         }
     }
 
     /// Finds where files end whose clients are gone (K5). These can begin no more writes: what is
     /// under way is committed before the record that this logs in each set.
     mutating func find(_ ends: [CutOrder]) {
-        let new = ends.filter { !leader.hasFound($0) }
+        let new = ends.filter { !reporter.confirmations.hasFound($0) }
         for (set, ends) in Dictionary(grouping: new, by: \.set).sorted(by: { $0.key < $1.key }) {
             // Where records are missing, another member may have them yet.
-            guard let index = places[set], sets[index].replica.takesWrites,
+            guard let index = sets.index(of: set), sets[index].replica.takesWrites,
                 store.takesNumbered(data: 0), !store.hasHoles(set)
             else { continue }
             let draft = RecordDraft(.nothing)
@@ -307,7 +303,7 @@ extension ChunkServerCore {
     private mutating func finishEnds(_ ends: [CutOrder]) {
         for var end in ends {
             end.from = store.contentEnd(of: end.chunk, from: end.from)
-            leader.found(end)
+            reporter.found(end)
         }
     }
 }

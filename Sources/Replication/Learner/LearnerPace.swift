@@ -1,18 +1,22 @@
-// How fast a copy is made beside clients, and how its set is written meanwhile (C19):
+// The pace of a backfill, and of the writes to its set (C19).
 //
-//   the copy has taken   on its way to its disk, at most   the set is written
-//   less than 10 s       1 MiB                             as ever
-//   less than 20 s       2 MiB                             as ever
-//   longer               4 MiB                             with half of the bytes that it stores
+//   age of the backfill   minimum window   writes to the set
+//   less than 10 s        1 MiB            unlimited
+//   less than 20 s        2 MiB            unlimited
+//   longer                4 MiB            half of the bytes that the learner stores
 //
-// A set with one copy left, or with too few to be written to, gives 4 MiB at once. A learner that
-// lacks no more records than a member may, counts as one that has taken long.
+// A set with one replica, or with too few to accept writes, starts at 4 MiB. A learner that lacks
+// no more records than a member may lack is treated as in the last row.
 //
-// So a copy gets its part of the disks and the network however busy they are, as a client does that
-// has as much under way; and it ends, because what it lacks shrinks by half of what it stores.
-// Invariant: writes wait for a learner only while it stores something.
+// The minimum gives a backfill the share of a client with that queue depth, however busy the disks
+// and the network are. It ends, because its backlog shrinks by half of what the learner stores.
+//
+// The window grows to 12 MiB while the learner acknowledges within a target delay. The primary
+// loads up to 8 MiB at once, one batch ahead, so that a hard disk seeks once per batch.
+//
+// Invariant: writes wait for a learner only while it makes progress.
 
-import Base
+package import Base
 import DequeModule
 
 /// What was sent to a member and not acknowledged, in the order of the numbers.
@@ -58,6 +62,19 @@ struct LearnerPace: Hashable, Sendable {
     private static let step = Interval.seconds(10)
     /// Bytes that writes may be ahead of their part, or behind it: what it stores at a time.
     private static let burst = most / 2
+    private static let largestWindow = 12 << 20
+    /// Client reads may queue behind one batch.
+    private static let batchBytes = 8 << 20
+    /// The delay that a window may cause for the requests that queue behind it.
+    private static let targetDelay = Interval.milliseconds(80)
+    /// The most records that are loaded at once.
+    static let largestBatch = 256
+
+    /// The last record of a burst, whose acknowledgement is timed.
+    private struct Probe: Hashable, Sendable {
+        var number: RecordNumber
+        var since: Instant
+    }
 
     /// When the masters ordered it.
     private(set) var since = Instant.zero
@@ -67,6 +84,11 @@ struct LearnerPace: Hashable, Sendable {
     private var storedAt = Instant.zero
     /// Bytes that may be written to the set before more are stored; nil: any number.
     private var share: Int?
+    /// The window that the measured delay allows.
+    private var measured = 0
+    private var probe: Probe?
+    /// A moving average of the size of the records.
+    private var recordBytes = Limits.block
 
     init() {}
     init(since: Instant) {
@@ -75,9 +97,27 @@ struct LearnerPace: Hashable, Sendable {
     }
 
     /// Bytes that may be on their way.
-    func window(now: Instant) -> Int {
+    func window(isUrgent: Bool, now: Instant) -> Int {
         let steps = min(2, (now - since).nanoseconds / Self.step.nanoseconds)
-        return share == nil ? Self.first << Int(steps) : Self.most
+        return max(measured, share == nil && !isUrgent ? Self.first << Int(steps) : Self.most)
+    }
+    /// The number of records that fill a window.
+    func batch(window: Int) -> Int {
+        max(Limits.recordLoads, min(min(window, Self.batchBytes) / recordBytes, Self.largestBatch))
+    }
+
+    mutating func send(_ record: Record, now: Instant) {
+        recordBytes = (recordBytes * 31 + SentRecords.bytes(of: record)) / 32
+        if probe == nil || probe?.since == now { probe = Probe(number: record.number, since: now) }
+    }
+    /// Scales the window towards the target delay, by a factor of two at most.
+    mutating func acknowledge(through number: RecordNumber, isUrgent: Bool, now: Instant) {
+        guard let timed = probe, timed.number <= number else { return }
+        probe = nil
+        let target = isUrgent ? Self.targetDelay * 2 : Self.targetDelay
+        let delay = min(max(now - timed.since, target / 2), target * 2)
+        let scaled = window(isUrgent: isUrgent, now: now) * Int(target.nanoseconds)
+        measured = min(scaled / Int(delay.nanoseconds), Self.largestWindow)
     }
 
     mutating func store(_ bytes: Int, now: Instant) {
@@ -107,13 +147,33 @@ struct LearnerPace: Hashable, Sendable {
 extension SetReplica {
     /// Bytes that may be on their way to a member. A member gets what writers wait for besides.
     func mostUnderWay(to peer: ReplicaProgress) -> Int {
-        let isUrgent = configuration?.members.count == 1 || !hasEnoughMembers
-        return peer.isVoter || isUrgent ? LearnerPace.most : peer.pace.window(now: now)
+        peer.isVoter ? LearnerPace.most : peer.pace.window(isUrgent: isEndangered, now: now)
+    }
+    private var isEndangered: Bool { configuration?.members.count == 1 || !hasEnoughMembers }
+
+    /// The learner, if the next record that it needs must be loaded from the disk.
+    package var backfillTarget: DiskID? {
+        guard isServing, loading.isEmpty, let index = peers.firstIndex(where: \.isLearner),
+            peers[index].hasBegun, peers[index].sent < prepared
+        else { return nil }
+        let next = peers[index].sent.next
+        // A damaged record reaches the learner when it is repaired.
+        let isMissing = (window[next] ?? drop(next) ?? loaded[next]) == nil && !isDamaged(next)
+        return isMissing ? peers[index].disk : nil
+    }
+
+    /// Loads the next batch for the learner.
+    mutating func loadBackfill() {
+        guard let index = backfillTarget.flatMap(position) else { return }
+        let peer = peers[index]
+        loadAhead(peer.sent.next, peer.pace.batch(window: mostUnderWay(to: peer)))
     }
 
     /// A learner has stored so many bytes more.
     mutating func followLearner(_ index: Int, _ stored: Int) {
+        let (acknowledged, isUrgent) = (peers[index].acknowledged, isEndangered)
         peers[index].pace.store(stored, now: now)
+        peers[index].pace.acknowledge(through: acknowledged, isUrgent: isUrgent, now: now)
         drops.removeAll { $0.number <= peers[index].acknowledged }
         countLearner(index)
         guard !peers[index].isCounted else { return }

@@ -36,7 +36,7 @@ extension SetReplica {
         peers[index].underWay = SentRecords()
         send(
             .query(configuration, incarnation: incarnation, after: .none), to: peers[index].disk)
-        schedule(index, after: Limits.replicaRetry)
+        peers[index].beaconAt = nextRetry(to: peers[index])
     }
 
     /// It did not say what it has, or is silent since: its process may be a new one.
@@ -53,7 +53,8 @@ extension SetReplica {
                 || peer.acknowledged < prepared && peer.pause >= Limits.silentBeacon
         default: owes = false
         }
-        return owes && now - peer.heard >= Limits.memberSilence
+        let timeouts = peer.delay.timeouts
+        return owes && now - peer.heard >= (peer.hasBegun ? timeouts.silence : timeouts.join)
     }
 
     mutating func takeLearnerState(_ state: ReplicaState, _ index: Int) {

@@ -19,6 +19,9 @@ struct AnswerDelay: Hashable, Sendable {
     private var windowEnd = Instant.zero
     /// Slow windows in a row.
     private(set) var slowWindows: UInt8 = 0
+    private(set) var timeouts = MemberTimeouts()
+
+    mutating func adopt(_ timeouts: MemberTimeouts) { self.timeouts = timeouts }
 
     /// The disk was given a record.
     mutating func began(_ number: RecordNumber, _ now: Instant) {
@@ -38,12 +41,14 @@ struct AnswerDelay: Hashable, Sendable {
     mutating func turn(_ now: Instant) {
         guard now >= windowEnd else { return }
         if let since = followed?.since { slowest = max(slowest, now - since) }
+        // A window must be longer than a slow answer, or slow windows would not be consecutive.
+        let length = max(Limits.slowWindow, timeouts.slowAnswer * 3 / 2)
         // A process that slept does not know what happened meanwhile.
-        let isWhole = now < windowEnd + Limits.slowWindow
-        let isSlow = slowest > Limits.slowAnswer && isWhole
+        let isWhole = now < windowEnd + length
+        let isSlow = slowest > timeouts.slowAnswer && isWhole
         slowWindows = isSlow ? min(slowWindows, .max - 1) + 1 : 0
         slowest = .zero
-        windowEnd = now + Limits.slowWindow
+        windowEnd = now + length
     }
 
     /// When a window ends that may be slow.

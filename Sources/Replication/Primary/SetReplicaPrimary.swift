@@ -44,6 +44,14 @@ struct ReplicaProgress: Hashable, Sendable {
     var isVoter: Bool { !isLearner || isCounted }
 }
 
+/// The bytes that a primary has sent to one peer and that the peer has not acknowledged.
+package struct InFlight: Hashable, Sendable {
+    package let disk: DiskID
+    package let bytes: Int
+    /// The peer is a learner.
+    package let isBackfill: Bool
+}
+
 extension SetReplica {
     /// A new epoch with this replica as primary: hears every member first.
     mutating func ask(_ next: SetConfiguration) {
@@ -58,7 +66,7 @@ extension SetReplica {
 
     private mutating func askAgain() {
         guard let configuration else { return }
-        retryAt = now + Limits.replicaRetry
+        retryAt = peers.filter { $0.state == nil }.map(nextRetry).min() ?? now
         let after = starts.last?.configuration.epoch ?? .none
         for peer in peers where peer.state == nil {
             send(.query(configuration, incarnation: incarnation, after: after), to: peer.disk)
@@ -108,7 +116,7 @@ extension SetReplica {
             appendStart(EpochStart(configuration: configuration, keepThrough: prepared))
             return
         }
-        retryAt = now + Limits.replicaRetry
+        retryAt = now + peers.reduce(Limits.replicaRetry) { max($0, $1.delay.timeouts.retry) }
         while requested < target, requested.rawValue - prepared.rawValue < Limits.recordLoads {
             requested = requested.next
             fetchForward(requested, after: nil)
@@ -178,7 +186,7 @@ extension SetReplica {
             missed = []
         }
         send(.begin(start, missed: missed.map(\.shared)), to: peers[index].disk)
-        schedule(index, after: Limits.replicaRetry)
+        peers[index].beaconAt = nextRetry(to: peers[index])
     }
 
     mutating func takeAcknowledgement(
@@ -287,13 +295,16 @@ extension SetReplica {
             let isHeldBack = peers[index].underWay.bytes >= most
             if isHeldBack, !peers[index].isVoter { break }
             guard var record = window[next] ?? drop(next) ?? loaded[next] else {
-                if !isHeldBack { loadAhead(next) }
+                if !isHeldBack, !peers[index].isLearner { loadAhead(next, Limits.recordLoads) }
                 break
             }
             peers[index].sent = next
             peers[index].underWay.append(record)
             // A copy that started over knows no earlier epoch.
-            if peers[index].isLearner { record.epoch = promised }
+            if peers[index].isLearner {
+                record.epoch = promised
+                peers[index].pace.send(record, now: now)
+            }
             // What a learner gets first are old records: that says nothing of its disk.
             if peers[index].isVoter { peers[index].delay.began(next, now) }
             if bytes + record.payload.count > Limits.frameData
@@ -307,13 +318,16 @@ extension SetReplica {
             if !peers.contains(where: { $0.hasBegun && $0.sent < next }) { loaded[next] = nil }
         }
         sendBatch()
+        // Writes that wait for a learner must not also wait for the host's scheduler.
+        let blocksWrites = peers[index].isCounted && window.count > 0
+        if peers[index].isLearner, !isBackfillScheduled || blocksWrites { loadBackfill() }
         plan(index)
     }
 
-    private mutating func loadAhead(_ first: RecordNumber) {
+    mutating func loadAhead(_ first: RecordNumber, _ count: Int) {
         var number = first
         while number <= prepared, window[number] == nil,
-            number.rawValue - first.rawValue < Limits.recordLoads
+            number.rawValue - first.rawValue < count
         {
             // A damaged one is tried again now and then, with its repair.
             if loaded[number] == nil, !isDamaged(number) { load(number) }
@@ -326,13 +340,16 @@ extension SetReplica {
         guard phase == .reconciling || phase == .serving else { return }
         guard peers.contains(where: { $0.acknowledged < record.number }) else { return }
         // More are there only if members left meanwhile; what is wanted is loaded again.
-        if loaded.count >= Limits.members * Limits.recordLoads { loaded = [:] }
+        if loaded.count >= Limits.members * Limits.recordLoads + LearnerPace.largestBatch * 2 {
+            loaded = [:]
+        }
         loaded[record.number] = record
         pumpLoaded()
         // Kept is what `loadAhead` asks for, nothing less: else it would ask without end.
         let isWanted = peers.contains { peer in
-            peer.hasBegun && peer.sent < record.number
-                && record.number.rawValue - peer.sent.rawValue <= Limits.recordLoads
+            let ahead = peer.isLearner ? LearnerPace.largestBatch : Limits.recordLoads
+            return peer.hasBegun && peer.sent < record.number
+                && record.number.rawValue - peer.sent.rawValue <= ahead
         }
         if !isWanted { loaded[record.number] = nil }
     }
@@ -350,8 +367,9 @@ extension SetReplica {
         else { return }
         // What was sent again is still under way when the next complaint comes, unless a part of
         // it came: then what is missing was overtaken or lost.
+        let retry = peers[index].delay.timeouts.retry
         if let last = peers[index].rewound,
-            now - last.at < (after > last.after ? Limits.commitBeacon : Limits.replicaRetry)
+            now - last.at < (after > last.after ? Limits.commitBeacon : retry)
         {
             return
         }
@@ -419,9 +437,12 @@ extension SetReplica {
         }
     }
 
-    /// Bytes on their way to another member, by disk.
-    package var inFlight: [(disk: DiskID, bytes: Int)] {
-        peers.map { ($0.disk, $0.underWay.bytes) }
+    /// The unacknowledged bytes of each peer. A deposed primary expects no acknowledgements.
+    package var inFlight: [InFlight] {
+        guard phase == .reconciling || phase == .serving else { return [] }
+        return peers.map {
+            InFlight(disk: $0.disk, bytes: $0.underWay.bytes, isBackfill: $0.isLearner)
+        }
     }
 
     /// A draft waits, or was refused, because a member is full: asks the members how they are now.
