@@ -1,19 +1,19 @@
-// What clients have asked for and not been answered yet, so that reading from them can pause.
+// Counts the unanswered requests of clients, so that the server can pause reading from them.
 //
 // Invariants:
-//  1. A request that is never answered is forgotten after two to three generations, so that a core
-//     which drops requests cannot close the server to clients.
+//  1. A request that is never answered is forgotten after two generations. A core that drops
+//     requests therefore cannot close the server to clients.
 //  2. One client key is held back at half of the budget, and all client keys at three quarters.
 
 import Base
 import Wire
 
-/// Requests without an answer, by connection.
+/// The unanswered requests of each connection.
 struct ClientBudget {
-    /// A request without an answer.
+    /// An unanswered request.
     struct Request {
         var size: Int
-        /// By `RequestNames`.
+        /// The index of its operation in `RequestNames`.
         var number: Int
         var since: Instant
     }
@@ -24,16 +24,16 @@ struct ClientBudget {
         var older: [UInt64: Request] = [:]
         var count: Int { recent.count + older.count }
     }
-    /// After so long a generation ends.
+    /// The length of a generation.
     private static let generation = Interval.seconds(30)
     private var accounts: [ConnectionID: Account] = [:]
     private var generationEnd = Instant.zero
-    /// Bytes of all requests without an answer.
+    /// The size of all unanswered requests.
     private(set) var bytes = 0
     private var bytesOfKeys = 0
     private var bytesByKey: [UInt64: Int] = [:]
 
-    /// A request came.
+    /// Counts a new request.
     mutating func add(_ frame: Frame, from connection: ConnectionID, key: UInt64, at now: Instant) {
         guard frame.request != 0 else { return }
         let request = Request(
@@ -42,7 +42,7 @@ struct ClientBudget {
             .recent.updateValue(request, forKey: frame.request)
         charge(request.size - (replaced?.size ?? 0), to: key)
     }
-    /// A reply goes out; the first of several counts, and gives the request.
+    /// Removes and returns the request that a reply answers. Further replies to it return nil.
     mutating func answer(_ request: UInt64, of connection: ConnectionID) -> Request? {
         guard let key = accounts[connection]?.key else { return nil }
         let answered =
@@ -51,12 +51,12 @@ struct ClientBudget {
         charge(-(answered?.size ?? 0), to: key)
         return answered
     }
-    /// The connection is gone.
+    /// Removes the requests of a closed connection.
     mutating func remove(_ connection: ConnectionID) {
         guard let account = accounts.removeValue(forKey: connection) else { return }
         charge(-Self.sum(account.recent) - Self.sum(account.older), to: account.key)
     }
-    /// Forgets what is too old.
+    /// Starts a new generation if it is due, and forgets the oldest requests.
     mutating func age(at now: Instant) {
         guard now >= generationEnd else { return }
         generationEnd = now + Self.generation
@@ -70,7 +70,7 @@ struct ClientBudget {
     }
     /// Whether all clients must wait.
     var isOver: Bool { bytes > Limits.clientBudget }
-    /// Whether one client, or the clients with its key, have asked for too much at once.
+    /// Whether a client, or all clients with its key, have too many unanswered requests.
     func isOver(_ connection: ConnectionID) -> Bool {
         guard let account = accounts[connection] else { return false }
         return account.count >= Limits.requestsPerConnection || isOver(key: account.key)

@@ -1,4 +1,4 @@
-// The clocks, as the pure cores get them (S1).
+// Reads the clocks whose values the shell passes to a pure core (S1).
 
 import Platform
 

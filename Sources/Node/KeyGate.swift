@@ -19,14 +19,14 @@ package struct ValidKeys: Sendable {
     /// The list is that of the leader, or of a master that has caught up with it.
     package var isCurrent: Bool
 
-    /// No keys by default.
+    /// The list is empty by default.
     package init(ids: some Sequence<UInt64> = [], isCurrent: Bool = false) {
         self.ids = Set(ids)
         self.isCurrent = isCurrent
     }
 }
 
-/// See the table above.
+/// Applies the table at the head of this file.
 package struct KeyGate {
     private struct Source: Hashable {
         var key: UInt64
@@ -42,7 +42,7 @@ package struct KeyGate {
     private static let rememberedKeys = 4 * ClientKey.bound
 
     private var valid = ValidKeys()
-    /// For keys that a current list lacks: from when the refusal is final.
+    /// For each key that a current list lacks, the time at which its refusal becomes final.
     private var finalFrom: [UInt64: Instant] = [:]
     private var total = 0
     private var byKey: [UInt64: Int] = [:]
@@ -51,7 +51,7 @@ package struct KeyGate {
     /// A gate that knows no valid key.
     package init() {}
 
-    /// Takes the core's present list.
+    /// Adopts the core's current list.
     package mutating func update(_ keys: ValidKeys, now: Instant) {
         defer { valid = keys }
         guard keys.isCurrent, finalFrom.count < Self.rememberedKeys else {

@@ -1,4 +1,4 @@
-// What a loop measures of its core's work: how long clients and the disk take.
+// Measures the latency of client requests and disk syncs, and collects a server's metrics.
 
 import Base
 import Store
@@ -8,18 +8,19 @@ import Wire
 struct LoopMeter {
     private var requests = [Distribution?](repeating: nil, count: RequestNames.all.count)
     private var syncs = Distribution()
-    /// Writes that are on their way to the disk, and since when.
+    /// The start time of each sync in progress.
     private var open: [DiskOperation: Instant] = [:]
-    /// The last writes that took long.
+    /// The most recent slow syncs.
     private var slowSyncs: [(since: Instant, end: Instant)] = []
-    /// Requests and writes that take longer are worth a word.
+    /// Requests and syncs that take at least this long count as slow.
     private static let slow = (
         request: Interval.milliseconds(500), sync: Interval.milliseconds(100)
     )
-    /// Who wants to know how the core is.
+    /// The callbacks that wait for the core's metrics.
     private var waiting: [([Measure]) -> Void] = []
 
-    /// A client has its first answer. What took long says where the time went.
+    /// Records the first reply to a request. For a slow request, returns a log line with the likely
+    /// cause.
     mutating func answered(_ request: ClientBudget.Request, at now: Instant) -> String? {
         let time = now - request.since
         requests[request.number, default: Distribution()].add(time)
@@ -45,12 +46,12 @@ struct LoopMeter {
         slowSyncs.append((since, now))
     }
 
-    /// Asks the core; true if nobody asked before.
+    /// Registers a callback for the metrics. Returns true if the core has not been asked yet.
     mutating func ask(_ hear: @escaping ([Measure]) -> Void) -> Bool {
         waiting.append(hear)
         return waiting.count == 1
     }
-    /// The core has answered.
+    /// Adds the shell's metrics to those of the core, and passes them to all callbacks.
     mutating func hear(_ ofCore: [Measure], _ transport: TransportStatistics) {
         let own = [
             Measure(.connections, transport.open), Measure(.badFrames, transport.badFrames),

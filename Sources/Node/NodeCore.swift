@@ -1,50 +1,50 @@
-// The contract between a server's pure core and the shell that runs it. The same core runs under
-// the simulator (T7). One loop owns one core: it takes all input there is, steps the core
-// once, and carries out the effects in order.
+// The contract between a server's pure core and the shell that runs it. The simulator runs the
+// same core (T7). One loop owns one core: it collects all pending input, steps the core once, and
+// executes the effects in order.
 //
 // Invariants:
-//  1. A core withholds a message until what it promises is durable (S2): it sends it in the step
-//     in which it hears of the disk's completion, never before.
-//  2. A core that halts is never stepped again.
+//  1. A core sends a message that promises durability only in or after the step in which the disk
+//     reports the completion (S2).
+//  2. A core that has halted is never stepped again.
 
 package import Base
 package import Store
 package import Wire
 
-/// A connection that a client opened; never used twice in one run of a process.
+/// Identifies a client connection. A process never reuses an identifier.
 package struct ConnectionID: Identifier {
     package let rawValue: UInt64
     package init(rawValue: UInt64) { self.rawValue = rawValue }
 }
 
-/// Whom a frame comes from or goes to.
+/// The sender or receiver of a frame.
 package enum Peer: Hashable, Sendable {
     case master(MasterID)
     case server(ServerID)
     case client(ConnectionID)
 }
 
-/// Input of a core.
+/// The input of a core.
 package enum NodeEvent: Hashable, Sendable {
-    /// Always the first event: the files of the core's disk.
+    /// The files on the core's disk. This is always the first event.
     case start(DiskInventory)
     case disk(DiskOperation, DiskResult)
     case frame(from: Peer, Frame)
-    /// A server is there, or an older client, and speaks this version of the protocol.
+    /// A server, or a client of an older release, has connected with this protocol version.
     case connected(Peer, version: UInt16)
-    /// This client has a key of its own, by its number; comes before its frames.
+    /// The client uses the client key with this number. The event precedes the client's frames.
     case guest(ConnectionID, grant: UInt64)
-    /// The last connection with the peer is gone; what was sent may be lost.
+    /// The last connection with the peer has closed. Frames that were sent may be lost.
     case disconnected(Peer)
-    /// Somebody wants to know how it is: answered with `measured` in the same step.
+    /// A request for metrics. The core answers with `measured` in the same step.
     case measure
-    /// About once a second, when something of it has changed.
+    /// The surroundings have changed. The shell checks them about once a second.
     case surroundings(NodeSurroundings)
 }
 
-/// What only the shell sees and others ask about.
+/// Facts that only the shell can observe, and that the core reports to others.
 package struct NodeSurroundings: Hashable, Sendable {
-    /// The file system of the disk's folder, and what is free there; `spare` is the core's.
+    /// The file system of the disk's folder and its free space. The core fills in `spare`.
     package var space: DiskSpace
     package var connections: ConnectionCounts
     /// Fingerprints of the cell keys that this process accepts, newest first.
@@ -61,40 +61,39 @@ package struct NodeSurroundings: Hashable, Sendable {
     }
 }
 
-/// What a core wants done.
+/// An action that the shell executes for a core.
 package enum NodeEffect: Hashable, Sendable {
     case disk(DiskEffect)
-    /// Sent at most once, maybe lost. Frames to one peer of one kind keep their order.
+    /// Sends a frame at most once; it may be lost. Frames of one kind to one peer keep their order.
     case send(Peer, Frame)
-    /// How the core is.
+    /// The core's metrics.
     case measured([Measure])
-    /// From now on the master or server is reached there.
+    /// Sets the address of a master or chunk server.
     case address(Peer, PeerAddress)
-    /// The core must stop: the process exits with this reason in its log (S4, S9).
+    /// Stops the core. The process logs the reason and exits (S4, S9).
     case halt(String)
-    /// For the log; `isAlarm` for what an operator must see.
+    /// Writes a line to the log. An alarm needs the attention of an operator.
     case report(String, isAlarm: Bool)
 }
 
-/// The clocks as a step sees them.
+/// The time of a step.
 package struct NodeTime: Hashable, Sendable {
     /// CLOCK_BOOTTIME.
     package var now: Instant
-    /// The wall clock; only for the times of files (M14).
+    /// The wall clock, which is used only for file timestamps (M14).
     package var wall: Timestamp
-    /// Both clocks at once.
     package init(now: Instant, wall: Timestamp) {
         self.now = now
         self.wall = wall
     }
 }
 
-/// A core behind one function: takes what happened and gives what is wanted, and when to call it
-/// again. Who makes the core makes this closure too: code of another module that is generic over
-/// cores would copy the core, and look its type up, in each turn.
+/// Steps a core, and returns its effects and the time of its next step. The core's own module
+/// creates this closure. Generic code in another module would copy the core and look up its type in
+/// each turn.
 package typealias CoreStep = ([NodeEvent], NodeTime) -> (effects: [NodeEffect], wakeTime: Instant)
 
-/// A core as its loop uses it.
+/// The interface through which a loop uses its core.
 package struct HostedCore {
     let step: CoreStep
     let validKeys: () -> ValidKeys
@@ -108,15 +107,15 @@ package struct HostedCore {
 
 /// A server without its sockets, disk and clock.
 package protocol NodeCore {
-    /// Takes everything that happened since the last step; `events` may be empty: a tick.
-    /// The shell steps at `wakeTime` at the latest.
+    /// Processes the events since the last step. An empty list is a timer tick. The shell steps the
+    /// core at `wakeTime` at the latest.
     mutating func step(_ events: [NodeEvent], at time: NodeTime) -> [NodeEffect]
-    /// When the core wants to be stepped although nothing happened.
+    /// When the core must be stepped even without events.
     var wakeTime: Instant { get }
 }
 
 extension NodeCore {
-    /// A step, and when the next one is due; without a copy of the core for the question.
+    /// Steps the core and returns its wake time too. A separate query would copy the core.
     package mutating func turn(
         _ events: [NodeEvent], _ time: NodeTime
     ) -> (effects: [NodeEffect], wakeTime: Instant) {

@@ -1,12 +1,12 @@
 // The shell of a server: one event loop that owns one core, its disk and its connections.
 //
-// A turn takes everything that arrived since the last one, steps the core once, carries out its
-// effects in order, and flushes each connection once.
+// A turn collects all events since the last turn, steps the core once, executes its effects in
+// order, and flushes each connection once.
 //
 // Invariants:
-//  1. The core and the connections are touched on the event loop only.
-//  2. The core is stepped at its wake time at the latest, and never after it halted.
-//  3. No two live processes are connected here under one identity (S8).
+//  1. Only the event loop accesses the core and the connections.
+//  2. The core is stepped at its wake time at the latest, and never after it has halted.
+//  3. No two live processes with the same identity are connected to this server (S8).
 //  4. Connections with a retired cell key or an invalid client key end within about a second.
 
 package import Base
@@ -19,17 +19,17 @@ import Synchronization
 package import Transport
 package import Wire
 
-/// Whether the masters take this process for one of their cell.
+/// Tracks whether the masters accept this process as a member of their cell.
 private struct Admission {
     let masters: [MasterID]
-    /// One of them does, or did.
+    /// At least one master has accepted it.
     var isIn = false
     var refusals: [MasterID: String] = [:]
-    /// Most masters said that it has another key, or is of another cell: that stays so.
+    /// A majority has refused it for a wrong key or cell. Retrying cannot help.
     var isHopeless: Bool { !isIn && refusals.count * 2 > masters.count }
 }
 
-/// What the disk's threads bring, until the loop takes it.
+/// Passes completions from the disk's threads to the loop.
 private final class Mailbox: Sendable {
     private struct State {
         var events: [NodeEvent] = []
@@ -53,7 +53,7 @@ private final class Mailbox: Sendable {
     }
 }
 
-/// A running server. `start` makes one; `stop` ends it.
+/// A running server. `start` creates one, and `stop` ends it.
 package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private enum LinkUse {
         case client(ConnectionID)
@@ -61,9 +61,9 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
         case node(PeerRoute, LaneName?)
     }
 
-    /// Where others reach it: where it listens, the real port included, unless it was told another.
+    /// The advertised address. By default it is the listening address, with the actual port.
     package private(set) var address = PeerAddress(network: "", socket: "", machine: "")
-    /// What happened to its connections; safe from any thread.
+    /// Connection statistics. Any thread may read them.
     package let counters = TransportCounters()
 
     private let identity: PeerIdentity
@@ -76,10 +76,10 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private let mailbox: Mailbox
     /// Virtual machines under one `--host` may use the same number for different file systems.
     private let fileSystemSalt: UInt64
-    /// Set once, as `address`, before `start` returns.
+    /// Like `address`, this is set once, before `start` returns.
     private var listener: Listener?
 
-    // On the loop only.
+    // Only the event loop accesses the remaining fields.
     private var core: HostedCore?
     private var wakeTime = Instant(nanoseconds: .max)
     private var inbox: [NodeEvent] = []
@@ -96,7 +96,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private var isHolding = false
     private var admission: Admission
     private var gate = KeyGate()
-    /// The core gets it at the start of the next turn when it has changed.
+    /// After a change, the core receives this at the start of the next turn.
     private var surroundings = NodeSurroundings(space: DiskSpace(), connections: ConnectionCounts())
     private var hasNewSurroundings = true
     /// Failed handshakes that may still be logged; grows by one each second.
@@ -104,9 +104,10 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private static let refusalLogBurst = 100
     private var nextLook = Instant.zero
 
-    /// Opens the disk's folder, listens, makes the core (on the loop, told where it listens) and
-    /// runs it. `halted` is called once, on the loop, when the core gives up: the process should
-    /// exit. Blocks until the core has had its first step; not for event loops.
+    /// Opens the disk's folder, listens, and starts the core. `makeCore` runs on the loop and
+    /// receives the advertised address. `halted` is called once, on the loop, when the core halts;
+    /// the process should then exit. Blocks until the core's first step, so it must not be called
+    /// on an event loop.
     package static func start(
         _ configuration: ServerConfiguration, logger: Logger,
         halted: @escaping @Sendable (String) -> Void,
@@ -142,7 +143,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
             node.inbox.insert(.start(node.disk.inventory), at: 0)
             node.turn()
         }
-        // It throws nothing, and the loop runs.
+        // The task does not throw, and the loop is running.
         try? first.wait()
         return node
     }
@@ -172,8 +173,8 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
         }
     }
 
-    /// Ends connections, lets the disk finish what was started, ends all threads. Blocks; not
-    /// for event loops.
+    /// Closes all connections, waits for pending disk operations, and ends all threads. Blocks, so
+    /// it must not be called on an event loop.
     package func stop() {
         let listener = listener
         let closing = eventLoop.submit {
@@ -182,7 +183,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
             listener?.close()
             for link in self.links { link.close() }
         }
-        // They fail only when `stop` is called twice.
+        // These waits fail only if `stop` is called twice.
         try? closing.wait()
         disk.close()
         try? group.syncShutdownGracefully()
@@ -212,7 +213,7 @@ extension NodeLoop {
         lookAround(time.now)
         if hasNewSurroundings {
             hasNewSurroundings = false
-            // Before the frames of new clients, but after `start`.
+            // The event must precede the frames of new clients, but follow `start`.
             let position = if case .start? = inbox.first { 1 } else { 0 }
             inbox.insert(.surroundings(surroundings), at: position)
         }
@@ -228,7 +229,7 @@ extension NodeLoop {
         scheduleWake(from: time.now)
     }
 
-    /// Tells the core what it can't see.
+    /// Once a second, refreshes the surroundings and closes connections with invalid keys.
     private func lookAround(_ now: Instant) {
         guard now >= nextLook else { return }
         nextLook = now + .seconds(1)
@@ -267,7 +268,7 @@ extension NodeLoop {
         }
     }
 
-    /// A wake that comes too early only asks again, so that a later wake time costs nothing.
+    /// A timer that fires too early reschedules itself, so postponing the wake time costs nothing.
     private func scheduleWake(from now: Instant) {
         guard !isStopped else { return }
         let time = wakeTime
@@ -376,7 +377,7 @@ extension NodeLoop {
         link.tag = lastTag
         uses[lastTag] = use
     }
-    /// Nil for a client, which has no name that lasts.
+    /// Nil for a client, which has no permanent identity.
     private static func peer(_ identity: PeerIdentity) -> Peer? {
         switch identity.role {
         case .client: nil
@@ -386,7 +387,7 @@ extension NodeLoop {
     }
 }
 
-// Measures, for whoever asks.
+// Metrics.
 extension NodeLoop {
     private func measure(_ hear: @escaping ([Measure]) -> Void) {
         if meter.ask(hear) { add(.measure) }
@@ -394,7 +395,7 @@ extension NodeLoop {
     private func tellMeasures(_ request: UInt64, _ link: Link) {
         measure { measures in
             var answer = Measures(measures).frame(request: request)
-            // Of a very large cell some are left out.
+            // In a very large cell, some metrics are omitted so that the reply fits a frame.
             var left = measures.count
             while answer.head.count > Limits.frameHead {
                 left /= 2
@@ -404,7 +405,7 @@ extension NodeLoop {
             link.flush()
         }
     }
-    /// A browser, or Prometheus.
+    /// Answers an HTTP request from a browser or from Prometheus.
     private func answer(
         _ request: WebRequest, _ pages: WebPages?, _ reply: @escaping @Sendable (WebReply) -> Void
     ) {
@@ -423,15 +424,15 @@ extension NodeLoop {
     }
 }
 
-// Back-pressure: only clients are ever held back.
+// Back-pressure, which applies only to clients.
 //
-//   a client asked for too much, or does not read   nothing is read from it
-//   still so after `holdTime`                       what it asks is answered with "busy"
+//   a client has too many requests open, or does not read   the server stops reading from it
+//   this lasts longer than `holdTime`                       its requests are answered with "busy"
 extension NodeLoop {
-    /// Bytes of replies that a client has not read; then it gets to ask no more.
+    /// A client is held back when it has more unread reply bytes than this.
     private static var unreadReplies: Int { Limits.unsentBytes / 4 }
 
-    /// A peer whose bytes nobody reads gives the connection up before long.
+    /// A longer pause would make the client give up the connection.
     private static var holdTime: TimeAmount { .seconds(1) }
 
     private func hold(_ link: Link) {
@@ -440,7 +441,7 @@ extension NodeLoop {
         link.heldSince = since
         link.pause(NIODeadline.now() - since < Self.holdTime)
     }
-    /// Looks again at who must wait.
+    /// Checks again which clients must wait.
     private func holdBack() {
         isHolding = false
         for (connection, link) in clients {
@@ -454,7 +455,8 @@ extension NodeLoop {
             }
         }
     }
-    /// Whether a frame was answered with "busy" or dropped, and must not reach the core.
+    /// Drops a frame or answers it with "busy" if necessary. Returns true if it must not reach the
+    /// core.
     private func isTurnedAway(_ frame: Frame, on link: Link) -> Bool {
         let isOverShare = budget.isOver(key: link.peer?.grant ?? 0)
         guard isOverShare || link.heldSince != nil && !link.isPaused else { return false }
@@ -466,18 +468,18 @@ extension NodeLoop {
     }
 }
 
-// What the connections say.
+// Connection events.
 extension NodeLoop {
-    /// After so long without a word a connection does not stand in the way of another process
-    /// with its identity: its own may have lost its power.
+    /// After this time without traffic, a connection no longer excludes another process with the
+    /// same identity. Its host may have lost power.
     private static var silence: TimeAmount { .seconds(3) }
 
-    /// Refuses invalid client keys, a second process with one identity, and this process's own.
+    /// Refuses invalid client keys, duplicate identities, and connections from this process itself.
     package func admit(_ caller: ProvenPeer) -> Refused? {
         guard caller.identity.role != .client else { return admit(client: caller) }
         let name = "\(caller.identity.role.words) \(caller.identity.node)"
         if caller.identity == identity, caller.instance == dialer.credentials.instance {
-            // In a container the path of a peer's socket may be that of its own.
+            // In a container, a peer's socket can have the same path as this server's.
             return Refused(reason: .duplicateIdentity, text: "\(name) is who called")
         }
         guard caller.identity != identity, let peer = Self.peer(caller.identity) else {
@@ -495,7 +497,7 @@ extension NodeLoop {
         return nil
     }
 
-    /// Gives the connection its use.
+    /// Registers a connection as belonging to a client or to a peer.
     package func linkOpened(_ link: Link) {
         guard let proven = link.peer else { return }
         let identity = proven.identity
@@ -523,7 +525,7 @@ extension NodeLoop {
         reportKeys(on: link)
     }
 
-    /// An event for the next turn.
+    /// Queues a frame for the next turn.
     package func linkReceived(_ frame: Frame, on link: Link) {
         switch uses[link.tag] {
         case .client(let connection):
@@ -544,8 +546,8 @@ extension NodeLoop {
         }
     }
 
-    /// A master does not want this process: whoever started it gave it the wrong key, or the
-    /// addresses of another cell.
+    /// Records that a master refused this process because of a wrong key or cell. Halts if a
+    /// majority has done so.
     private func refused(by master: MasterID, _ error: TransportError, at address: String) {
         guard case .refused(let reason, let text) = error, !admission.isIn, !isStopped,
             reason == .wrongKey || reason == .otherCell, admission.masters.contains(master),
@@ -557,7 +559,7 @@ extension NodeLoop {
         halted("the masters refuse this process: check --key, and the masters' addresses (\(text))")
     }
 
-    /// Tells the core of a peer's last connection.
+    /// Unregisters a connection, and tells the core if it was a peer's last one.
     package func linkClosed(_ link: Link, because error: TransportError) {
         switch uses.removeValue(forKey: link.tag) {
         case .client(let connection):
@@ -579,7 +581,7 @@ extension NodeLoop {
                 add(.disconnected(route.peer))
             }
         case nil:
-            // A caller that never got through the handshake. Refused clients may try in a loop.
+            // The caller never completed the handshake. Refused clients may retry in a loop.
             guard refusalLogQuota > 0 else { return }
             refusalLogQuota -= 1
             logger.info("connection from \(link.name): \(error)")

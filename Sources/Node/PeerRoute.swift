@@ -1,24 +1,25 @@
-// The connections of this process with one master or chunk server.
+// The connections between this process and one master or chunk server. Each lane is one outbound
+// connection.
 //
-//  lane of an outbound connection   event                        next
-//  idle                             a frame; the wait is over    dialing: frames queue
-//  idle                             a frame; still waiting       idle: the frame is dropped
-//  dialing                          open                         open: the queue leaves
-//  dialing                          nobody there, another way    dialing, that way
-//  dialing, open                    closed                       idle: wait, doubled each time
+//  state of a lane   event                                next state
+//  idle              a frame, after the backoff           dialing; frames are queued
+//  idle              a frame, during the backoff          idle; the frame is dropped
+//  dialing           the connection opens                 open; the queue is sent
+//  dialing           it fails, and another way remains    dialing that way
+//  dialing, open     the connection closes                idle; the backoff doubles
 //
 // Invariants:
-//  1. Frames of one kind take one lane, in order (NodeCore: `send`).
-//  2. Where the peer's address is known, frames go out over connections that this process made;
-//     only else over one that the peer made.
-//  3. At most `Limits.unsentBytes` wait for one connection; then it is closed (S10).
+//  1. Frames of one kind use one lane and keep their order (see `NodeEffect.send`).
+//  2. If the peer's address is known, frames are sent on outbound connections. Otherwise they are
+//     sent on a connection that the peer opened.
+//  3. A connection is closed when more than `Limits.unsentBytes` wait for it (S10).
 
 import Base
 import NIOCore
 import Transport
 import Wire
 
-/// Which outbound connection: small messages do not wait behind stored data.
+/// Selects an outbound connection. With two, control messages do not queue behind file data.
 enum LaneName: Int, CaseIterable {
     case control = 0
     case bulk = 1
@@ -29,7 +30,7 @@ enum LaneName: Int, CaseIterable {
 /// One outbound connection.
 private struct Lane {
     var link: Link?
-    /// Which way to the peer is tried; nil: it is to begin with the best one.
+    /// The way to the peer that is being tried. Nil: the next attempt starts with the best one.
     var way: Way?
     var queue: [Frame] = []
     var queuedBytes = 0
@@ -37,14 +38,14 @@ private struct Lane {
     var nextDial = NIODeadline.uptimeNanoseconds(0)
 }
 
-/// See above. Used on the event loop only.
+/// The lanes and inbound connections of one peer. Used on the event loop only.
 final class PeerRoute {
     let peer: Peer
     private(set) var address: PeerAddress?
     private let dial: (Way, LaneName) -> Link
     private var lanes = [Lane](repeating: Lane(), count: LaneName.allCases.count)
     private(set) var inbound: [Link] = []
-    /// Connections whose handshake is over.
+    /// The number of connections that have completed their handshake.
     private(set) var openLinks = 0
 
     init(peer: Peer, dial: @escaping (Way, LaneName) -> Link) {
@@ -52,20 +53,20 @@ final class PeerRoute {
         self.dial = dial
     }
 
-    /// The peer is there now.
+    /// Changes the peer's address.
     func move(to address: PeerAddress) {
         guard address != self.address else { return }
         self.address = address
         for index in lanes.indices {
             lanes[index].nextDial = .uptimeNanoseconds(0)
             lanes[index].wait = Limits.retryFirst
-            // One that is being dialed goes on with the first way of the new address.
+            // An attempt in progress continues with the first way to the new address.
             lanes[index].way = nil
             lanes[index].link?.close(because: .closed("the peer moved"))
         }
     }
 
-    /// Sends a frame, or drops it; gives the link that must be flushed.
+    /// Sends, queues or drops a frame. Returns the link that must be flushed.
     func send(_ frame: Frame) -> Link? {
         guard let address else {
             guard let link = inbound.last else { return nil }
@@ -106,7 +107,8 @@ final class PeerRoute {
         for frame in queue { link.send(frame) }
         link.flush()
     }
-    /// Where another way may lead to the peer, it is dialed: what waits goes there.
+    /// After a failed attempt, dials the next way to the peer and keeps the queue. Returns false if
+    /// no way remains.
     func triesAnotherWay(than link: Link, lane name: LaneName, _ error: TransportError) -> Bool {
         let index = name.rawValue
         guard let address, link.peer == nil, lanes[index].link === link else { return false }
@@ -116,7 +118,7 @@ final class PeerRoute {
         lanes[index].link = dial(next, name)
         return true
     }
-    /// Tells whether the last connection is gone with it.
+    /// Removes a closed link. Returns true if it was the peer's last open connection.
     func closed(_ link: Link, lane name: LaneName?) -> Bool {
         if let name, lanes[name.rawValue].link === link {
             var lane = lanes[name.rawValue]
@@ -133,7 +135,7 @@ final class PeerRoute {
         openLinks -= 1
         return openLinks == 0
     }
-    /// Whether this is the peer's first failure since it was reached last: for the log.
+    /// Whether this is the first failure since the peer was last reached. Only that one is logged.
     func isFirstFailure(of name: LaneName) -> Bool {
         lanes[name.rawValue].wait == Limits.retryFirst
     }

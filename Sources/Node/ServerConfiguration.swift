@@ -1,28 +1,28 @@
-// What a server process is told when it starts.
+// The startup configuration of a server.
 
 package import Base
 package import Storage
 package import Transport
 package import Wire
 
-/// What the loop of a master or of a chunk server's disk needs to know.
+/// The configuration of one event loop: a master, or one disk of a chunk server.
 package struct ServerConfiguration: Sendable {
     /// The disk's folder.
     package var folder: String
-    /// Bytes that may be used there; nil: what is free.
+    /// The bytes that the server may use in the folder; nil: the free space.
     package var capacity: UInt64?
-    /// Cell, role and node.
+    /// The cell, role and node number.
     package var identity: PeerIdentity
     package var keys: KeyRing
-    /// `host:port` to listen on, port 0 for any; empty for no TCP.
+    /// The `host:port` to listen on. Port 0 selects any port, and an empty string disables TCP.
     package var network: String
-    /// `host:port` that others are told; empty: where it listens.
+    /// The advertised `host:port`; empty: the listening address.
     package var told: String
-    /// Unix socket to listen on; empty for none.
+    /// The Unix socket to listen on; empty for none.
     package var socket: String
-    /// All masters of the cell, this one too.
+    /// All masters of the cell, including this server if it is one.
     package var masters: [MasterMember]
-    /// What browsers get beside /metrics; nil: nothing.
+    /// Serves HTTP routes other than /metrics; nil: there are none.
     package var pages: WebPages?
     /// The physical machine, for replica placement; nil: the kernel's boot id identifies it.
     package var host: String?
@@ -46,13 +46,12 @@ package struct ServerConfiguration: Sendable {
         return address
     }
 
-    /// `host:port`s by which others know it.
+    /// The `host:port` names by which others know this server.
     var names: [String] {
         let own = masters.filter { identity.role == .master && $0.id.rawValue == identity.node }
         return [told] + own.map(\.address.network)
     }
 
-    /// All fields at once.
     package init(
         folder: String, capacity: UInt64? = nil, identity: PeerIdentity, keys: KeyRing,
         network: String, told: String = "", socket: String, masters: [MasterMember],
@@ -75,7 +74,7 @@ package enum NodeError: Error, Hashable, Sendable, CustomStringConvertible {
     case storage(StorageError)
     case transport(TransportError)
 
-    /// For people.
+    /// The message for the operator.
     package var description: String {
         switch self {
         case .storage(let error): error.description
