@@ -92,7 +92,9 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private var clients: [ConnectionID: Link] = [:]
     private var budget = ClientBudget()
     private var meter = LoopMeter()
+    /// The links to flush at the end of the turn, in order of their first frame, and their tags.
     private var unflushed: [Link] = []
+    private var unflushedTags: Set<UInt64> = []
     private var isHolding = false
     private var admission: Admission
     private var gate = KeyGate()
@@ -222,7 +224,10 @@ extension NodeLoop {
         let (effects, wakeTime) = core.step(events, time)
         self.wakeTime = wakeTime
         for effect in effects where !isStopped { carryOut(effect, time.now) }
-        for link in unflushed { link.flush() }
+        for link in unflushed {
+            unflushedTags.remove(link.tag)
+            link.flush()
+        }
         unflushed.removeAll(keepingCapacity: true)
         budget.age(at: time.now)
         if isHolding || budget.isOver { holdBack() }
@@ -358,8 +363,11 @@ extension NodeLoop {
         case .master, .server:
             link = route(peer).send(frame)
         }
-        guard let link, !unflushed.contains(where: { $0 === link }) else { return }
-        unflushed.append(link)
+        if let link { flushLater(link) }
+    }
+
+    private func flushLater(_ link: Link) {
+        if unflushedTags.insert(link.tag).inserted { unflushed.append(link) }
     }
 
     private func route(_ peer: Peer) -> PeerRoute {
@@ -463,7 +471,7 @@ extension NodeLoop {
         if isOverShare { hold(link) }
         guard let busy = frame.busy else { return isOverShare }
         link.send(busy)
-        if !unflushed.contains(where: { $0 === link }) { unflushed.append(link) }
+        flushLater(link)
         return true
     }
 }
