@@ -137,8 +137,8 @@ package enum Limits {
     package static let clientBudget = 256 << 20
     /// Requests of one connection without an answer.
     package static let requestsPerConnection = 4_096
-    /// Connections a listener holds; more are refused.
-    package static let connections = 4_096
+    /// Connections that a listener serves: two for each of 3,000 mounts, and 2,000 for its peers.
+    package static let connections = 8_192
     /// Bytes that wait to be sent to one peer; what comes on top is dropped or refused.
     package static let unsentBytes = 64 << 20
     /// Head of a frame before the handshake is over.
