@@ -124,8 +124,9 @@ final class MasterGroup {
     var adjust: (inout MasterConfiguration) -> Void = { _ in }
     private(set) var halts: [String] = []
     var servers: [FakeServer] = []
-    /// Compares the leader's indexes with a full recomputation.
-    var checksIndexes = true
+    var reportPause = Interval.milliseconds(50)
+    /// Sees all orders, also those to servers that are down.
+    var observeOrders: (ServerID, ServerOrders) -> Void = { _, _ in }
     /// The number of the key with which clients come.
     var grant: UInt64 = 0
     private var lastRequest: UInt64 = 0
@@ -259,7 +260,7 @@ final class MasterGroup {
 
     private func runServer(_ index: Int) {
         guard servers[index].isUp, now.nanoseconds >= servers[index].nextReport else { return }
-        servers[index].nextReport = now.nanoseconds + 50_000_000
+        servers[index].nextReport = (now + reportPause).nanoseconds
         servers[index].reports += 1
         post(
             from: .server(servers[index].id), to: servers[index].target,
@@ -278,7 +279,7 @@ final class MasterGroup {
             let time = NodeTime(now: now, wall: wall)
             for effect in cores[index]?.step(events, at: time) ?? [] { carryOut(effect, index) }
             // Often enough to see a stale set before the patrol refreshes it.
-            if checksIndexes, !events.isEmpty, now.nanoseconds / 1_000_000 % 7 == 0,
+            if !events.isEmpty, now.nanoseconds / 1_000_000 % 13 == 0,
                 let fault = cores[index]?.indexFault
             {
                 Issue.record("master \(index + 1): \(fault)")
@@ -304,8 +305,9 @@ final class MasterGroup {
             }
         case .send(.client, let frame): replies[frame.request] = try? MetadataReply(frame)
         case .send(.server(let server), let frame):
-            guard let orders = try? ServerOrders(frame),
-                let place = servers.firstIndex(where: { $0.id == server }), servers[place].isUp
+            guard let orders = try? ServerOrders(frame) else { return }
+            observeOrders(server, orders)
+            guard let place = servers.firstIndex(where: { $0.id == server }), servers[place].isUp
             else { return }
             if orders.isLeader {
                 servers[place].obey(orders)

@@ -182,8 +182,10 @@ extension MasterCore {
         guard isRound || !batch.isEmpty || repairs.hasWork else { return }
         let missing = unreportedDisk
         var due: [RepairRank] = []
-        var seen: Set<SetID> = []
-        for set in batch.sorted() where seen.insert(set).inserted { review(set, missing, &due) }
+        var seen = Set<SetID>(minimumCapacity: batch.count)
+        for set in batch.sorted(by: { $0.rawValue < $1.rawValue }) where seen.insert(set).inserted {
+            review(set, missing, &due)
+        }
         // Sets of the batch may have freed slots.
         let draws = max(4, Self.drawnDisksPerTurn / max(1, metadata.cluster.diskCount))
         if mayReview {

@@ -42,7 +42,8 @@ extension MasterCore {
                 metadata.cluster.disk(member)?.incarnation, disks.isUp(member)
             )
             let replica = state.replicas.first {
-                $0.disk == member && $0.incarnation == incarnation
+                $0.disk.rawValue == member.rawValue
+                    && $0.incarnation.rawValue == incarnation?.rawValue
             }
             let hasEpoch = replica?.epoch == set.epoch
             if isUp { isHeard = true } else { condition.isUp = false }

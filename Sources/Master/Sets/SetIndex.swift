@@ -4,23 +4,25 @@ import Base
 import FileTree
 
 struct SetIndex: Sequence, Equatable, Sendable {
-    private struct Entry: Keyed, Sendable { var key: SetID }
+    private struct Entry: Keyed, Sendable { var key: UInt64 }
     struct Iterator: IteratorProtocol {
         fileprivate let index: SetIndex
         fileprivate var cursor = TableCursor.start
 
-        mutating func next() -> SetID? { index.entries.next(&cursor)?.key }
+        mutating func next() -> SetID? {
+            index.entries.next(&cursor).map { SetID(rawValue: $0.key) }
+        }
     }
 
     private var entries = OrderedTable<Entry>()
 
     var count: Int { entries.count }
     var isEmpty: Bool { entries.isEmpty }
-    func contains(_ set: SetID) -> Bool { entries.contains(set) }
+    func contains(_ set: SetID) -> Bool { entries.contains(set.rawValue) }
     func makeIterator() -> Iterator { Iterator(index: self) }
 
-    mutating func insert(_ set: SetID) { entries.insert(Entry(key: set)) }
-    mutating func remove(_ set: SetID) { entries.remove(set) }
+    mutating func insert(_ set: SetID) { entries.insert(Entry(key: set.rawValue)) }
+    mutating func remove(_ set: SetID) { entries.remove(set.rawValue) }
     /// Inserts or removes the set.
     mutating func include(_ set: SetID, if isIncluded: Bool) {
         if isIncluded { insert(set) } else { remove(set) }
@@ -29,9 +31,9 @@ struct SetIndex: Sequence, Equatable, Sendable {
     /// The first `limit` identifiers above `last`, in ascending order.
     func ids(after last: SetID, limit: Int) -> [SetID] {
         var found: [SetID] = []
-        for entry in entries.elements(from: last) where entry.key != last {
+        for entry in entries.elements(from: last.rawValue) where entry.key != last.rawValue {
             guard found.count < limit else { break }
-            found.append(entry.key)
+            found.append(SetID(rawValue: entry.key))
         }
         return found
     }

@@ -2,7 +2,6 @@
 // set is small: whatever only a repair or a fault needs is in a separately allocated `SetActivity`.
 
 import Base
-import FileTree
 import MasterState
 import Wire
 
@@ -100,7 +99,7 @@ struct SetActivity: Sendable {
 }
 
 /// A set as the leader sees it.
-struct SetState: Keyed, Sendable {
+struct SetState: Sendable {
     /// The configuration is current. The other fields are those of the last review.
     private(set) var record: SetRecord
     private(set) var condition = SetCondition()
@@ -125,7 +124,6 @@ struct SetState: Keyed, Sendable {
     }
 
     var id: SetID { record.configuration.set }
-    var key: SetID { id }
 
     /// Every member has reported the epoch.
     var isAdopted: Bool { condition.unconfigured == 0 }
@@ -154,7 +152,8 @@ struct SetState: Keyed, Sendable {
     func replica(on disk: DiskID) -> Replica? { replicas.first { $0.disk == disk } }
 
     mutating func put(_ replica: Replica) {
-        let index = replicas.firstIndex { $0.disk >= replica.disk } ?? replicas.count
+        let index =
+            replicas.firstIndex { $0.disk.rawValue >= replica.disk.rawValue } ?? replicas.count
         if index < replicas.count, replicas[index].disk == replica.disk {
             replicas[index] = replica
         } else {

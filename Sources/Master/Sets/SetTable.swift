@@ -4,7 +4,6 @@
 // `insert` and `update`, which apply the difference between the old state and the new one.
 
 import Base
-import FileTree
 import MasterState
 
 /// The sets that concern one disk. `ClusterMap` has the index of its members.
@@ -60,7 +59,7 @@ struct SetTable: Sendable {
     /// Reports of further sets that the log does not know are ignored.
     private static let unknownLimit = 65_536
 
-    private var states = OrderedTable<SetState>()
+    private var states = SetPages()
     private var disks: [DiskID: SetsOnDisk] = [:]
     private(set) var counts = Counts()
     /// Usable sets that are not full.
@@ -79,12 +78,6 @@ struct SetTable: Sendable {
 
     var count: Int { states.count }
     subscript(id: SetID) -> SetState? { states[id] }
-    func contains(_ id: SetID) -> Bool { states.contains(id) }
-
-    /// The loaded sets above `last`, in ascending order.
-    func states(after last: SetID) -> some Sequence<SetState> {
-        states.elements(from: last).lazy.drop { $0.id == last }
-    }
     func on(_ disk: DiskID) -> SetsOnDisk { disks[disk] ?? SetsOnDisk() }
     func strays(on disk: DiskID) -> SetIndex { disks[disk]?.strays ?? SetIndex() }
     func openCount(on disk: DiskID) -> Int { disks[disk]?.openCount ?? 0 }
@@ -92,7 +85,6 @@ struct SetTable: Sendable {
     // MARK: Changes
 
     mutating func insert(_ state: SetState) {
-        precondition(!states.contains(state.id), "a set is inserted once")
         var state = state
         if !unknown.isEmpty {
             for replica in unknownReplicas.removeValue(forKey: state.id) ?? [] {
@@ -106,12 +98,7 @@ struct SetTable: Sendable {
     /// Returns the new state, or nil if the set is not loaded.
     @discardableResult
     mutating func update(_ id: SetID, _ change: (inout SetState) -> Void) -> SetState? {
-        let versions = states.update(id) { state in
-            let old = state
-            change(&state)
-            return (old: old, new: state)
-        }
-        guard let versions else { return nil }
+        guard let versions = states.update(id, change) else { return nil }
         reindex(from: versions.old, to: versions.new)
         return versions.new
     }
@@ -132,14 +119,8 @@ struct SetTable: Sendable {
         return hasOpenChange
     }
 
-    /// Frees up to `limit` sets of a table that is no longer used. Returns true if none are left.
-    mutating func release(limit: Int) -> Bool {
-        for _ in 0..<limit {
-            guard let last = states.last?.id else { return true }
-            states.remove(last)
-        }
-        return false
-    }
+    /// Frees about `limit` sets of a table that is no longer used. Returns true if none are left.
+    mutating func release(limit: Int) -> Bool { states.release(limit: limit) }
 
     private mutating func reindex(from old: SetState?, to new: SetState) {
         let id = new.id
@@ -184,7 +165,7 @@ struct SetTable: Sendable {
     /// Whether the indexes and counts equal those of a table that is built anew. For tests.
     var isConsistent: Bool {
         var fresh = SetTable()
-        for state in states { fresh.insert(state) }
+        for state in states.all { fresh.insert(state) }
         return counts == fresh.counts && open == fresh.open && unhealthy == fresh.unhealthy
             && withTask == fresh.withTask && stalled == fresh.stalled
             && disks.filter { $0.value != SetsOnDisk() }

@@ -1,0 +1,115 @@
+// How the leader supervises a large cell: readmission, the backlog of reports, and paced rounds.
+
+import Base
+import Master
+import Testing
+import Wire
+
+extension MasterGroup {
+    /// Gives every replica some records.
+    fileprivate func write(records: UInt64, skipping away: Int? = nil) {
+        for server in servers.indices where server != away {
+            for set in servers[server].sets.keys {
+                servers[server].sets[set]?.prepared = RecordNumber(rawValue: records)
+                servers[server].sets[set]?.stored = 1 << 20
+            }
+        }
+    }
+    fileprivate var isHealthy: Bool { status().map { $0.sets.healthy == $0.sets.total } ?? false }
+
+    /// Delivers one report of a server, with its first set repeated `padding` times.
+    fileprivate func report(from index: Int, padding: Int = 0, trailing: [UInt8] = []) {
+        var report = servers[index].report
+        report.sets += repeatElement(report.sets[0], count: padding)
+        servers[index].reports += 1
+        var frame = report.frame(request: servers[index].reports)
+        frame.head += trailing
+        deliver(frame, from: .server(servers[index].id), to: 0)
+    }
+}
+
+@Suite struct SupervisionTests {
+    @Test(
+        "A server that returns from maintenance gets all its sets back, after any delay",
+        arguments: [0, 500, 5_000] as [UInt64])
+    func readmission(missed: UInt64) throws {
+        let group = MasterGroup(masters: 1, servers: 4, repairDelay: .seconds(1))
+        group.run(milliseconds: 2_500)
+        group.write(records: 5)
+        let session = try #require(group.openSession(1))
+        let (server, disk) = (group.servers[0].id, group.servers[0].disk)
+        let own = Set(group.servers[0].sets.keys)
+        try #require(own.count > Limits.fillsPerDisk)
+        #expect(group.change(session, 1, .operate(.rest(server, seconds: 600))) == .done)
+        group.servers[0].isUp = false
+        group.run(milliseconds: 5_000)
+        group.write(records: 5 + missed, skipping: 0)
+        group.run(milliseconds: 100)
+
+        group.servers[0].incarnation += 1
+        group.servers[0].isUp = true
+        var fills: [FillOrder] { group.servers.flatMap(\.fills).filter { own.contains($0.set) } }
+        #expect(group.run { _ in !fills.isEmpty })
+        #expect(Set(fills.map(\.set)).count == (missed == 0 ? own.count : Limits.fillsPerDisk))
+        group.run(milliseconds: 1_500)
+        #expect(group.isHealthy)
+        #expect(fills.allSatisfy { $0.learner.disk == disk })
+    }
+
+    @Test("A server gets no deletions while one of its reports is unread")
+    func backlog() throws {
+        let group = MasterGroup(masters: 1, servers: 3)
+        group.run(milliseconds: 2_500)
+        let session = try #require(group.openSession(1))
+        _ = try #require(group.create(session, 1, "file"))
+        _ = group.change(session, 2, .unlink(parent: .root, name: Array("file".utf8), holders: []))
+        for index in group.servers.indices { group.servers[index].isUp = false }
+        group.run(milliseconds: 1_300)
+        var sent: [(server: ServerID, orders: ServerOrders)] = []
+        group.observeOrders = { sent.append(($0, $1)) }
+        for index in group.servers.indices { group.report(from: index) }
+        group.run(milliseconds: 1)
+        let (primary, orders) = try #require(sent.first { !$0.orders.drops.isEmpty })
+        let index = try #require(group.servers.firstIndex { $0.id == primary })
+
+        // The report that shows a lost epoch waits behind the report of another server.
+        sent = []
+        group.servers[index].sets[orders.drops[0].set]?.epoch = Epoch(rawValue: 9)
+        group.report(from: (index + 1) % 3, padding: 2_000)
+        group.report(from: index, padding: 20)
+        group.run(milliseconds: 1)
+        #expect(sent.contains { $0.server == primary })
+        #expect(sent.allSatisfy { $0.orders.drops.isEmpty })
+        #expect(group.alarms.contains { $0.contains("the masters have lost state") })
+    }
+
+    @Test("A page of sets that the leader acknowledges and drops is requested again")
+    func droppedPage() {
+        let group = MasterGroup(masters: 1, servers: 3)
+        group.run(milliseconds: 2_500)
+        var requests = 0
+        group.observeOrders = { if $1.wantsAllSets { requests += 1 } }
+        group.report(from: 0, padding: 20, trailing: [0])
+        group.run(milliseconds: 500)
+        #expect(requests == 1)
+        #expect(group.isHealthy)
+    }
+
+    @Test("A cell with paced rounds does little at rest, and repairs the loss of a server")
+    func pacedRounds() throws {
+        let group = MasterGroup(masters: 1, servers: 20, repairDelay: .seconds(1))
+        group.reportPause = .milliseconds(250)
+        group.run(milliseconds: 3_500)
+        let total = try #require(group.status()?.sets.total)
+        let before = try #require(group.cores[0]?.work)
+        group.run(milliseconds: 1_000)
+        let after = try #require(group.cores[0]?.work)
+        // These servers repeat all three replicas of a set. A round reviews it and lists it once.
+        #expect(after.sets - before.sets <= total * 4 * (3 + 2))
+        #expect(after.servers - before.servers <= 20 * 4 * 3)
+
+        group.servers[0].isUp = false
+        group.run(milliseconds: 6_500)
+        #expect(group.isHealthy)
+    }
+}
