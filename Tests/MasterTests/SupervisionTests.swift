@@ -2,6 +2,7 @@
 
 import Base
 import Master
+import Node
 import Testing
 import Wire
 
