@@ -27,7 +27,11 @@ extension MasterCore {
     mutating func reply(_ reply: MetadataReply, to address: ReplyAddress) {
         var frame = reply.frame(request: address.request)
         if frame.head.count > Limits.frameHead {
-            frame = MetadataReply.outcome(.failed(.invalid)).frame(request: address.request)
+            // Only the requests of older releases have no pages.
+            report(
+                "a reply to \(address.peer) has \(frame.head.count) bytes, which exceeds a frame: "
+                    + "upgrade that client, whose release does not support a cell of this size")
+            frame = MetadataReply.outcome(.failed(.notSupported)).frame(request: address.request)
         }
         send(address.peer, frame)
     }
