@@ -86,7 +86,8 @@ struct ChunkState: Sendable {
             for page in pages {
                 switch page {
                 case .packed(let packed): body(packed.head.segments)
-                case .open(let entries): entries.forEach { body($0.segment...$0.segment) }
+                case .open(let entries):
+                    for entry in entries { body(entry.segment...entry.segment) }
                 }
             }
         }

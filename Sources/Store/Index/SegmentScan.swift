@@ -73,11 +73,11 @@ extension DiskStore {
     /// Looks at some more of the index; true at its end.
     func advance(_ scan: inout SegmentScan) -> Bool {
         var (left, slot) = (SegmentScan.step, scan.slot)
-        let isDone = chunks.slots.visit(from: &slot, &left, where: { scan.mayHave($0) }) {
-            chunk, left in
+        func isWanted(_ segments: ClosedRange<UInt32>) -> Bool { scan.mayHave(segments) }
+        let isDone = chunks.slots.visit(from: &slot, &left, where: isWanted) { chunk, left in
             left -= chunk.pageCount
             // Not `scan.mayHave` itself: what holds the scan has what was found copied.
-            chunk.visit(where: { scan.mayHave($0) }) { entry in
+            chunk.visit(where: isWanted) { entry in
                 left -= 1
                 guard let place = scan.place(entry.segment) else { return }
                 scan.found[place].append(
