@@ -3,7 +3,7 @@
 //   the cell                                              the leader
 //   disks differ by more than is set, all sets are        starts an automatic plan, and another
 //   healthy, and no plan is open                          soon after that one has ended
-//   a continuing plan has no moves left                   extends it, or finishes it if no move helps
+//   a continuing plan has no moves left                   extends it, or ends it if no move helps
 //   no move of an automatic plan can proceed              cancels it
 //
 // Invariant: after an operator cancels an automatic plan, none starts until `balance` is set again.

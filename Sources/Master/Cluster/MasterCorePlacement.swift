@@ -4,8 +4,8 @@
 //  1. Chunks go to sets with most members first, of these to such as serve already.
 //  2. A set with members on fewer servers than the goal is made only when servers had time to
 //     register.
-//  3. Closing a set only steers new chunks away from it. A closed set still takes writes, and chunks
-//     that were placed earlier, so reopening it changes nothing for its replicas.
+//  3. Closing a set only steers new chunks away from it. A closed set still takes writes, and
+//     chunks that were placed earlier, so reopening it changes nothing for its replicas.
 
 import Base
 import Consensus
@@ -288,7 +288,7 @@ extension MasterCore {
             for: .createSet)
     }
 
-    /// Reopens a healthy, half-empty set of the disk that is placed as well as a new one on `model`.
+    /// Reopens a healthy, half-empty set of the disk that is placed as well as one on `model`.
     private mutating func reopenSet(
         on disk: DiskID, like model: [DiskID], among allowed: Set<DiskID>, _ view: ClusterView
     ) -> SetConfiguration? {

@@ -66,8 +66,8 @@ package struct RebalancePlanner: Sendable {
     /// millionths.
     package let scoreBefore: Int
 
-    /// The plan ends when no two disks differ by more than `threshold` millionths. `maxBytes` limits
-    /// all moves together. A disk takes part in no more moves once it has reached its `allowance`.
+    /// The plan ends when no two disks differ by more than `threshold` millionths. `maxBytes`
+    /// limits all moves together. A disk that has reached its `allowance` takes part in no more.
     package init(
         view: ClusterView, threshold: Int, maxBytes: UInt64 = .max,
         allowance: (ClusterView.Disk) -> UInt64 = { _ in .max }
