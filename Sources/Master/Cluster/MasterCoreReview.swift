@@ -30,13 +30,22 @@ struct CellConditions: Equatable, Sendable {
     var unreportedDisk: DiskID?
 }
 
+/// The next step of a round. A small cell takes all steps in one turn.
+enum RoundStep: Sendable {
+    case view(isPeriodic: Bool)
+    case finish(isPeriodic: Bool)
+    case poll(isPeriodic: Bool)
+}
+
 extension MasterCore {
     /// Between two ticks of the log's time.
     private static let tickTime = Interval.seconds(1)
     /// The time that a running chunk server has to find a new leader.
     private static let failoverGrace = Interval.seconds(3)
-    /// In a larger cell, a change starts a round no sooner than this per disk after the last one.
-    private static let roundPause = Interval.microseconds(50)
+    /// The pause between rounds, for each disk: after a change, and at rest.
+    private static let roundPause = (
+        changed: Interval.microseconds(200), rest: Interval.microseconds(400)
+    )
     /// Sets per turn: those that need a review, those that are watched, and those of the patrol.
     private static let reviewsPerTurn = 1_024
     private static let watchedPerRound = (periodic: 512, other: 64)
@@ -55,46 +64,65 @@ extension MasterCore {
     /// Whether another turn would make progress without any event.
     var hasQueuedWork: Bool {
         mayReview && (reviews.hasWork || repairs.hasWork) || canDrainBacklog || orders.hasWork
+            || lead?.roundStep != nil
     }
 
     /// The leader's share of one turn.
     mutating func supervise() {
         guard let nextRound = lead?.nextRound, let earliest = lead?.earliestRound else { return }
         let isPeriodic = time.now >= nextRound
-        let isRound = isPeriodic || lead?.isDirty == true && time.now >= earliest
-        // The round of a large cell takes most of its turn.
-        let isLong = isRound && metadata.cluster.diskCount > 512
-        if !isLong { drainBacklog() }
-        if isRound { beginRound(isPeriodic: isPeriodic) }
-        for set in repairs.follow(metadata.rebalancer.plan) { reviews.add(set) }
-        var batch: [SetID] = []
-        if mayReview, reviews.hasWork {
-            let limit = Self.reviewsPerTurn / (isLong ? 8 : 1)
-            batch = reviews.takeDue(limit: limit, metadata.cluster, sets)
+        let isDue = isPeriodic || lead?.isDirty == true && time.now >= earliest
+        // No set is reviewed between the steps, while the view lags behind the disks.
+        switch lead?.roundStep {
+        case .view(let isPeriodic):
+            updateView()
+            lead?.roundStep = .finish(isPeriodic: isPeriodic)
+        case .finish(let isPeriodic):
+            endRound(isPeriodic: isPeriodic)
+            lead?.roundStep = .poll(isPeriodic: isPeriodic)
+        case .poll(let isPeriodic):
+            lead?.roundStep = nil
+            review(dueSets() + polledSets(isPeriodic: isPeriodic), updatingView: false)
+        case nil where isDue && isSmallCell:
+            drainBacklog()
+            beginRound()
+            review(dueSets() + polledSets(isPeriodic: isPeriodic), updatingView: true)
+            endRound(isPeriodic: isPeriodic)
+            freeOwedLocks()
+        case nil where isDue:
+            beginRound()
+            freeOwedLocks()
+            lead?.roundStep = .view(isPeriodic: isPeriodic)
+        case nil:
+            drainBacklog()
+            review(dueSets(), updatingView: false)
         }
-        if mayReview, isRound {
-            let (periodic, other) = Self.watchedPerRound
-            batch += reviews.nextWatched(limit: isPeriodic ? periodic : other)
-        }
-        if mayReview, isPeriodic {
-            batch += reviews.nextPatrolled(limit: Self.patrolledPerRound, metadata.cluster)
-        }
-        review(batch, isRound: isRound)
-        if isRound { endRound() }
         if sets.takeOpenChange() { lead?.isDirty = true }
+    }
+
+    private mutating func dueSets() -> [SetID] {
+        for set in repairs.follow(metadata.rebalancer.plan) { reviews.add(set) }
+        guard mayReview, reviews.hasWork else { return [] }
+        return reviews.takeDue(limit: Self.reviewsPerTurn, metadata.cluster, sets)
+    }
+
+    private mutating func polledSets(isPeriodic: Bool) -> [SetID] {
+        guard mayReview else { return [] }
+        guard isPeriodic else { return reviews.nextWatched(limit: Self.watchedPerRound.other) }
+        return reviews.nextWatched(limit: Self.watchedPerRound.periodic)
+            + reviews.nextPatrolled(limit: Self.patrolledPerRound, metadata.cluster)
     }
 
     // MARK: Rounds
 
-    private mutating func beginRound(isPeriodic: Bool) {
+    private mutating func updateView() {
+        refreshView()
+        _ = sets.takeOpenChange()
+    }
+
+    private mutating func beginRound() {
         let now = time.now
-        let pause = isSmallCell ? .zero : Self.roundPause * Int64(metadata.cluster.diskCount)
         lead?.isDirty = false
-        lead?.earliestRound = now + pause
-        if isPeriodic {
-            lead?.nextRound = now + Limits.serverHeartbeat
-            backlog.beginRound()
-        }
         work.servers += UInt64(servers.states.count)
         seedPolicy()
         servers.indexNames(in: metadata.cluster)
@@ -123,7 +151,14 @@ extension MasterCore {
             adoption: metadata.restore.adoption, unreportedDisk: unreportedDisk)
     }
 
-    private mutating func endRound() {
+    private mutating func endRound(isPeriodic: Bool) {
+        let (now, count) = (time.now, isSmallCell ? 0 : Int64(metadata.cluster.diskCount))
+        lead?.earliestRound = now + Self.roundPause.changed * count
+        if isPeriodic {
+            let pause = max(Limits.serverHeartbeat, Self.roundPause.rest * count)
+            lead?.nextRound = now + min(pause, Self.tickTime)
+            backlog.beginRound()
+        }
         skipStalledMove()
         createSets()
         balance()
@@ -136,7 +171,6 @@ extension MasterCore {
             }
         }
         recordTransitions()
-        freeOwedLocks()
     }
 
     /// Queues the sets of the disks that have changed. A server that this leader has never heard
@@ -178,8 +212,8 @@ extension MasterCore {
     // MARK: Reviews
 
     /// Judges the sets first, and then starts their tasks in order of urgency.
-    private mutating func review(_ batch: [SetID], isRound: Bool) {
-        guard isRound || !batch.isEmpty || repairs.hasWork else { return }
+    private mutating func review(_ batch: [SetID], updatingView: Bool) {
+        guard updatingView || !batch.isEmpty || repairs.hasWork else { return }
         let missing = unreportedDisk
         var due: [RepairRank] = []
         var seen = Set<SetID>(minimumCapacity: batch.count)
@@ -194,10 +228,7 @@ extension MasterCore {
                 review(set, missing, &due)
             }
         }
-        if isRound {
-            refreshView()
-            _ = sets.takeOpenChange()
-        }
+        if updatingView { updateView() }
         for rank in due.sorted() {
             resize(rank.set)
             performTask(of: rank.set)

@@ -107,6 +107,8 @@ struct Leadership: Sendable {
     /// Something has changed that a round should look at, but not before `earliestRound`.
     var isDirty = true
     var earliestRound: Instant
+    /// Nil between rounds.
+    var roundStep: RoundStep?
     /// As of the last round.
     var conditions = CellConditions()
 
