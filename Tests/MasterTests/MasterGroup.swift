@@ -124,6 +124,8 @@ final class MasterGroup {
     var adjust: (inout MasterConfiguration) -> Void = { _ in }
     private(set) var halts: [String] = []
     var servers: [FakeServer] = []
+    /// Compares the leader's indexes with a full recomputation.
+    var checksIndexes = true
     var reportPause = Interval.milliseconds(50)
     /// Sees all orders, also those to servers that are down.
     var observeOrders: (ServerID, ServerOrders) -> Void = { _, _ in }
@@ -279,7 +281,7 @@ final class MasterGroup {
             let time = NodeTime(now: now, wall: wall)
             for effect in cores[index]?.step(events, at: time) ?? [] { carryOut(effect, index) }
             // Often enough to see a stale set before the patrol refreshes it.
-            if !events.isEmpty, now.nanoseconds / 1_000_000 % 13 == 0,
+            if checksIndexes, !events.isEmpty, now.nanoseconds / 1_000_000 % 13 == 0,
                 let fault = cores[index]?.indexFault
             {
                 Issue.record("master \(index + 1): \(fault)")
