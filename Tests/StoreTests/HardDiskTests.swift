@@ -75,15 +75,16 @@ extension ModelledStore {
         #expect(model.unreadable(0..<3_000, writer).isEmpty)
     }
 
-    @Test("A segment that a start did not visit is still found lost or foreign (S5)")
-    func findsDamageLater() throws {
+    @Test(
+        "A foreign or lost segment is found after the start (S5)", arguments: [false, true])
+    func findsDamageLater(isLost: Bool) throws {
         var (model, writer) = try filled()
         guard
             case .bytes(let other) = model.perform(
                 .read(none, .segment(9), offset: 0, length: 32 << 10))
         else { return }
         model.perform(.write(none, .segment(20), offset: 0, pieces: [other], durable: true))
-        model.perform(.remove(none, .segment(30)))
+        if isLost { model.perform(.remove(none, .segment(30))) }
         model.start()
         model.store.scrub(ScrubOrder(run: 1, isPaused: false), now: model.now)
         while !model.store.isComparing {
@@ -94,7 +95,8 @@ extension ModelledStore {
         let found = model.store.damaged
         #expect(found > 0)
         let unreadable = model.unreadable(0..<2_990, writer).count
-        #expect(unreadable > found && unreadable < 20 && model.store.damaged == unreadable)
+        #expect((unreadable > found) == isLost)
+        #expect(unreadable < 20 && model.store.damaged == unreadable)
     }
 
     @Test("A disk of an earlier release is visited in full once")
@@ -137,6 +139,23 @@ extension ModelledStore {
         }
         model.store.commit(set, through: last)
         #expect(model.unreadable(20..<410, writer).isEmpty)
+    }
+
+    @Test("A start finds the log in a new segment that took the number of a lost one")
+    func reusesLostNumber() throws {
+        var model = started(segment: 32 << 10)
+        var writer = try BlockWriter(set, size: 3_000, in: &model)
+        try writer.write(files: 0..<400, blocks: 0..<1, to: &model)
+        model.checkpoint()
+        model.perform(.remove(none, .segment(5)))
+        model.start()
+        #expect(model.visitedSegments().count > 30)
+        try writer.write(files: 400..<460, blocks: 0..<1, to: &model)
+        let last = model.store.lastPrepared(set)
+        model.start()
+        #expect(model.store.lastPrepared(set) == last && !model.store.lacksRecords(set))
+        model.store.commit(set, through: last)
+        #expect(model.unreadable(400..<460, writer).isEmpty)
     }
 
     @Test("A short file of unknown size is removed, and a complete one is reused")

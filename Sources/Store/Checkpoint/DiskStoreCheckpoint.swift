@@ -9,7 +9,8 @@
 //  2. A segment is recycled when nothing live is in it, this checkpoint is durable, and the one
 //     before it replays nothing of the segment either (it may be needed when this one rots).
 //  3. No segment that the confirmed checkpoint lists is recycled. A start from any other
-//     checkpoint may free such a segment, so it withdraws the confirmation first.
+//     checkpoint may free such a segment, so it withdraws the confirmation first. So does a
+//     start that finds a listed file missing.
 
 import Base
 
@@ -223,6 +224,11 @@ extension DiskStore {
         checkpoints.size = content.size
         checkpoints.start = LogStart(position: content.position, segments: content.segments)
         checkpoints.isConfirmed = head.sequence > 0 && head.sequence == log.superblock?.checkpoint
+        // A new segment may take the number of a lost file, and the next start must visit it.
+        let present = Set(log.files.unknown)
+        if content.segments.contains(where: { !present.contains($0.number) }) {
+            checkpoints.isConfirmed = false
+        }
         return beginReplay()
     }
 
