@@ -209,6 +209,25 @@ private func inParallel(_ count: Int, _ body: @escaping @Sendable (Int) throws -
         #expect(!reads.isEmpty && reads.allSatisfy { $0.request.backupFrom == committed })
     }
 
+    @Test("Every reader leaves a primary that is much slower than its backups are known to be")
+    func degradedPrimary() throws {
+        let cell = try FakeCell()
+        let inode = try makeFile(in: cell, count: 64 * Self.block)
+        let primary = cell.state.withLock { Int($0.files[inode]!.chunks[0]!.set.rawValue) % 3 }
+        let clients = try (0..<12).map { _ in try cell.client() }
+        defer { for client in clients { client.close() } }
+        let files = try clients.map { try $0.open(inode, options: OpenOptions(read: true)).0 }
+        cell.setFaults { $0.diskLatency = .milliseconds(600) }
+        // The first read measures the primary, and the second one starts the choice.
+        inParallel(clients.count) { index in
+            for block in [50, 10, 40] {
+                _ = try clients[index].read(files[index], at: block * Self.block, count: Self.block)
+            }
+        }
+        let reads = cell.state.withLock { $0.dataReads }.filter { $0.server != primary }
+        #expect(Set(reads.map(\.request.context.session)).count == clients.count)
+    }
+
     @Test("Without a leader, the attempts of a client do not grow with its waiting threads")
     func election() throws {
         let cell = try FakeCell()

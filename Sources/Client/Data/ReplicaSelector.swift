@@ -47,8 +47,12 @@ final class ReplicaSelector: Sendable {
         guard isDue ?? (pool.readLatency(of: primary) >= ReplicaChoice.busyLatency) else { return }
         let healthy = view.locations.filter(routes.isHealthy)
         guard healthy.contains(primary) else { return }
-        let chosen = ReplicaChoice.index(session: session.id, set: set, count: healthy.count)
-        guard healthy[chosen] != primary else { return }
+        // Timeouts follow a disk's latency, so they never move a reader off a degraded disk.
+        let latencies = healthy.map(pool.readLatency)
+        let limit = max((latencies.min() ?? .zero) * 4, ReplicaReader.fetchTimeouts.silence)
+        let usable = zip(healthy, latencies).filter { $0.1 <= limit }.map(\.0)
+        let chosen = ReplicaChoice.index(session: session.id, set: set, count: usable.count)
+        guard usable[chosen] != primary else { return }
         let attempt = node.state.withLock { state -> UInt64? in
             // The primary's record number would not cover a write in flight.
             guard state.buffer.isClean, state.reads.replicas.isDue(set, at: now) != false else {
@@ -60,7 +64,7 @@ final class ReplicaSelector: Sendable {
         // The query covers only the last block, which keeps its reply short.
         let last = FileBlock(chunk: fetch.first.chunk, block: UInt16(Limits.blocksPerChunk - 1))
         let query = replicas.request(fetch.place, last, 0, view, parts, session, permits)
-        let backup = healthy[chosen]
+        let backup = usable[chosen]
         verify(backup, against: primary, query) { number in
             let result = number.map { (disk: backup.disk, number: $0) }
             let now = BootClock.now()
