@@ -69,7 +69,8 @@ extension CellOverview {
         guard !hasAllSets, !selections.isEmpty else { return self }
         var all = sets
         for selection in selections {
-            all += try source.pages({ .sets(selection, after: $0) }) {
+            let query = { CellQuery.sets(selection, after: $0) }
+            all += try source.pages(query) {
                 if case .sets(let sets, let next) = $0 { (sets, next) } else { nil }
             }
         }
@@ -105,7 +106,7 @@ extension CellOverview {
     /// The faults of all sets, in ascending order.
     func setFaults(from source: some SetSource) throws(MartletError) -> [SetFault] {
         guard !hasAllSets else { return sets.compactMap(check.fault) }
-        return try source.pages({ .faults(after: $0) }) {
+        return try source.pages(CellQuery.faults) {
             if case .faults(let faults, let next) = $0 { (faults, next) } else { nil }
         }
     }
