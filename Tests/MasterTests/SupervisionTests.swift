@@ -105,8 +105,8 @@ extension MasterGroup {
         let before = try #require(group.cores[0]?.work)
         group.run(milliseconds: 1_000)
         let after = try #require(group.cores[0]?.work)
-        // These servers repeat all three replicas of a set. A round reviews it and lists it once.
-        #expect(after.sets - before.sets <= total * 4 * (3 + 2))
+        // Four reports repeat each replica. At most five rounds review and list each set once.
+        #expect(after.sets - before.sets <= total * (4 * 3 + 5 * 2))
         #expect(after.servers - before.servers <= 20 * 4 * 3)
 
         group.servers[0].isUp = false

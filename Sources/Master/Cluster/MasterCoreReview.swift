@@ -48,8 +48,10 @@ extension MasterCore {
     )
     /// Sets per turn: those that need a review, those that are watched, and those of the patrol.
     private static let reviewsPerTurn = 1_024
-    private static let watchedPerRound = (periodic: 512, other: 64)
+    private static let watchedPerRound = 256
     private static let patrolledPerRound = 128
+    /// More watched sets than this are polled in periodic rounds only.
+    private static let fewWatched = 32
     /// Reviews pause while this many changes of sets are pending, which bounds the work of apply.
     private static let pendingChangeLimit = 1_024
     /// Disks that the searches for repair targets may examine in one turn.
@@ -79,6 +81,8 @@ extension MasterCore {
             lead?.roundStep = .finish(isPeriodic: isPeriodic)
         case .finish(let isPeriodic):
             endRound(isPeriodic: isPeriodic)
+            // Rounds that follow each other closely must not starve the reports.
+            drainBacklog()
             lead?.roundStep = .poll(isPeriodic: isPeriodic)
         case .poll(let isPeriodic):
             lead?.roundStep = nil
@@ -108,8 +112,11 @@ extension MasterCore {
 
     private mutating func polledSets(isPeriodic: Bool) -> [SetID] {
         guard mayReview else { return [] }
-        guard isPeriodic else { return reviews.nextWatched(limit: Self.watchedPerRound.other) }
-        return reviews.nextWatched(limit: Self.watchedPerRound.periodic)
+        guard isPeriodic else {
+            let isFew = reviews.watchedCount <= Self.fewWatched
+            return isFew ? reviews.nextWatched(limit: Self.fewWatched) : []
+        }
+        return reviews.nextWatched(limit: Self.watchedPerRound)
             + reviews.nextPatrolled(limit: Self.patrolledPerRound, metadata.cluster)
     }
 
@@ -263,7 +270,8 @@ extension MasterCore {
             state = sets.update(state.id) { $0.activity.discards = discards } ?? state
         }
         repairs.account(for: state)
-        reviews.watch(state.id, if: dependsOnTime(state))
+        let isQueued = state.waits != nil && state.fill == nil && !state.isWaiting
+        reviews.watch(state.id, if: dependsOnTime(state), isQueued: isQueued)
         didReview(state)
     }
 

@@ -76,7 +76,10 @@ extension MasterCore {
         // One that is up and has members has to be drained first, as the log says.
         let isServing = gone.contains { isUp($0) && holdsCopy($0) }
         return isServing
-            ? nil : neededSet(of: gone).map { .refused(Refusal(.mayBeNeeded, $0.rawValue)) }
+            ? nil
+            : neededSet(of: gone, isExact: true).map {
+                .refused(Refusal(.mayBeNeeded, $0.rawValue))
+            }
     }
     private func holdsCopy(_ server: ServerID) -> Bool {
         metadata.cluster.disks(of: server).contains { metadata.cluster.holdsCopy($0.id) }
@@ -84,7 +87,8 @@ extension MasterCore {
 
     /// A set with data that would lack copies without these servers, and of which one of them may
     /// have a copy; nil: the cell can do without them.
-    func neededSet(of gone: [ServerID]) -> SetID? {
+    /// A removal needs `isExact`, because the index of unhealthy sets lags behind pending reviews.
+    func neededSet(of gone: [ServerID], isExact: Bool = false) -> SetID? {
         let lost = gone.flatMap { metadata.cluster.disks(of: $0) }.map(\.id)
         guard lead != nil, !lost.isEmpty else { return nil }
         func isNeeded(_ set: SetID) -> Bool {
@@ -101,11 +105,15 @@ extension MasterCore {
         // Of the other sets, only those that are not healthy can lack replicas.
         if gone.allSatisfy({ servers.read($0) { $0.inventory.isComplete } == true }) {
             found += lost.compactMap { disk in
-                sets.strays(on: disk).first { sets.unhealthy.contains($0) && isNeeded($0) }
+                sets.strays(on: disk).first {
+                    (isExact || sets.unhealthy.contains($0)) && isNeeded($0)
+                }
             }
         } else if let set = sets.unhealthy.first(where: isNeeded) {
             found.append(set)
-        } else if !hasLoadedSets {
+        } else if !hasLoadedSets
+            || isExact && (reviews.isCatchingUp || lead?.conditions.goal != goal)
+        {
             found += metadata.cluster.setRecords(from: .none, limit: 1).map(\.key)
         }
         return found.min()
@@ -120,7 +128,7 @@ extension MasterCore {
             let successors = servers.named(old.name, in: cluster).compactMap(cluster.server)
             return successors.contains { isUp($0.id) && $0.hasPlace(of: old) }
                 && silence(of: old.id).length >= initialRepairDelay && !holdsCopy(old.id)
-                && neededSet(of: [old.id]) == nil
+                && neededSet(of: [old.id], isExact: true) == nil
         }
         guard let lost else { return }
         report("\(name(of: lost.id)) is forgotten: another server has its place and its copies")

@@ -87,7 +87,7 @@ extension MasterCore {
         next.discards = next.discards.prefix(fitting: ServerOrders.bytesPerList)
         next.wantsAllSets = requestsAllSets(
             of: server, inventory, answering: history.report,
-            hasUnreported: withSets && isCurrent ? hasUnreported : nil)
+            hasUnreported: withSets && isCurrent && reviews.changedCount == 0 ? hasUnreported : nil)
         if isSmallCell || orders.admitSecret(to: server, keys: keys, now: time.now) {
             tellSecret(to: server, keys: keys)
         }
@@ -133,7 +133,11 @@ extension MasterCore {
         guard !own.unconfigured.isEmpty else { return }
         let due = own.unconfigured.rotation(
             after: history.lastConfigured, limit: Self.configurationsPerPage)
-        let page = views(of: due)
+        // The index lags behind reports that await their review.
+        let unadopted = due.filter { set in
+            sets[set].map { replica($0, disk)?.epoch != $0.record.configuration.epoch } ?? false
+        }
+        let page = views(of: unadopted)
         work.sets += UInt64(page.count)
         next.configurations += page
     }

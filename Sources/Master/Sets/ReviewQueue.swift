@@ -5,6 +5,7 @@
 //   disks     on a disk that went down, came back or restarted  at once
 //   sweep     all, under a new leader or a new goal             at once
 //   watched   whose next step depends on the time               a share in each round
+//   queued    that serve, and wait for a slot, a disk or space   a share in each round
 //   patrol    all, for retention times and chunk counts         a share in each periodic round
 //
 // Invariant: a batch is bounded, and every source gets a share of it.
@@ -13,11 +14,23 @@ import Base
 import MasterState
 
 struct ReviewQueue: Sendable {
+    private struct Rotation: Sendable {
+        var sets = SetIndex()
+        var last = SetID.none
+
+        mutating func next(limit: Int) -> [SetID] {
+            let batch = sets.rotation(after: last, limit: limit)
+            last = batch.last ?? last
+            return batch
+        }
+    }
+
     private var urgent = SetIndex()
     private var changed = SetIndex()
     private var lastChanged = SetID.none
-    private var watched = SetIndex()
-    private var lastWatched = SetID.none
+    /// Two rotations, so that many queued repairs do not delay the timers of blocked sets.
+    private var watched = Rotation()
+    private var queued = Rotation()
     private var disks = Fifo<DiskID>()
     private var queuedDisks: Set<DiskID> = []
     /// The remaining sets of the disk that is being reviewed.
@@ -28,7 +41,7 @@ struct ReviewQueue: Sendable {
     private var patrol = SetID.none
 
     var changedCount: Int { urgent.count + changed.count }
-    var watchedCount: Int { watched.count }
+    var watchedCount: Int { watched.sets.count + queued.sets.count }
     /// Whether some sets do not yet reflect a change of a disk or of the whole cell.
     var isCatchingUp: Bool { sweep != nil || !walk.isEmpty || !disks.isEmpty }
     var hasWork: Bool { changedCount > 0 || isCatchingUp }
@@ -44,7 +57,10 @@ struct ReviewQueue: Sendable {
     mutating func addAllSets() {
         if sweep == nil { sweep = SetID.none } else if sweep != SetID.none { repeatsSweep = true }
     }
-    mutating func watch(_ set: SetID, if isWatched: Bool) { watched.include(set, if: isWatched) }
+    mutating func watch(_ set: SetID, if isWatched: Bool, isQueued: Bool) {
+        watched.sets.include(set, if: isWatched && !isQueued)
+        queued.sets.include(set, if: isWatched && isQueued)
+    }
 
     /// Removes about `limit` sets that need a review. The result may contain duplicates.
     mutating func takeDue(limit: Int, _ cluster: ClusterMap, _ table: SetTable) -> [SetID] {
@@ -76,9 +92,7 @@ struct ReviewQueue: Sendable {
     }
 
     mutating func nextWatched(limit: Int) -> [SetID] {
-        let batch = watched.rotation(after: lastWatched, limit: limit)
-        lastWatched = batch.last ?? lastWatched
-        return batch
+        watched.next(limit: limit) + queued.next(limit: limit)
     }
 
     mutating func nextPatrolled(limit: Int, _ cluster: ClusterMap) -> [SetID] {
