@@ -28,8 +28,9 @@ import Testing
     @Test("The primary names the member that it waits for, after some windows, and not the others")
     func slowBackup() throws {
         var world = try ReplicaWorld.serving()
-        let primary = world.primary
-        let slow = (primary + 1) % 3
+        // With these roles, answers to beacons also wait for the next round, where they are lost.
+        let (slow, primary) = (0, 2)
+        world.give(members: [0, 1, 2], primary: primary)
         run(&world, .seconds(3), losesFrom: nil)
         #expect(world.members[primary].replica?.slow.isEmpty == true)
         run(&world, Limits.slowWindow * 5, losesFrom: slow)
