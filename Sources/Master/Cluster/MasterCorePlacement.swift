@@ -230,21 +230,23 @@ extension MasterCore {
         guard hasLoadedSets, !proposals.isPending(.createSet), var view = lead?.view,
             let since = lead.map({ max($0.since, $0.lastRegistration) })
         else { return }
+        // Reading the property in the closures below would copy the whole core for each disk.
+        let wanted = openSetsPerDisk
         // Disks of servers that were not heard yet are not counted on.
         let disks = view.disks.filter { disk in
             view.obstacle(disk.id) == nil && servers.read(disk.server) { $0.heard != nil } == true
         }.preferring { !view.isIsolated($0.server) }.preferring { !awaitsProbe($0.server) }
         guard
             !view.links.isIntact || disks.count < view.disks.count
-                || disks.contains(where: { sets.openCount(on: $0.id) < openSetsPerDisk })
+                || disks.contains(where: { sets.openCount(on: $0.id) < wanted })
         else { return }
         let allowed = Set(disks.map(\.id))
         var counts = openCounts(among: allowed, view)
         var lacking = disks.preferring { !view.isSlow($0) }.map(\.id)
-            .filter { counts[$0] ?? 0 < openSetsPerDisk }
+            .filter { counts[$0] ?? 0 < wanted }
         lacking.shuffle(using: &random)
         for _ in 0..<min(Self.setsPerRound, Self.drawnDisks / max(1, view.disks.count) + 1) {
-            lacking.removeAll { counts[$0] ?? 0 >= openSetsPerDisk }
+            lacking.removeAll { counts[$0] ?? 0 >= wanted }
             guard let disk = lacking.min(by: { counts[$0] ?? 0 < counts[$1] ?? 0 }) else { return }
             guard let choice = drawMembers(including: disk, among: allowed, view),
                 units(choice.members, view) == goal || now - since >= Self.registrationTime

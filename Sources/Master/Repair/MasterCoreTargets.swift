@@ -19,27 +19,36 @@ enum TargetChoice: Sendable {
 extension MasterCore {
     /// The best disk for a new replica. It may be busy with other copies.
     mutating func drawTarget(_ task: SetTask, _ state: SetState, _ view: ClusterView) -> DiskID? {
+        let stay = state.record.configuration.members.filter { $0 != task.from }
+        var random = random
+        let target = chooseTarget(task, state, beside: stay, view, &random)
+        self.random = random
+        if let target, repairs.isFree(target) { noteCopyset(stay + [target]) }
+        return target
+    }
+
+    /// In a mutating method, each call of the closures would copy the whole core.
+    @inline(never)
+    private func chooseTarget(
+        _ task: SetTask, _ state: SetState, beside stay: [DiskID], _ view: ClusterView,
+        _ random: inout SeededRandom
+    ) -> DiskID? {
         let current = state.record.configuration
-        let stay = current.members.filter { $0 != task.from }
         let bytes = replica(state, current.primary)?.stored ?? 0
         let isRelocation =
             task.kind == .drain && task.from.map(metadata.cluster.isDraining) == false
         func isAllowed(_ disk: DiskID) -> Bool {
             guard !current.members.contains(disk), canJoin(disk, state, view),
-                replica(state, disk).map(isUnseen) != true
+                replica(state, disk).map({ isUnseen($0) }) != true
             else { return false }
             if isRelocation, isAvoided(disk, state) { return false }
             guard task.kind == .move, let source = task.from else { return true }
             return PlacementPolicy.isSubstitute(
                 disk, source: source, beside: stay, bytes: bytes, in: view)
         }
-        var random = random
-        let target = PlacementPolicy.chooseLearner(
+        return PlacementPolicy.chooseLearner(
             beside: stay, goal: goal, in: view, random: &random, isAllowed: isAllowed,
             isFree: { repairs.isFree($0) }, copysets: { copysets(of: $0) })?.disk
-        self.random = random
-        if let target, repairs.isFree(target) { noteCopyset(stay + [target]) }
-        return target
     }
 
     /// The place of a plan's move, if it may be used now.
