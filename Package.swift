@@ -136,7 +136,7 @@ let package = Package(
         program("lossyfs", "CFuse", path: "tools/lossyfs"),
         program(
             "bench", "Base", "Platform", "FileTree", "MasterState", "Store", "Wire", "Storage",
-            "Transport", "Client", "DiskModel", log, path: "tools/bench/micro"),
+            "Transport", "Client", "DiskModel", "Simulation", log, path: "tools/bench/micro"),
 
         tests("BaseTests", "Base", optimized: true),
         tests("BlocksTests", "Base", "Blocks", optimized: true),

@@ -101,16 +101,6 @@ extension ReplicasScenario {
     }
 }
 
-extension MetadataDump {
-    init(bytes: [UInt8]) throws(DumpFault) {
-        var rest = bytes[...]
-        try self.init { count in
-            defer { rest = rest.dropFirst(count) }
-            return Array(rest.prefix(count))
-        }
-    }
-}
-
 extension World {
     /// Starts the first `count` nodes, which are stopped masters, on new disks made from a dump.
     func startMasters(
@@ -123,17 +113,8 @@ extension World {
                 dump, id: address.id, masters: addresses,
                 disk: ReplicasScenario.masterDisk(node.place),
                 segmentSize: segmentSize, inventory: node.disk.start())
-            var effects = folder.start()
-            while !effects.isEmpty {
-                let effect = effects.removeFirst()
-                node.disk.issue(effect)
-                guard let result = node.disk.complete(effect.operation, at: now) else {
-                    break
-                }
-                effects += folder.completed(effect.operation, result)
-            }
-            guard folder.isDone else {
-                return fail("load", "\(node.name): \(folder.failure ?? "not done")")
+            if let failure = folder.write(to: &node.disk, at: now) {
+                return fail("load", "\(node.name): \(failure)")
             }
             start(node)
         }

@@ -4,7 +4,6 @@
 //  serving      all sets serve with three members, before and after the restart
 
 import Base
-import Consensus
 import Master
 import MasterState
 import Node
@@ -38,9 +37,10 @@ final class ManySetsScenario: Scenario, WorldObserver {
 
     func run() {
         do throws(DumpFault) {
+            let dump = try MetadataDump(
+                of: state(), cell: ReplicasScenario.cell, masters: ReplicasScenario.addresses(1))
             // The smallest segment that a master accepts must hold the largest entry.
-            world.startMasters(
-                1, from: try dump(of: state()), segmentSize: 1 << 20, random: &random)
+            world.startMasters(1, from: dump, segmentSize: 1 << 20, random: &random)
         } catch { return world.fail("dump", "\(error)") }
         for node in world.nodes.dropFirst() { world.start(node) }
         awaitService()
@@ -69,27 +69,6 @@ final class ManySetsScenario: Scenario, WorldObserver {
             apply(.setFull(SetID(rawValue: UInt64(number))))
         }
         return state
-    }
-
-    private func dump(of state: MasterState) throws(DumpFault) -> MetadataDump {
-        let masters = ReplicasScenario.addresses(1)
-        var head = ByteWriter(capacity: 0)
-        Membership(founders: masters).encode(into: &head)
-        ConfigurationStart(first: 1).encode(into: &head)
-        var plan = SnapshotPlan(slot: Slot(rawValue: 1), entry: .none, head: head.bytes)
-        var encoder = SnapshotEncoder(state)
-        var blocks: [UInt8] = []
-        while true {
-            switch encoder.advance(items: Limits.snapshotItems) {
-            case .more: break
-            case .block(let block):
-                plan.blocks.append(.init(length: UInt32(block.count), hash: ShortHash(of: block)))
-                blocks += block
-            case .end:
-                let header = DumpHeader(cell: ReplicasScenario.cell, plan: plan, written: .zero)
-                return try MetadataDump(bytes: header.bytes + plan.bytes + blocks)
-            }
-        }
     }
 
     private func awaitService() {

@@ -5,8 +5,9 @@
 //   bench metadata KEYFILE HOST:PORT,… DIR creates and stats of a running cell; DIR: on its disk
 //   bench clients KEYFILE HOST:PORT,… [CLIENTS]
 //                                          a running cell with so many clients (1,000)
-//   bench store-start [--stored GB] [--block KIB] [--file KIB] [--tail MIB] DIR
+//   bench store-start [--stored GB] [--block KIB] [--file KIB] [--tail MIB] DIR|--hard-disk
 //                                          starts of the store of a disk with so much data (100)
+//   bench cell [A|B] [OPTIONS] [EVENT…]    the leader of a modelled cell of 1 PB (A) or 10 PB (B)
 
 @preconcurrency import Glibc
 import Transport
@@ -41,6 +42,9 @@ enum Program {
         case "store-start":
             guard let start = StoreStart(words.dropFirst()) else { return usage() }
             start.run()
+        case "cell":
+            guard let cell = CellBench(words.dropFirst()) else { return usage() }
+            if !cell.run() { exit(1) }
         default: usage()
         }
     }
@@ -50,7 +54,9 @@ enum Program {
             "usage: bench namespace [MILLIONS] | bench rights [CLIENTS] | "
                 + "bench metadata KEYFILE HOST:PORT,… DIR | "
                 + "bench clients KEYFILE HOST:PORT,… [CLIENTS] | bench "
-                + "store-start [--stored GB] [--block KIB] [--file KIB] [--tail MIB] DIR")
+                + "store-start [--stored GB] [--block KIB] [--file KIB] [--tail MIB] "
+                + "DIR|--hard-disk | "
+                + CellBench.usage)
         exit(2)
     }
 }
