@@ -143,7 +143,7 @@ extension MasterCore {
     }
 
     private func views(of sets: [SetID]) -> [SetView] {
-        sets.lazy.compactMap { metadata.cluster.setView($0, isUp: isUp) }
+        sets.lazy.compactMap { metadata.cluster.setView($0) { isUp($0) } }
             .prefix(fitting: ServerOrders.bytesPerList)
     }
 
@@ -155,7 +155,7 @@ extension MasterCore {
             after: history.lastDiscarded, limit: Self.discardsPerPage)
         work.sets += UInt64(own.filling.count + discards.count)
         for set in own.filling {
-            if let order = sets[set].flatMap(fillOrder) { next.fills.append(order) }
+            if let order = sets[set].flatMap({ fillOrder(of: $0) }) { next.fills.append(order) }
         }
         for set in discards {
             // A deletion must not rely on a review that is out of date.
@@ -167,7 +167,8 @@ extension MasterCore {
 
     private func addDeletions(on disk: DiskID, fences: UInt64, to next: inout ServerOrders) {
         next.drops += metadata.pendingDrops(
-            ledBy: disk, limit: ServerOrders.dropsPerPage - next.drops.count, where: takesOrders)
+            ledBy: disk, limit: ServerOrders.dropsPerPage - next.drops.count
+        ) { takesOrders($0) }
         next.cuts += pendingCuts(ledBy: disk, limit: ServerOrders.cutsPerPage - next.cuts.count)
         guard orders.findsEnds(disk) else { return }
         next.ends += metadata.owedEnds(
@@ -178,7 +179,7 @@ extension MasterCore {
     private func takesOrders(_ set: SetRecord) -> Bool { sets[set.key]?.isFrozen == false }
 
     private func pendingCuts(ledBy disk: DiskID, limit: Int) -> [CutOrder] {
-        metadata.pendingCuts(ledBy: disk, limit: limit, where: takesOrders)
+        metadata.pendingCuts(ledBy: disk, limit: limit) { takesOrders($0) }
     }
     func pendingDrops(of server: ServerID, limit: Int) -> [DropOrder] {
         metadata.cluster.disks(of: server).flatMap {

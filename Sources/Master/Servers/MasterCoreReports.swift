@@ -246,7 +246,7 @@ extension MasterCore {
     }
     /// The current reports of all disks that have the set, in ascending order of disks.
     func replicas(of state: SetState) -> [SetReport] {
-        state.replicas.filter(isValid).map { $0.report(of: state.id) }
+        state.replicas.filter { isValid($0) }.map { $0.report(of: state.id) }
     }
 
     /// Whether a disk can be used now. A server that a new leader has not heard yet counts as up

@@ -59,7 +59,7 @@ extension MasterCore {
         return condition
     }
 
-    /// Proposes the set's next epoch if one is due. Returns false if the set is certainly unchanged.
+    /// Proposes the set's next epoch if one is due. Returns false if the set is unchanged.
     mutating func reviewMembers(of state: SetState) -> Bool {
         let configuration = state.record.configuration
         let hasDetail = state.replicas.contains { $0.hasDetail }
