@@ -105,6 +105,19 @@ extension Interval {
     }
 }
 
+/// A flag that is set once, and for which threads can wait.
+package struct Latch: Sendable {
+    private let isSet = Monitor(false)
+
+    package init() {}
+    package func signal() { isSet.update { $0 = true } }
+    package func wait() { isSet.wait { $0 ? () : nil } }
+    /// Returns false if the flag is still not set after `interval`.
+    package func wait(atMost interval: Interval) -> Bool {
+        isSet.wait(atMost: interval) { $0 ? () : nil } != nil
+    }
+}
+
 /// The system calls of a `Monitor`. They are separate so that its generic methods can be
 /// specialized in other modules.
 @usableFromInline final class Condition {

@@ -414,10 +414,6 @@ package struct DelegatedTree: Sendable {
             return !isRemoved || journal.births[inode] == nil
         }.sorted()
     }
-    /// Whether `nextRequest` would return a request.
-    package var hasRequest: Bool {
-        session != .none && (journal.hasBatch || needsInodes)
-    }
     private var needsInodes: Bool {
         !isOff && !isReserving && tree.delegations.reservations.count < Self.fewInodes
     }

@@ -18,6 +18,8 @@ package protocol KnownNames {
 
 extension KnownNames {
     /// Looks up a name. Returns nil for a subdirectory whose attributes only the masters know.
+    /// This is a hot path, and callers in other modules cannot specialize it themselves.
+    @specialized(where Self == DelegatedTree)
     package mutating func lookup(
         _ parent: InodeID, _ name: [UInt8], now: Instant
     ) -> Result<Attributes, FileError>? {
@@ -65,19 +67,6 @@ extension DelegatedTree: KnownNames {
             delegations.updateValue(delegation, forKey: home)
         }
         return true
-    }
-
-    /// Equivalent to `KnownNames.lookup`, which is not specialized in other modules.
-    package mutating func lookup(
-        _ parent: InodeID, _ name: [UInt8], now: Instant
-    ) -> Result<Attributes, FileError>? {
-        guard name != [0x2E, 0x2E], use(parent, now) else { return nil }
-        do throws(FileError) {
-            let found = try tree.lookup(parent, name)
-            return serves(found.inode) ? .success(found) : nil
-        } catch {
-            return .failure(error)
-        }
     }
 
     /// The attributes of an inode, without the cost of the generic `ask`.

@@ -36,16 +36,9 @@ package enum LocalFile {
     ) throws(MartletError) {
         if let file = try openStream(path) {
             defer { close(file) }
-            let failure = bytes.withUnsafeBytes { bytes -> MartletError? in
-                do throws(MartletError) {
-                    try LocalStream.write(bytes, to: file, path)
-                    return nil
-                } catch {
-                    return error
-                }
-            }
-            if let failure { throw failure }
-            return
+            return try bytes.withUnsafeBytes { bytes in
+                Result { () throws(MartletError) in try LocalStream.write(bytes, to: file, path) }
+            }.get()
         }
         let path = real(path.pathBytes)?.text ?? path
         let temporary = "\(path).\(getpid()).new"
@@ -155,8 +148,7 @@ package enum LocalFile {
         if case .success(let names) = LocalFile.names(in: path) {
             for name in names {
                 let child = path.appending(name)
-                var status = stat()
-                guard child.withPath({ lstat($0, &status) }) == 0 else { continue }
+                guard let status = status(child, followLast: false) else { continue }
                 if status.st_mode & S_IFMT == S_IFDIR {
                     try removeTree(child)
                 } else if child.withPath({ unlink($0) }) != 0 {

@@ -2,7 +2,7 @@
 
 import Base
 import Client
-import Glibc
+import Platform
 import Synchronization
 
 final class Connection: Sendable {
@@ -50,28 +50,19 @@ final class Connection: Sendable {
 }
 
 /// Reloads a key file until it is stopped, so that a connection survives a key rotation.
-private final class KeyWatcher: @unchecked Sendable {
-    private let stopped = UnsafeMutablePointer<sem_t>.allocate(capacity: 1)
-    private let thread = Mutex<ThreadGroup?>(nil)
+private final class KeyWatcher: Sendable {
+    private let stopped = Latch()
+    private let thread: Mutex<ThreadGroup?>
 
     init(_ path: String, _ target: CellTarget) {
-        sem_init(stopped, 0, 0)
-        thread.withLock {
-            $0 = KeyFile.follow(path, target.keys, of: target.cell) { [self] in
-                var end = timespec()
-                clock_gettime(CLOCK_REALTIME, &end)
-                end.tv_sec += 1
-                return sem_timedwait(stopped, &end) != 0
-            }
-        }
-    }
-    deinit {
-        sem_destroy(stopped)
-        stopped.deallocate()
+        thread = Mutex(
+            KeyFile.follow(path, target.keys, of: target.cell) { [stopped] in
+                !stopped.wait(atMost: .seconds(1))
+            })
     }
 
     func stop() {
-        sem_post(stopped)
+        stopped.signal()
         thread.withLock { $0.take()?.join() }
     }
 }

@@ -118,7 +118,7 @@ package struct RemotePath: Sendable {
     ) throws(MartletError) -> RemotePlace {
         var path = self
         var parent = if let parent { parent } else { try resolveParent(as: caller).inode }
-        for _ in 0..<CallerContext.linksPerPath {
+        for _ in 0..<FileSystem.linksPerPath {
             let found = try attempt(text) { () throws(FileError) in
                 try caller.find(path.name, in: parent)
             }

@@ -5,12 +5,10 @@
 
 import Base
 import Client
+import FileTree
 
 /// A file system, and the user for whom it is used.
 struct CallerContext: Sendable {
-    /// The most symbolic links that one path may traverse, as on Linux.
-    static let linksPerPath = 40
-
     let fileSystem: FileSystem
     let credentials: Credentials
 
@@ -38,10 +36,11 @@ struct CallerContext: Sendable {
         var groups = [(id: object.group, rights: groupRights)]
         if !groupRights.isEmpty, let entries = try accessList(of: object) {
             if let own = entries.first(where: { $0.tag == .user && $0.id == credentials.user }) {
-                return own.rights.intersection(groupRights).contains(wanted)
+                return Rights(mode: own.rights).intersection(groupRights).contains(wanted)
             }
-            groups = entries.filter { $0.tag != .user }.map {
-                ($0.tag == .owningGroup ? object.group : $0.id, $0.rights.intersection(groupRights))
+            groups = entries.filter { $0.tag == .group || $0.tag == .namedGroup }.map { entry in
+                let id = entry.tag == .group ? object.group : entry.id
+                return (id, Rights(mode: entry.rights).intersection(groupRights))
             }
         }
         let matching = groups.filter { credentials.isMember(of: $0.id) }
@@ -49,35 +48,17 @@ struct CallerContext: Sendable {
         return matching.contains { $0.rights.contains(wanted) }
     }
 
-    /// The kinds of ACL entries that the mode does not repeat.
-    private enum Tag: UInt16 {
-        case user = 2
-        case owningGroup = 4
-        case group = 8
-    }
-
-    /// The masters have validated the attribute: a version, then entries of tag, rights and ID.
-    private func accessList(
-        of object: Attributes
-    ) throws(FileError) -> [(tag: Tag, rights: Rights, id: UInt32)]? {
+    /// The entries of the object's access ACL, which the masters have validated.
+    private func accessList(of object: Attributes) throws(FileError) -> [AccessList.Entry]? {
         guard object.flags.contains(.accessList) else { return nil }
-        let bytes: [UInt8]
         do throws(FileError) {
-            bytes = try fileSystem.extendedAttribute(
-                object.inode, Array("system.posix_acl_access".utf8))
+            let bytes = try fileSystem.extendedAttribute(object.inode, AccessList.access)
+            return AccessList(bytes)?.entries ?? []
         } catch {
             // A directory may have only a default ACL.
             if error == .noAttribute { return nil }
             throw error
         }
-        var reader = ByteReader(bytes.dropFirst(4))
-        var entries: [(tag: Tag, rights: Rights, id: UInt32)] = []
-        while let code = try? reader.read(UInt16.self), let bits = try? reader.read(UInt16.self),
-            let id = try? reader.read(UInt32.self)
-        {
-            if let tag = Tag(rawValue: code) { entries.append((tag, Rights(mode: bits), id)) }
-        }
-        return entries
     }
 
     /// Checks that a name may be added to a directory, or that its `existing` object may be removed
@@ -114,37 +95,8 @@ struct CallerContext: Sendable {
 
     /// Resolves an absolute path, with a check of each directory that is searched.
     func resolve(_ path: [UInt8], followLast: Bool) throws(FileError) -> Attributes {
-        if credentials.isPrivileged { return try fileSystem.resolve(path, followLast: followLast) }
-        let slash = UInt8(ascii: "/")
-        // An empty name stands for a final slash, which requires a directory.
-        func reversedNames(_ path: [UInt8]) -> [[UInt8]] {
-            (path.last == slash ? [[]] : [])
-                + path.split(separator: slash).reversed().map(Array.init)
-        }
-        var rest = reversedNames(path)
-        var trail = [try fileSystem.attributes(.root)]
-        var links = 0
-        while let name = rest.popLast() {
-            let directory = trail[trail.count - 1]
-            guard directory.kind == .directory else { throw .notDirectory }
-            if name.isEmpty { continue }
+        try fileSystem.resolve(path, followLast: followLast) { (directory) throws(FileError) in
             try require(.search, on: directory)
-            if name.elementsEqual(".".utf8) { continue }
-            if name.elementsEqual("..".utf8) {
-                if trail.count > 1 { trail.removeLast() }
-                continue
-            }
-            let found = try fileSystem.lookup(directory.inode, name)
-            guard found.kind == .symlink, !rest.isEmpty || followLast else {
-                trail.append(found)
-                continue
-            }
-            links += 1
-            if links > Self.linksPerPath { throw .loop }
-            let target = try fileSystem.readLink(found.inode)
-            if target.first == slash { trail.removeLast(trail.count - 1) }
-            rest += reversedNames(target)
         }
-        return trail[trail.count - 1]
     }
 }

@@ -1,61 +1,34 @@
 // Worker threads: a bounded job queue, and a parallel map.
 
-import Glibc
 import Platform
 import Synchronization
 
 /// A queue between threads; adding waits while it is full, taking while it is empty.
-package final class JobQueue<Job: Sendable>: @unchecked Sendable {
+package final class JobQueue<Job: Sendable>: Sendable {
     private static var bound: Int { 1_024 }
-    private let mutex = UnsafeMutablePointer<pthread_mutex_t>.allocate(capacity: 1)
-    private let changed = UnsafeMutablePointer<pthread_cond_t>.allocate(capacity: 1)
-    private var jobs: [Job] = []
-    private var first = 0
-    private var isFinished = false
+    private let state = Monitor((jobs: ArraySlice<Job>(), isFinished: false))
 
-    package init() {
-        pthread_mutex_init(mutex, nil)
-        pthread_cond_init(changed, nil)
-    }
-    deinit {
-        pthread_cond_destroy(changed)
-        pthread_mutex_destroy(mutex)
-        changed.deallocate()
-        mutex.deallocate()
-    }
+    package init() {}
 
     package func add(_ job: Job) {
-        pthread_mutex_lock(mutex)
-        while jobs.count - first >= Self.bound { pthread_cond_wait(changed, mutex) }
-        jobs.append(job)
-        pthread_cond_broadcast(changed)
-        pthread_mutex_unlock(mutex)
+        state.wait { state -> Void? in
+            guard state.jobs.count < Self.bound else { return nil }
+            state.jobs.append(job)
+            return ()
+        }
+        state.wakeAll()
     }
 
     /// No job will be added any more.
-    package func finish() {
-        pthread_mutex_lock(mutex)
-        isFinished = true
-        pthread_cond_broadcast(changed)
-        pthread_mutex_unlock(mutex)
-    }
+    package func finish() { state.update { $0.isFinished = true } }
 
     /// The oldest job; nil when there are no more.
     package func take() -> Job? {
-        pthread_mutex_lock(mutex)
-        defer { pthread_mutex_unlock(mutex) }
-        while first == jobs.count {
-            if isFinished { return nil }
-            pthread_cond_wait(changed, mutex)
+        defer { state.wakeAll() }
+        return state.wait { state -> Job?? in
+            if let job = state.jobs.popFirst() { return .some(job) }
+            return state.isFinished ? .some(nil) : .none
         }
-        let job = jobs[first]
-        first += 1
-        if first > 512 {
-            jobs.removeFirst(first)
-            first = 0
-        }
-        pthread_cond_broadcast(changed)
-        return job
     }
 }
 

@@ -8,6 +8,7 @@
 import Base
 import Client
 import Glibc
+import Platform
 
 /// An object in the cell and its local destination.
 struct DownloadJob: Sendable {
@@ -148,7 +149,7 @@ struct FileDownloader: Sendable {
         local.withPath { path in
             if geteuid() == 0 { lchown(path, attributes.user, attributes.group) }
             if attributes.kind != .symlink { chmod(path, mode_t(attributes.mode)) }
-            let times = [timespec(attributes.accessed), timespec(attributes.modified)]
+            let times = [attributes.accessed.systemTime, attributes.modified.systemTime]
             utimensat(AT_FDCWD, path, times, AT_SYMLINK_NOFOLLOW)
         }
     }
@@ -156,7 +157,7 @@ struct FileDownloader: Sendable {
     /// Recreates a symbolic link, FIFO, socket or device node.
     func copySpecial(_ job: DownloadJob) throws(MartletError) {
         let (attributes, local) = (job.attributes, job.local)
-        let type = Self.type(of: attributes.kind)
+        let type = attributes.kind.typeBits
         let current = LocalFile.status(local, followLast: false).map { $0.st_mode & S_IFMT }
         let result: Int32
         let temporary = local.directoryPart.appending(TemporaryName.next())
@@ -220,26 +221,5 @@ struct FileDownloader: Sendable {
         // A rename between two links to one file keeps both, so the temporary name may remain.
         temporary.withPath { _ = unlink($0) }
         guard result == 0 else { throw MartletError(errno: code, local.name) }
-    }
-
-    private static func type(of kind: FileKind) -> mode_t {
-        switch kind {
-        case .fifo: S_IFIFO
-        case .socket: S_IFSOCK
-        case .characterDevice: S_IFCHR
-        case .blockDevice: S_IFBLK
-        case .symlink: S_IFLNK
-        case .directory: S_IFDIR
-        case .file: S_IFREG
-        }
-    }
-}
-
-extension timespec {
-    fileprivate init(_ time: Timestamp) {
-        let (seconds, rest) = time.nanoseconds.quotientAndRemainder(dividingBy: 1_000_000_000)
-        self.init(
-            tv_sec: Int(rest < 0 ? seconds - 1 : seconds),
-            tv_nsec: Int(rest < 0 ? rest + 1_000_000_000 : rest))
     }
 }

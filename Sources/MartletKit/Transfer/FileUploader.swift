@@ -11,6 +11,7 @@
 import Base
 import Client
 import Glibc
+import Platform
 import Synchronization
 
 /// The copy of each uploaded file, for its additional hard links.
@@ -22,15 +23,6 @@ final class Uploaded: Sendable {
     private let copies = Mutex<[FileKey: Copy]>([:])
     func set(_ key: FileKey, _ copy: Copy) { copies.withLock { $0[key] = copy } }
     func copy(of key: FileKey) -> Copy? { copies.withLock { $0[key] } }
-}
-
-extension Timestamp {
-    /// Clamps the time to the range of 64-bit nanoseconds.
-    init(_ time: timespec) {
-        let bound = Int(Int64.max / 1_000_000_000) - 1
-        let seconds = Int64(max(-bound, min(bound, time.tv_sec)))
-        self.init(nanoseconds: seconds * 1_000_000_000 + Int64(time.tv_nsec))
-    }
 }
 
 /// Uploads files. Several threads use it at once.
@@ -82,19 +74,26 @@ struct FileUploader: Sendable {
             file: file, name: source.name, size: isFile ? UInt64(status.st_size) : 0,
             progress: progress)
         let inode = try store(reader, in: place.parent, temporary)
-        do throws(FileError) {
-            _ = try fileSystem.setAttributes(
-                inode, isFile ? changes(for: status) : newFile, size: nil,
-                progress.cancellation)
-            try fileSystem.rename(
-                place.parent, temporary, place.parent, place.name, flags: [], progress.cancellation)
-        } catch {
-            try? fileSystem.unlink(place.parent, temporary)
-            throw MartletError(file: error, "cannot upload \(source.name)")
+        try attempt("cannot upload \(source.name)") { () throws(FileError) in
+            try publish(inode, temporary, at: place, isFile ? changes(for: status) : newFile)
         }
         progress.count(.file)
         if isFile { warnOfChange(file, status, source.name) }
         return inode
+    }
+
+    /// Gives a copy its attributes and its final name. A failure removes the copy.
+    private func publish(
+        _ inode: InodeID, _ temporary: [UInt8], at place: RemotePlace, _ changes: AttributeChanges
+    ) throws(FileError) {
+        do throws(FileError) {
+            _ = try fileSystem.setAttributes(inode, changes, size: nil, progress.cancellation)
+            try fileSystem.rename(
+                place.parent, temporary, place.parent, place.name, flags: [], progress.cancellation)
+        } catch {
+            try? fileSystem.unlink(place.parent, temporary)
+            throw error
+        }
     }
 
     /// Refuses to replace a directory or a special file.
@@ -228,17 +227,18 @@ struct FileUploader: Sendable {
     func copySpecial(
         _ local: [UInt8], _ status: stat, to place: RemotePlace
     ) throws(MartletError) {
-        let isSymlink = status.st_mode & S_IFMT == S_IFLNK
+        let kind = FileKind(typeBits: status.st_mode) ?? .file
+        let isSymlink = kind == .symlink
         let target = isSymlink ? LocalFile.target(ofLink: local) : []
         guard let target else { throw MartletError(errno: errno, local.name) }
         let temporary = TemporaryName.next()
         let isPresent = try attempt("cannot upload \(local.name)") { () throws(FileError) in
-            if let existing = place.existing, existing.kind == kind(of: status),
+            if let existing = place.existing, existing.kind == kind,
                 isSymlink ? try fileSystem.readLink(existing.inode) == target : true
             {
                 return true
             }
-            let isDevice = [.characterDevice, .blockDevice].contains(kind(of: status))
+            let isDevice = [.characterDevice, .blockDevice].contains(kind)
             if isDevice, !caller.credentials.isPrivileged { throw .notPermitted }
             let owner = owner(status)
             let made =
@@ -247,32 +247,12 @@ struct FileUploader: Sendable {
                     place.parent, temporary, target: target, user: owner.user, group: owner.group,
                     progress.cancellation)
                 : try fileSystem.makeNode(
-                    place.parent, temporary, kind: kind(of: status),
+                    place.parent, temporary, kind: kind,
                     mode: UInt16(status.st_mode & 0o7777), user: owner.user, group: owner.group,
                     device: UInt32(truncatingIfNeeded: status.st_rdev), progress.cancellation)
-            do throws(FileError) {
-                _ = try fileSystem.setAttributes(
-                    made.inode, changes(for: status), size: nil, progress.cancellation)
-                try fileSystem.rename(
-                    place.parent, temporary, place.parent, place.name, flags: [],
-                    progress.cancellation)
-            } catch {
-                try? fileSystem.unlink(place.parent, temporary)
-                throw error
-            }
+            try publish(made.inode, temporary, at: place, changes(for: status))
             return false
         }
         progress.count(isPresent ? .skipped : .link)
-    }
-
-    private func kind(of status: stat) -> FileKind {
-        switch status.st_mode & S_IFMT {
-        case S_IFLNK: .symlink
-        case S_IFIFO: .fifo
-        case S_IFSOCK: .socket
-        case S_IFCHR: .characterDevice
-        case S_IFBLK: .blockDevice
-        default: .file
-        }
     }
 }

@@ -6,6 +6,7 @@ import Base
 import CFuse
 import Client
 import Glibc
+import Platform
 
 /// A request that waits for its answer.
 struct FuseRequest {
@@ -39,6 +40,11 @@ struct FuseRequest {
             fail(error)
             return nil
         }
+    }
+
+    /// Like `attempt`, for an operation whose reply has no content.
+    func perform(_ body: (Cancellation) throws(FileError) -> Void) {
+        if attempt(.untilKilled, body) != nil { replyDone() }
     }
 
     func fail(_ error: FileError) { fuse_reply_err(raw, error.errno) }
@@ -129,54 +135,8 @@ extension stat {
         st_size = off_t(attributes.size)
         st_blksize = blksize_t(Limits.block)
         st_blocks = blkcnt_t(((stored ?? attributes.size) + 511) / 512)
-        st_atim = timespec(attributes.accessed)
-        st_mtim = timespec(attributes.modified)
-        st_ctim = timespec(attributes.changed)
-    }
-}
-
-extension timespec {
-    init(_ time: Timestamp) {
-        let (seconds, rest) = time.nanoseconds.quotientAndRemainder(dividingBy: 1_000_000_000)
-        self.init(
-            tv_sec: Int(rest < 0 ? seconds - 1 : seconds),
-            tv_nsec: Int(rest < 0 ? rest + 1_000_000_000 : rest))
-    }
-}
-
-extension Timestamp {
-    /// Clamped to what 64 bits of nanoseconds can say: the years 1677 to 2262.
-    init(_ time: timespec) {
-        let bound = Int(Int64.max / 1_000_000_000) - 1
-        let seconds = Int64(max(-bound, min(bound, time.tv_sec)))
-        self.init(nanoseconds: seconds * 1_000_000_000 + Int64(time.tv_nsec))
-    }
-}
-
-extension FileKind {
-    /// The file type bits of st_mode.
-    var typeBits: mode_t {
-        switch self {
-        case .file: S_IFREG
-        case .directory: S_IFDIR
-        case .symlink: S_IFLNK
-        case .fifo: S_IFIFO
-        case .socket: S_IFSOCK
-        case .characterDevice: S_IFCHR
-        case .blockDevice: S_IFBLK
-        }
-    }
-    /// nil for bits that are no type.
-    init?(typeBits mode: mode_t) {
-        switch mode & S_IFMT {
-        case S_IFREG, 0: self = .file
-        case S_IFDIR: self = .directory
-        case S_IFLNK: self = .symlink
-        case S_IFIFO: self = .fifo
-        case S_IFSOCK: self = .socket
-        case S_IFCHR: self = .characterDevice
-        case S_IFBLK: self = .blockDevice
-        default: return nil
-        }
+        st_atim = attributes.accessed.systemTime
+        st_mtim = attributes.modified.systemTime
+        st_ctim = attributes.changed.systemTime
     }
 }

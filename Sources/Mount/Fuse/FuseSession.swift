@@ -55,7 +55,7 @@ package final class FuseSession: Sendable {
     private let session: SessionPointer
     /// Owned by the session as its user data.
     private let operations: FuseOperations
-    private let ended = Completion()
+    private let ended = Latch()
     private let meter: CallMeter
 
     /// How it is, for Prometheus.
@@ -87,7 +87,7 @@ package final class FuseSession: Sendable {
 
     /// Lets SIGTERM and SIGINT end the process while `body` runs, for waits before mounting.
     package static func whileTerminable<Value>(_ body: () throws -> Value) rethrows -> Value {
-        let (finished, blocked) = (Completion(), Completion())
+        let (finished, blocked) = (Latch(), Latch())
         NamedThread.detach("signals") {
             var signals = sigset_t()
             sigemptyset(&signals)
@@ -211,7 +211,7 @@ package final class FuseSession: Sendable {
         log.info("ending", metadata: ["signal": "\(number)"])
         // Unmounting waits for dirty pages, so it has a thread of its own.
         NamedThread.detach("unmount") { self.unmount() }
-        var grace = timespec(Timestamp(nanoseconds: settings.grace.nanoseconds))
+        var grace = Timestamp(nanoseconds: settings.grace.nanoseconds).systemTime
         nanosleep(&grace, nil)
         log.warning("still in use: ending all the same")
         _ = settings.point.unmount(.lazily)

@@ -7,6 +7,7 @@ import Base
 import CFuse
 import Client
 import Glibc
+import Platform
 import Synchronization
 
 /// The numbers of operations in linux/fuse.h.
@@ -61,7 +62,7 @@ extension FuseOperations {
             answer.write(value)
         }
         for time in [found.accessed, found.born, found.changed, found.modified] {
-            let time = timespec(time)
+            let time = time.systemTime
             answer.write(UInt64(bitPattern: Int64(time.tv_sec)))
             answer.write(UInt64(time.tv_nsec))
         }

@@ -23,24 +23,6 @@ struct SessionPointer: @unchecked Sendable {
     let raw: OpaquePointer
 }
 
-/// Told once from any thread, waited for by one.
-final class Completion: @unchecked Sendable {
-    private let semaphore = UnsafeMutablePointer<sem_t>.allocate(capacity: 1)
-    init() { sem_init(semaphore, 0, 0) }
-    deinit {
-        sem_destroy(semaphore)
-        semaphore.deallocate()
-    }
-    func signal() { sem_post(semaphore) }
-    func wait() { while sem_wait(semaphore) != 0, errno == EINTR {} }
-    func wait(atMost seconds: Int) {
-        var end = timespec()
-        clock_gettime(CLOCK_REALTIME, &end)
-        end.tv_sec += seconds
-        while sem_timedwait(semaphore, &end) != 0, errno == EINTR {}
-    }
-}
-
 /// The elastic pool of one session.
 final class ReaderPool: Sendable {
     private static let least = 4
@@ -59,11 +41,11 @@ final class ReaderPool: Sendable {
     }
     private let session: SessionPointer
     private let counts = Mutex(Counts())
-    private let ended: Completion
+    private let ended: Latch
     private let meter: CallMeter
 
     /// `ended` is signalled when the last thread has ended.
-    init(session: SessionPointer, ended: Completion, meter: CallMeter) {
+    init(session: SessionPointer, ended: Latch, meter: CallMeter) {
         self.meter = meter
         self.session = session
         self.ended = ended

@@ -17,7 +17,7 @@ import Platform
 import Synchronization
 
 /// Names read ahead for one open directory.
-final class DirectoryHandle: Sendable {
+final class DirectoryHandle: KernelHandle, Sendable {
     /// Names that follow `offset`, in order.
     struct Ahead {
         var offset: UInt64 = 0
@@ -106,14 +106,12 @@ extension FuseOperations {
             try require(.read, on: number, request, cancellation)
         }
         guard allowed != nil else { return }
-        let handle = Unmanaged.passRetained(DirectoryHandle())
-        info.pointee.fh = UInt64(UInt(bitPattern: handle.toOpaque()))
-        if !request.reply(open: info) { handle.release() }
+        DirectoryHandle().give(to: info)
+        if !request.reply(open: info) { DirectoryHandle.take(from: info) }
     }
 
     func releasedir(_ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) {
-        Unmanaged<DirectoryHandle>
-            .fromOpaque(UnsafeRawPointer(bitPattern: UInt(info.pointee.fh))!).release()
+        DirectoryHandle.take(from: info)
         request.replyDone()
     }
 
@@ -121,9 +119,7 @@ extension FuseOperations {
         _ request: FuseRequest, _ number: fuse_ino_t, _ size: Int, _ offset: off_t,
         _ info: UnsafePointer<fuse_file_info>
     ) {
-        let handle = Unmanaged<DirectoryHandle>
-            .fromOpaque(UnsafeRawPointer(bitPattern: UInt(info.pointee.fh))!)
-            .takeUnretainedValue()
+        let handle = DirectoryHandle.of(info)
         noteReading(of: number, at: offset)
         buffers.withBuffer { buffer in
             let room = UnsafeMutableRawBufferPointer(rebasing: buffer.prefix(size))
@@ -168,9 +164,7 @@ extension FuseOperations {
         _ request: FuseRequest, _ number: fuse_ino_t, _ size: Int, _ offset: off_t,
         _ info: UnsafePointer<fuse_file_info>
     ) {
-        let handle = Unmanaged<DirectoryHandle>
-            .fromOpaque(UnsafeRawPointer(bitPattern: UInt(info.pointee.fh))!)
-            .takeUnretainedValue()
+        let handle = DirectoryHandle.of(info)
         let page = request.attempt { (cancellation) throws(FileError) in
             guard try hasMore(handle, number, UInt64(offset), cancellation) else {
                 return (entries: [DirectoryEntry](), atEnd: true)

@@ -13,29 +13,35 @@ import Glibc
 import Platform
 import Synchronization
 
-/// What the kernel's file handle stands for.
-final class FileHandle: Sendable {
+/// An object that the kernel's handle of an open file or directory refers to.
+protocol KernelHandle: AnyObject {}
+
+extension KernelHandle {
+    /// The object of a handle. The handle keeps its reference.
+    static func of(_ info: UnsafePointer<fuse_file_info>) -> Self {
+        reference(in: info).takeUnretainedValue()
+    }
+    /// Stores a reference to this object in a handle.
+    func give(to info: UnsafeMutablePointer<fuse_file_info>) {
+        info.pointee.fh = UInt64(UInt(bitPattern: Unmanaged.passRetained(self).toOpaque()))
+    }
+    /// Takes the reference back from a handle.
+    @discardableResult static func take(from info: UnsafePointer<fuse_file_info>) -> Self {
+        reference(in: info).takeRetainedValue()
+    }
+    private static func reference(in info: UnsafePointer<fuse_file_info>) -> Unmanaged<Self> {
+        .fromOpaque(UnsafeRawPointer(bitPattern: UInt(info.pointee.fh))!)
+    }
+}
+
+/// An open file.
+final class FileHandle: KernelHandle, Sendable {
     let file: OpenFile
     /// Its writes go around the kernel's pages.
     let isDirect: Bool
     init(file: OpenFile, isDirect: Bool) {
         self.file = file
         self.isDirect = isDirect
-    }
-
-    /// The handle in an open file's information; still owned by it.
-    static func of(_ info: UnsafePointer<fuse_file_info>) -> FileHandle {
-        Unmanaged.fromOpaque(UnsafeRawPointer(bitPattern: UInt(info.pointee.fh))!)
-            .takeUnretainedValue()
-    }
-    /// Gives the handle to an open file's information.
-    func give(to info: UnsafeMutablePointer<fuse_file_info>) {
-        info.pointee.fh = UInt64(UInt(bitPattern: Unmanaged.passRetained(self).toOpaque()))
-    }
-    /// Takes it back.
-    static func take(from info: UnsafePointer<fuse_file_info>) -> FileHandle {
-        Unmanaged.fromOpaque(UnsafeRawPointer(bitPattern: UInt(info.pointee.fh))!)
-            .takeRetainedValue()
     }
 }
 
@@ -240,7 +246,7 @@ extension FuseOperations {
     ) {
         let known =
             MARTLET_FALLOC_KEEP_SIZE | MARTLET_FALLOC_PUNCH_HOLE | MARTLET_FALLOC_ZERO_RANGE
-        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+        request.perform { (cancellation) throws(FileError) in
             guard mode & ~known == 0 else { throw .notSupported }
             guard offset >= 0, length > 0 else { throw .invalid }
             let (end, isOver) = UInt64(offset).addingReportingOverflow(UInt64(length))
@@ -251,7 +257,6 @@ extension FuseOperations {
                 isZeroed: mode & (MARTLET_FALLOC_PUNCH_HOLE | MARTLET_FALLOC_ZERO_RANGE) != 0,
                 keepsSize: mode & MARTLET_FALLOC_KEEP_SIZE != 0, cancellation)
         }
-        if done != nil { request.replyDone() }
     }
 
     func copy(
@@ -312,33 +317,30 @@ extension FuseOperations {
     }
 
     func flush(_ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) {
-        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+        request.perform { (cancellation) throws(FileError) in
             try fileSystem.close(
                 FileHandle.of(info).file, by: info.pointee.lock_owner, cancellation)
         }
-        if done != nil { request.replyDone() }
     }
 
     func fsync(
         _ request: FuseRequest, dataOnly: Bool, _ info: UnsafePointer<fuse_file_info>
     ) {
-        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+        request.perform { (cancellation) throws(FileError) in
             try fileSystem.sync(FileHandle.of(info).file, dataOnly: dataOnly, cancellation)
         }
-        if done != nil { request.replyDone() }
     }
 
     /// Names and attributes; of the directory that is mounted everything, as `sync` does not get
     /// here.
     func fsyncdir(_ request: FuseRequest, _ number: fuse_ino_t) {
-        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+        request.perform { (cancellation) throws(FileError) in
             if number == fuse_ino_t(FUSE_ROOT_ID) {
                 try fileSystem.syncAll(cancellation)
             } else {
                 try fileSystem.syncNames(in: inode(number), cancellation)
             }
         }
-        if done != nil { request.replyDone() }
     }
 
     func release(_ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) {

@@ -209,23 +209,21 @@ final class FuseOperations: Sendable {
     }
 
     func unlink(_ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>) {
-        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+        request.perform { (cancellation) throws(FileError) in
             try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
                 try fileSystem.unlink(directory, try self.name(name), cancellation)
             }
         }
-        if done != nil { request.replyDone() }
     }
 
     func rmdir(_ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>) {
-        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+        request.perform { (cancellation) throws(FileError) in
             try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
                 try fileSystem.removeDirectory(directory, try self.name(name), cancellation)
             }
         }
-        if done != nil { request.replyDone() }
     }
 
     /// Flags that we do not know are refused: what they ask for must not become a plain rename.
@@ -233,7 +231,7 @@ final class FuseOperations: Sendable {
         _ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>,
         _ newParent: fuse_ino_t, _ newName: UnsafePointer<CChar>, flags: UInt32
     ) {
-        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+        request.perform { (cancellation) throws(FileError) in
             noteCall(request)
             // The bits are those of the kernel.
             guard let bits = UInt8(exactly: flags) else { throw .invalid }
@@ -253,7 +251,6 @@ final class FuseOperations: Sendable {
                 $0.rename(old, to: new, isExchange: flags.contains(.exchange))
             }
         }
-        if done != nil { request.replyDone() }
     }
 
     func statfs(_ request: FuseRequest) {
@@ -341,7 +338,7 @@ extension FuseOperations {
         _ request: FuseRequest, _ number: fuse_ino_t, _ name: UnsafePointer<CChar>,
         _ value: UnsafeRawBufferPointer, _ flags: Int32
     ) {
-        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+        request.perform { (cancellation) throws(FileError) in
             guard flags & ~(MARTLET_XATTR_CREATE | MARTLET_XATTR_REPLACE) == 0 else {
                 throw .invalid
             }
@@ -369,13 +366,12 @@ extension FuseOperations {
                 _ = try fileSystem.setAttributes(inode(number), changes, size: nil, cancellation)
             }
         }
-        if done != nil { request.replyDone() }
     }
 
     func removexattr(
         _ request: FuseRequest, _ number: fuse_ino_t, _ name: UnsafePointer<CChar>
     ) {
-        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+        request.perform { (cancellation) throws(FileError) in
             if isAccessList(name) { try requireOwner(of: number, request, cancellation) }
             try require(.write, on: number, request, cancellation)
             try unlessRemoved(number, request) { () throws(FileError) in
@@ -384,6 +380,5 @@ extension FuseOperations {
             }
             if isAccessList(name) { _ = try attributes(number, cancellation) }
         }
-        if done != nil { request.replyDone() }
     }
 }

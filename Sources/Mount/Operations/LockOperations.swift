@@ -85,10 +85,9 @@ extension FuseOperations {
 
     private func unlock(_ request: FuseRequest, _ range: FileLock) {
         writeMappedPages(under: range)
-        let done: Void? = request.attempt { (cancellation) throws(FileError) in
+        request.perform { (cancellation) throws(FileError) in
             try fileSystem.unlock(range, cancellation)
         }
-        if done != nil { request.replyDone() }
     }
 
     private func lock(

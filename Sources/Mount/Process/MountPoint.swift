@@ -6,10 +6,10 @@
 //  2. Nothing here waits for a file system's answer: the kernel says where a path leads and what is
 //     mounted there, and a probe gives up after a moment. Only `unmount` waits for dirty pages.
 
+import Base
 import CFuse
 import Glibc
 import Platform
-import Synchronization
 
 /// Why a mount could not be made or taken away.
 package enum MountError: Error, Hashable, Sendable {
@@ -193,31 +193,25 @@ package struct MountPoint: Hashable, Sendable {
     /// Whether what is mounted here has lost its process. One that does not answer within a second
     /// has not: it waits for its cell.
     package var isStale: Bool {
-        guard entry != nil, let code = probe(seconds: 1) else { return false }
+        guard entry != nil, let code = probe(within: .seconds(1)) else { return false }
         return code == ENOTCONN || code == ECONNABORTED
     }
     /// Whether a Martlet is mounted here and answers a request within five seconds.
     package var isServing: Bool {
-        guard isMartlet, let code = probe(seconds: 5) else { return false }
+        guard isMartlet, let code = probe(within: .seconds(5)) else { return false }
         return (code == 0 || code == EACCES) && isMartlet
     }
     /// The errno of stat(2), or 0; nil if the call takes longer.
-    private func probe(seconds: Int) -> Int32? {
+    private func probe(within limit: Interval) -> Int32? {
         let path = path
-        let look = Answer()
+        let code = Monitor<Int32?>(nil)
         NamedThread.detach("mount-probe") {
             var status = Glibc.stat()
             // Outside of the lock: it may take as long as the cell is away.
             let result = stat(path, &status) == 0 ? 0 : errno
-            look.code.withLock { $0 = result }
-            look.isThere.signal()
+            code.update { $0 = result }
         }
-        look.isThere.wait(atMost: seconds)
-        return look.code.withLock { $0 }
-    }
-    private final class Answer: Sendable {
-        let code = Mutex<Int32?>(nil)
-        let isThere = Completion()
+        return code.wait(atMost: limit) { $0 }
     }
 
     /// Takes stale mounts away, however many lie on one another: what SIGKILL of a mount leaves.
