@@ -2,6 +2,17 @@
 
 import Glibc
 
+/// The system refused to create a thread.
+package struct ThreadError: Error, Hashable, Sendable, CustomStringConvertible {
+    let name: String
+    let code: Int32
+
+    package var description: String {
+        "cannot start the thread \(name): \(String(cString: strerror(code))); "
+            + "check the free memory and the limit on tasks (ulimit -u, TasksMax)"
+    }
+}
+
 /// A running thread. Its owner calls `join` or `detach` once.
 package final class NamedThread: @unchecked Sendable {
     private final class Start {
@@ -26,11 +37,21 @@ package final class NamedThread: @unchecked Sendable {
     private let handle: Handle
 
     /// Runs `body` on a new thread. Linux limits `name` to 15 bytes.
-    package init(_ name: String, _ body: @escaping @Sendable () -> Void) {
+    package init(starting name: String, _ body: @escaping @Sendable () -> Void) throws(ThreadError)
+    {
         if let host = Host.current {
             handle = .hosted(join: host.start(body))
         } else {
-            handle = .system(Self.create(name, body))
+            handle = .system(try Self.create(name, body))
+        }
+    }
+
+    /// Starts a thread that the process cannot do without. A failure stops the process.
+    package convenience init(_ name: String, _ body: @escaping @Sendable () -> Void) {
+        do throws(ThreadError) {
+            try self.init(starting: name, body)
+        } catch {
+            fatalError(error.description)
         }
     }
 
@@ -52,9 +73,11 @@ package final class NamedThread: @unchecked Sendable {
         NamedThread(name, body).detach()
     }
 
-    private static func create(_ name: String, _ body: @escaping @Sendable () -> Void) -> pthread_t
-    {
+    private static func create(
+        _ name: String, _ body: @escaping @Sendable () -> Void
+    ) throws(ThreadError) -> pthread_t {
         var thread = pthread_t()
+        let start = Unmanaged.passRetained(Start(name, body))
         let result = pthread_create(
             &thread, nil,
             { argument in
@@ -62,8 +85,11 @@ package final class NamedThread: @unchecked Sendable {
                 _ = NamedThread.setName?(pthread_self(), start.name)
                 start.body()
                 return nil
-            }, Unmanaged.passRetained(Start(name, body)).toOpaque())
-        precondition(result == 0, "cannot start thread \(name): errno \(result)")
+            }, start.toOpaque())
+        guard result == 0 else {
+            start.release()
+            throw ThreadError(name: name, code: result)
+        }
         return thread
     }
 }
