@@ -1,4 +1,4 @@
-// How long programs wait for a mount, by what they asked for.
+// Latency metrics and the slow-call log of a mount, by FUSE operation.
 
 import Base
 import Client
@@ -8,7 +8,7 @@ import Synchronization
 import Wire
 
 final class CallMeter: Sendable {
-    /// By the numbers of <linux/fuse.h>.
+    /// The operation names, by their opcodes in <linux/fuse.h>.
     private static let names: [UInt32: String] = [
         1: "lookup", 3: "getattr", 4: "setattr", 5: "readlink", 6: "symlink", 8: "mknod",
         9: "mkdir", 10: "unlink", 11: "rmdir", 12: "rename", 13: "link", 14: "open", 15: "read",
@@ -18,7 +18,7 @@ final class CallMeter: Sendable {
         35: "create", 39: "ioctl", 43: "fallocate", 44: "readdirplus", 45: "rename2", 46: "lseek",
         47: "copy_file_range", 50: "syncfs", 51: "tmpfile", 52: "statx",
     ]
-    /// What takes longer is told, but not what waits on purpose.
+    /// Calls that take this long are logged, except for blocking lock requests.
     private static let slow = Interval.seconds(1)
     private static let operationCount = 64
     private let times = Mutex([Distribution](repeating: Distribution(), count: operationCount))
@@ -26,7 +26,7 @@ final class CallMeter: Sendable {
 
     init(_ log: Logger) { self.log = log }
 
-    /// A call is over.
+    /// Records a finished call.
     func add(_ operation: UInt32, of inode: UInt64, since: Instant) {
         guard operation < Self.operationCount else { return }
         let time = BootClock.now() - since

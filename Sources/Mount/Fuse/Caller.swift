@@ -1,9 +1,9 @@
-// Who waits for an answer, and whether it still wants one.
+// Detects that the process which made a request no longer waits for the reply.
 //
-// A signal is no cancellation: local file systems finish a call before a handler runs, and programs
-// rely on it. The kernel tells of the first signal only, whatever it is (FUSE_INTERRUPT), and then
-// waits for the answer even if the caller is killed. So a call that lasts looks at what is pending
-// for its caller itself.
+// A signal does not cancel a call: local file systems finish the call before the handler runs, and
+// programs rely on that. The kernel reports only the first signal, of any kind (FUSE_INTERRUPT),
+// and then waits for the reply even if the caller is killed. A long call therefore polls its
+// caller's pending signals.
 
 import CFuse
 import Glibc
@@ -16,27 +16,27 @@ private func readProcessFile(_ name: String, of thread: pid_t) -> String? {
     return String(decoding: bytes[..<count], as: UTF8.self)
 }
 
-/// What ends a call that lasts.
+/// The events that interrupt a long call.
 enum Endurance: Sendable {
-    /// The caller's death.
+    /// Only the death of the caller.
     case untilKilled
-    /// A signal that has a handler, too: waiting for a lock.
+    /// Also a signal that has a handler. This is for lock waits.
     case untilSignal
 }
 
-/// The signals of a thread: bit 0 is signal 1.
+/// The signal masks of a thread. Bit 0 is signal 1.
 package struct CallerSignals: Hashable, Sendable {
     package var pending: UInt64 = 0
     package var blocked: UInt64 = 0
     package var ignored: UInt64 = 0
     package var handled: UInt64 = 0
-    /// A debugger decides what becomes of its signals.
+    /// A debugger is attached, and decides whether signals are delivered.
     package var isTraced = false
 
-    /// Nothing is pending.
+    /// Creates empty masks.
     package init() {}
 
-    /// Reads /proc/TID/status; nil if it says nothing of signals.
+    /// Parses /proc/TID/status. Returns nil if a signal field is missing.
     package init?(status text: String) {
         var found = 0
         for line in text.split(separator: "\n") {
@@ -57,7 +57,7 @@ package struct CallerSignals: Hashable, Sendable {
         guard found == 5 else { return nil }
     }
 
-    /// The thread with this id; nil if there is none that this process can see.
+    /// Reads the masks of a thread. Returns nil if the thread is not visible to this process.
     init?(of thread: pid_t) {
         guard let status = readProcessFile("status", of: thread) else { return nil }
         self.init(status: status)
@@ -66,12 +66,12 @@ package struct CallerSignals: Hashable, Sendable {
     private static func set(_ signals: Int32...) -> UInt64 {
         signals.reduce(0) { $0 | 1 << UInt64($1 - 1) }
     }
-    /// What does not end a process that has no handler for it.
+    /// The signals whose default action does not end the process.
     private static let harmless = set(
         SIGCHLD, SIGCONT, SIGURG, SIGWINCH, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU)
 
-    /// Whether the process is being killed. The kernel makes most deadly signals a SIGKILL for each
-    /// thread; those that leave a core stay what they are.
+    /// Whether the process is being killed. The kernel turns most fatal signals into a SIGKILL for
+    /// each thread, but not those that dump core.
     package var areDeadly: Bool {
         if pending & Self.set(SIGKILL) != 0 { return true }
         return !isTraced && pending & ~(blocked | ignored | handled | Self.harmless) != 0
@@ -82,7 +82,7 @@ package struct CallerSignals: Hashable, Sendable {
 
 /// The thread that made a request.
 struct Caller: @unchecked Sendable {
-    // libfuse locks inside, and the request lives as long as the call that asks.
+    // libfuse has its own locking, and the request outlives the call that uses this value.
     private let request: fuse_req_t
     private let thread: pid_t
     private let endurance: Endurance
@@ -94,7 +94,7 @@ struct Caller: @unchecked Sendable {
     }
 
     #if arch(x86_64)
-        /// The numbers of rename, renameat and renameat2.
+        /// The system call numbers of rename, renameat and renameat2.
         private static let renameCalls = [82, 264, 316]
     #else
         private static let renameCalls = [38, 276]
@@ -106,8 +106,8 @@ struct Caller: @unchecked Sendable {
         return number.map { $0 < 0 || Self.renameCalls.contains($0) } ?? true
     }
 
-    /// Whether it waits no more. Of a thread that can't be seen, as it is in another container, is
-    /// known only that some signal came: no reason to fail what must not fail.
+    /// Whether the caller has stopped waiting. For a thread in another pid namespace, the mount
+    /// knows only that some signal arrived. That ends a lock wait, but no other call.
     var hasLeft: Bool {
         guard let signals = CallerSignals(of: thread) else {
             return endurance == .untilSignal && fuse_req_interrupted(request) != 0

@@ -1,6 +1,6 @@
-// One request of the kernel, and the forms of its answer.
+// One kernel request, and the forms of its reply.
 //
-// Invariant: each request is answered exactly once; an operation ends in one `reply…` or in `fail`.
+// Invariant: each request gets exactly one reply. An operation ends in one `reply…` or in `fail`.
 
 import Base
 import CFuse
@@ -8,7 +8,7 @@ import Client
 import Glibc
 import Platform
 
-/// A request that waits for its answer.
+/// A request that has no reply yet.
 struct FuseRequest {
     let raw: fuse_req_t
 
@@ -18,7 +18,7 @@ struct FuseRequest {
         return (context.pointee.uid, context.pointee.gid)
     }
 
-    /// What the caller wants to be left out of the modes of new files.
+    /// The caller's umask.
     var umask: UInt16 { UInt16(fuse_req_ctx(raw)!.pointee.umask & 0o777) }
     /// Whether the caller is in a group.
     func isMember(of group: gid_t) -> Bool {
@@ -27,8 +27,8 @@ struct FuseRequest {
         return caller.group == group || groups.prefix(max(0, count)).contains(group)
     }
 
-    /// Runs what may wait for the network, until its caller leaves. nil: it failed, and the failure
-    /// was the answer.
+    /// Runs `body`, which may wait for the network, and cancels it if the caller stops waiting. If
+    /// `body` throws, this replies with the error and returns nil.
     func attempt<Value>(
         _ endurance: Endurance = .untilKilled,
         _ body: (Cancellation) throws(FileError) -> Value
@@ -58,7 +58,7 @@ struct FuseRequest {
         fuse_reply_entry(raw, &entry)
     }
 
-    /// `stored`: bytes.
+    /// `stored` is the number of bytes that the file occupies.
     func reply(_ attributes: Attributes, stored: UInt64, ttl: Interval?) {
         var status = stat(attributes, stored: stored)
         fuse_reply_attr(raw, &status, ttl?.seconds ?? fuse_entry_param.tick)
@@ -75,14 +75,15 @@ struct FuseRequest {
             raw, bytes.baseAddress?.assumingMemoryBound(to: CChar.self), bytes.count)
     }
 
-    /// The value of an attribute or a list of names: its size if `room` is 0, ERANGE if too small.
+    /// Replies with an xattr value or name list. If `room` is 0, the reply is the size. If `room`
+    /// is too small, it is ERANGE.
     func reply(extended bytes: [UInt8], room: Int) {
         if room == 0 { return reply(size: bytes.count) }
         if room < bytes.count { return fail(.range) }
         bytes.withUnsafeBytes { reply(bytes: $0) }
     }
 
-    /// False if the caller went away: the handle must be released.
+    /// Returns false if the request was aborted. The handle must then be released.
     func reply(open info: UnsafeMutablePointer<fuse_file_info>) -> Bool {
         fuse_reply_open(raw, info) == 0
     }
@@ -100,14 +101,14 @@ extension Interval {
 }
 
 extension fuse_entry_param {
-    /// Attributes, and names of directories, last a clock tick of the kernel (1 to 10 ms), which
-    /// rounds up: long enough for the checks of one walk, whose lookups have just fetched them
-    /// (decision 0004).
+    /// The default TTL of attributes and of directory names. The kernel rounds it up to one clock
+    /// tick (1 to 10 ms). That covers the permission checks of the path walk that has just fetched
+    /// them (decision 0004).
     static let tick = 0.000_001
 
-    /// A name, or that there is none. Other names of what is no directory are looked up each time
-    /// (K11). What is in a directory that this client has for itself lasts longer: its names, and
-    /// the files that have no others.
+    /// A positive or negative directory entry. Without a `ttl`, the kernel looks up the name of a
+    /// non-directory on every use (K11). In a delegated directory, `ttl` applies to all names, and
+    /// to the attributes of files with a single link.
     init(_ attributes: Attributes?, ttl: Interval? = nil) {
         self.init()
         if let ttl { entry_timeout = ttl.seconds }
@@ -116,7 +117,7 @@ extension fuse_entry_param {
         ino = attributes.inode.rawValue
         let isCovered = !isDirectory && attributes.links == 1
         attr_timeout = isCovered ? ttl?.seconds ?? Self.tick : Self.tick
-        // How much is stored of it is found out when somebody asks for that.
+        // The stored size of a sparse file is computed only on an attribute request.
         if attributes.flags.contains(.sparse) { attr_timeout = 0 }
         if isDirectory, ttl == nil { entry_timeout = Self.tick }
         attr = stat(attributes)

@@ -1,15 +1,15 @@
-// A mounted cell: from mounting to the last flush.
+// The life cycle of a mount, from mounting to the last flush.
 //
 //   mounted ──(unmounted from outside)──────────────► readers end ─► flush, done
 //      └──(SIGTERM, SIGINT)─► unmount ─► not busy ──► readers end ─► flush, done
 //                                └────► busy ► lazily ─► grace over ─► flush, done
 //
 // Invariants:
-//  1. Signals are blocked in all threads and taken by one that waits for them: readers blocked in
-//     the kernel would never see a flag.
-//  2. SIGHUP and SIGUSR1 open the log again, and end nothing.
-//  3. After the grace period the process ends, whoever still uses the mount: the kernel then
-//     fails their requests.
+//  1. All threads block signals, and one thread waits for them. Readers that are blocked in the
+//     kernel would never see a flag.
+//  2. SIGHUP and SIGUSR1 only reopen the log.
+//  3. After the grace period the process exits, even if the mount is in use. The kernel then fails
+//     the remaining requests.
 
 package import Base
 import CFuse
@@ -20,20 +20,19 @@ import Platform
 import Transport
 package import Wire
 
-/// How a cell is mounted.
+/// The settings of a mount.
 package struct MountSettings: Sendable {
     package var point: MountPoint
     /// The directory of the cell that is mounted.
     package var root: InodeID
-    /// What `df` and mountinfo call it.
+    /// The source name that `df` and mountinfo show.
     package var source: String
     package var options: SystemOptions
-    /// Users of a busy mount have so long after SIGTERM.
+    /// How long a busy mount keeps serving after SIGTERM.
     package var grace: Interval
-    /// Called when the log is to be opened again.
+    /// Called on SIGHUP and SIGUSR1.
     package var reopenLog: @Sendable () -> Void
 
-    /// All fields at once.
     package init(
         point: MountPoint, root: InodeID, source: String, options: SystemOptions, grace: Interval,
         reopenLog: @escaping @Sendable () -> Void
@@ -58,7 +57,7 @@ package final class FuseSession: Sendable {
     private let ended = Latch()
     private let meter: CallMeter
 
-    /// How it is, for Prometheus.
+    /// The metrics for Prometheus.
     package var measures: Measures {
         let backlog = fileSystem.backlog
         return Measures(
@@ -111,7 +110,7 @@ package final class FuseSession: Sendable {
         return signals
     }
 
-    /// Mounts; what a dead process left there is cleared first.
+    /// Mounts the file system, after removing any stale mount at the mount point.
     package init(
         fileSystem: FileSystem, settings: MountSettings, log: Logger
     ) throws(MountError) {
@@ -173,7 +172,7 @@ package final class FuseSession: Sendable {
         return made
     }
 
-    /// Serves until unmounted or ended by a signal; everything written is flushed then.
+    /// Serves requests until an unmount or a signal, and then flushes all dirty data.
     package func run() {
         let point = settings.point
         ReaderPool(session: session, ended: ended, meter: meter).start()
@@ -195,7 +194,7 @@ package final class FuseSession: Sendable {
         log.info("unmounted", metadata: ["path": "\(point.path)"])
     }
 
-    /// The signal that ends the mount.
+    /// Waits for a signal that ends the mount.
     private func endingSignal() -> Int32 {
         var signals = Self.awaitedSignals
         var number: Int32 = 0

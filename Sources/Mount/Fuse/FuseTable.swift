@@ -1,10 +1,10 @@
-// The table that libfuse calls, and the capabilities that are agreed on with the kernel.
+// The callback table for libfuse, and the negotiation of capabilities with the kernel.
 
 import CFuse
 import Glibc
 
 extension FuseOperations {
-    /// What libfuse calls; its user data must be a FuseOperations.
+    /// The callbacks. The session's user data must be a `FuseOperations`.
     static var table: fuse_lowlevel_ops {
         var table = fuse_lowlevel_ops()
         table.`init` = { operations, connection in
@@ -113,7 +113,7 @@ extension FuseOperations {
                 FuseRequest(raw: request!), number, name!,
                 UnsafeRawBufferPointer(start: value, count: size), flags)
         }
-        // Statx in truth: see NewerRequests.swift.
+        // This receives statx requests; see NewerRequests.swift.
         table.bmap = { request, number, _, _ in
             of(request).statx(FuseRequest(raw: request!), number)
         }
@@ -126,15 +126,16 @@ extension FuseOperations {
     }
 }
 
-/// The operations behind a request.
+/// The `FuseOperations` that serves a request.
 func of(_ request: fuse_req_t?) -> FuseOperations {
     Unmanaged<FuseOperations>.fromOpaque(fuse_req_userdata(request)!).takeUnretainedValue()
 }
 
-/// What we want of the kernel. Not wanted: splice (checksums need the bytes), the writeback
-/// cache (size and times are ours), HANDLE_KILLPRIV (the kernel clears set-uid bits),
-/// AUTO_INVAL_DATA (it asks for attributes before each read; an open
-/// drops cached pages anyway).
+/// Requests capabilities from the kernel. These are left out on purpose:
+/// - splice, because checksums need the bytes in this process;
+/// - the writeback cache, because the client controls sizes and times;
+/// - HANDLE_KILLPRIV, so that the kernel clears set-uid bits;
+/// - AUTO_INVAL_DATA, which fetches attributes before each read. An open drops cached pages anyway.
 private func agree(
     _ connection: UnsafeMutablePointer<fuse_conn_info>, _ operations: FuseOperations
 ) {

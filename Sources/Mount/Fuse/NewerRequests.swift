@@ -10,24 +10,24 @@ import Glibc
 import Platform
 import Synchronization
 
-/// The numbers of operations in linux/fuse.h.
+/// The opcodes of <linux/fuse.h>.
 enum FuseOpcode {
     static let setLockAndWait: UInt32 = 33
     fileprivate static let create: UInt32 = 35
-    /// The kernel asks it for file systems on block devices alone.
+    /// The kernel sends this only to file systems on block devices.
     fileprivate static let mapBlock: UInt32 = 37
     fileprivate static let makeNameless: UInt32 = 51
     fileprivate static let statx: UInt32 = 52
 
-    /// Of fuse_in_header the second word is the operation.
+    /// The opcode is the second word of fuse_in_header.
     static func of(_ request: fuse_buf) -> UInt32 {
         request.mem.load(fromByteOffset: 4, as: UInt32.self)
     }
-    /// Gives a younger request the number of one that libfuse knows.
+    /// Replaces a newer opcode with one that libfuse knows.
     static func translate(_ request: fuse_buf) {
         let known: UInt32
         switch of(request) {
-        // The name of such a file is a slash, which no other has.
+        // An O_TMPFILE request has the name "/", which no other file can have.
         case makeNameless: known = create
         case statx: known = mapBlock
         default: return
@@ -37,7 +37,8 @@ enum FuseOpcode {
 }
 
 extension FuseOperations {
-    /// The attributes with the time of birth: struct fuse_statx_out, 288 bytes.
+    /// Replies with the attributes, including the birth time, as a struct fuse_statx_out (288
+    /// bytes).
     func statx(_ request: FuseRequest, _ number: fuse_ino_t) {
         let found = request.attempt { (cancellation) throws(FileError) in
             let found = try attributes(number, cancellation)
@@ -45,7 +46,7 @@ extension FuseOperations {
         }
         guard let (found, stored) = found else { return }
         var answer = ByteWriter()
-        // Nothing of it is believed for longer than the call; a spare part follows.
+        // A TTL of zero, followed by spare fields.
         answer.appendZeros(32)
         let status = stat(found, stored: stored)
         let basic: UInt32 = 0x7FF
@@ -66,7 +67,7 @@ extension FuseOperations {
             answer.write(UInt64(bitPattern: Int64(time.tv_sec)))
             answer.write(UInt64(time.tv_nsec))
         }
-        // As makedev(3) has it, in the coding of devices that the kernel uses elsewhere.
+        // The major and minor numbers, from the kernel's 32-bit device encoding; see makedev(3).
         answer.write(found.device >> 8 & 0xFFF)
         answer.write(found.device & 0xFF | found.device >> 12 & 0xFFF00)
         answer.appendZeros(288 - answer.count)
@@ -75,13 +76,13 @@ extension FuseOperations {
 }
 
 extension SessionPointer {
-    /// Whether the kernel's first request was answered; a process has one session.
+    /// Whether the INIT request has been answered. A process has only one session.
     fileprivate static let isAgreed = Atomic<Bool>(false)
 
-    /// Lookups in one directory side by side. libfuse asks for them and forgets to tell the kernel,
-    /// which then does one at a time, behind a lock that not even SIGKILL ends. This completes
-    /// libfuse's first answer on its way. Must come after mounting, before the first request is
-    /// taken.
+    /// Enables parallel lookups within a directory. libfuse requests them, but omits the flag from
+    /// its INIT reply. The kernel then serializes lookups under a lock that even SIGKILL cannot
+    /// interrupt. This adds the flag as the reply is written. Call it after mounting and before the
+    /// first request is read.
     func allowParallelLookups() {
         var doors = fuse_custom_io()
         doors.read = { file, buffer, size, _ in Glibc.read(file, buffer, size) }

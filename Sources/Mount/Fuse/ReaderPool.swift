@@ -1,15 +1,15 @@
-// The threads that take requests from the kernel. Operations block their thread, so the pool grows
-// whenever all are busy: writes that stall never keep reads from being served.
+// The threads that read requests from the kernel. An operation blocks its thread, so the pool grows
+// whenever all threads are busy. Stalled writes therefore do not delay reads.
 //
 // Invariants:
-//  1. While the mount lives, at least one thread waits in the kernel, unless `most` are busy. Then
-//     requests wait in the kernel, where their callers can be killed; those of the busy threads
-//     look for that themselves (Caller).
-//  2. A thread that waits for a lock is not counted: whoever has the lock must be able to give it
-//     back.
-//  3. A request that was taken is processed: the session's exit flag is never set by us
-//     (libfuse drops a request taken after it); threads end only when the kernel says that the
-//     file system is unmounted.
+//  1. While the file system is mounted, at least one thread waits for a request, unless `most` are
+//     busy. Further requests then queue in the kernel, where their callers can be killed. The busy
+//     threads watch their own callers (`Caller`).
+//  2. A thread that waits for a file lock does not count as busy, so that the holder's unlock
+//     request can always be served.
+//  3. Every request that was read is processed. libfuse drops a request that is read after the
+//     session's exit flag is set, so the mount never sets that flag. The pool ends only when the
+//     kernel reports the unmount.
 
 import Base
 import CFuse
@@ -18,18 +18,18 @@ import Glibc
 import Platform
 import Synchronization
 
-/// A pointer that threads share: libfuse locks inside.
+/// A libfuse session. Threads can share it, because libfuse has its own locking.
 struct SessionPointer: @unchecked Sendable {
     let raw: OpaquePointer
 }
 
-/// The elastic pool of one session.
+/// The thread pool of one session.
 final class ReaderPool: Sendable {
     private static let least = 4
     private static let most = 128
-    /// So many waits for locks have threads of their own.
+    /// The maximum number of lock waits. Each occupies a thread.
     static let lockWaits = 1_024
-    /// More than this many waiting threads are too many.
+    /// The maximum number of idle threads.
     private static let idle = 8
 
     private struct Counts {
@@ -56,7 +56,7 @@ final class ReaderPool: Sendable {
         for _ in 0..<Self.least { NamedThread.detach("fuse") { self.read() } }
     }
 
-    /// One thread: takes a request, processes it, again. It counts as waiting when it starts.
+    /// The loop of one thread. The thread is already counted as waiting when it starts.
     private func read() {
         var buffer = fuse_buf()
         defer { free(buffer.mem) }
@@ -82,7 +82,7 @@ final class ReaderPool: Sendable {
         if isLast { ended.signal() }
     }
 
-    /// The thread is busy now; true if another one is needed.
+    /// Marks the thread as busy. Returns true if another thread must be started.
     private func takeUp(_ isLocking: Bool) -> Bool {
         counts.withLock { counts in
             counts.waiting -= 1
@@ -94,7 +94,8 @@ final class ReaderPool: Sendable {
         }
     }
 
-    /// The thread waits again; false if there are enough without it, and it ends.
+    /// Marks the thread as waiting. Returns false if enough threads are idle and this one must
+    /// exit.
     private func layDown(_ isLocking: Bool) -> Bool {
         counts.withLock { counts in
             if isLocking { counts.locking -= 1 }

@@ -14,7 +14,6 @@ package struct DirectoryNodes: Sendable {
         let parent: UInt64
         let name: [UInt8]
 
-        /// Joins both parts.
         package init(_ parent: UInt64, _ name: [UInt8]) {
             self.parent = parent
             self.name = name

@@ -1,10 +1,11 @@
-// What the kernel keeps of files and directories, where this mount has to help it: pages that are
-// no longer right, directories that are gone, and names that it must look up again.
+// The mount's side of the kernel's caches: stale pages, removed directories, and names that the
+// kernel must look up again.
 //
 // Invariants:
-//  1. Pages are taken back by threads of their own (K4), or by a call during which the kernel holds
-//     no lock of a page: taking back waits for pages that are being read, which others serve.
-//  2. All of it is bounded; what is forgotten reads as ESTALE.
+//  1. Pages are invalidated by dedicated threads (K4), or by a call during which the kernel holds
+//     no page lock. An invalidation waits for pages that are being read, and other threads must
+//     serve those reads.
+//  2. All tables are bounded. A call on a removed directory that was evicted returns ESTALE.
 
 import Base
 import CFuse
@@ -13,7 +14,7 @@ import Glibc
 import Platform
 import Synchronization
 
-/// Takes pages and attributes of files back from the kernel.
+/// Invalidates and prefills the kernel's cached pages and attributes.
 final class KernelPages: Sendable {
     private let session = Mutex<SessionPointer?>(nil)
 
@@ -22,35 +23,35 @@ final class KernelPages: Sendable {
     /// dirty pages among them.
     func drop(_ inode: InodeID, from offset: UInt64 = 0, count: UInt64 = 0) {
         guard let session = session.withLock({ $0 }) else { return }
-        // An error says that it has nothing of the file.
+        // An error means that the kernel does not cache the inode.
         let start = offset == .max ? -1 : off_t(offset)
         _ = fuse_lowlevel_notify_inval_inode(session.raw, inode.rawValue, start, off_t(count))
     }
-    /// Takes its attributes back and no page, so a call about the file may do it too.
+    /// Invalidates only the attributes. This is safe during a call on the same file.
     func dropAttributes(of inode: InodeID) { drop(inode, from: .max) }
-    /// Gives it what is at an offset.
+    /// Stores bytes in the page cache.
     func fill(_ inode: InodeID, at offset: UInt64, _ bytes: UnsafeRawBufferPointer) {
         guard let session = session.withLock({ $0 }) else { return }
         var buffer = fuse_bufvec()
         buffer.count = 1
         buffer.buf.size = bytes.count
         buffer.buf.mem = UnsafeMutableRawPointer(mutating: bytes.baseAddress)
-        // An error says that it has nothing of the file, or no memory for it.
+        // An error means that the kernel does not cache the inode, or is short of memory.
         _ = fuse_lowlevel_notify_store(
             session.raw, inode.rawValue, off_t(offset), &buffer, fuse_buf_copy_flags(rawValue: 0))
     }
 }
 
-/// Directories that the kernel was told of lately.
+/// The directories that were recently returned to the kernel.
 final class KnownDirectories: Sendable {
     struct Known {
         var attributes: Attributes
-        /// Where it was found last, and when.
+        /// The place and time of the last lookup.
         var parent: InodeID
         var name: [UInt8]
         var found: Instant
     }
-    /// The kernel finds a name without asking for a tick, which lasts 10 ms at most.
+    /// The kernel uses a cached name without a lookup for one tick, which is at most 10 ms.
     private static let trust = Interval.milliseconds(30)
 
     private let known = Mutex(RecentTable<InodeID, Known>(generation: 16_384))
@@ -59,7 +60,7 @@ final class KnownDirectories: Sendable {
         guard attributes.kind == .directory else { return }
         insert(Known(attributes: attributes, parent: parent, name: name, found: BootClock.now()))
     }
-    /// Newer attributes of one that is known.
+    /// Updates the attributes of a known directory.
     func note(_ attributes: Attributes) {
         guard attributes.kind == .directory, var known = find(attributes.inode) else { return }
         known.attributes = attributes
@@ -68,14 +69,14 @@ final class KnownDirectories: Sendable {
     func find(_ inode: InodeID) -> Known? {
         known.withLock { $0[inode] }
     }
-    /// Its attributes, if the kernel has just been told of them.
+    /// The attributes of a directory, if the kernel has just received them.
     func findNews(of inode: InodeID) -> Attributes? {
         find(inode).flatMap { isTrusted($0, BootClock.now()) ? $0.attributes : nil }
     }
-    /// Whether the kernel may have found it by its name without asking, at that time.
+    /// Whether the kernel may have reached the directory through a cached name at `time`.
     func isTrusted(_ known: Known, _ time: Instant) -> Bool { time - known.found < Self.trust }
-    /// The kernel may ask twice in one walk, and waited for the first answer for longer than the
-    /// trust lasts if somebody had to give up a right: that time does not count.
+    /// Excludes the duration of a call from the age of an entry. The kernel may ask twice in one
+    /// path walk, and the first reply can take longer than `trust` if it waits for a recall.
     func waited(_ known: Known, since time: Instant) {
         var known = known
         known.found = known.found + (BootClock.now() - time)
@@ -87,18 +88,18 @@ final class KnownDirectories: Sendable {
     }
 }
 
-/// Callers that got ESTALE because another client changed a name. The kernel looks again once.
+/// Callers that got ESTALE because another client changed a name. The kernel then retries once.
 final class LostRaces: Sendable {
     private struct Race: Hashable {
         let thread: pid_t
         let parent: InodeID
         let name: [UInt8]
     }
-    /// The kernel is back long before.
+    /// The kernel retries well within this time.
     private static let memory = Interval.seconds(2)
     private let lost = Mutex<[Race: Instant]>([:])
 
-    /// Whether the caller has not lost the same race just before.
+    /// Records a lost race. Returns false if the caller has just lost the same one.
     func isFirst(_ request: FuseRequest, _ parent: InodeID, _ name: [UInt8]) -> Bool {
         let race = Race(thread: fuse_req_ctx(request.raw).pointee.pid, parent: parent, name: name)
         let now = BootClock.now()
@@ -112,10 +113,10 @@ final class LostRaces: Sendable {
 }
 
 extension FuseOperations {
-    /// The session is mounted: from now on the kernel hears what other clients change.
+    /// Starts to send invalidations to the kernel. The session must be mounted.
     func begin(_ session: SessionPointer) {
         pages.begin(session)
-        // Two, as one may have to wait for a page whose content does not come.
+        // Two threads, because one may block on a page whose read is stalled.
         for _ in 0..<2 {
             NamedThread.detach("invalidate") { [self] in
                 fileSystem.kernelCache.forEachInvalidation { pages.drop($0) }
@@ -173,8 +174,9 @@ extension FuseOperations {
         nodes.withLock { $0.noteCall(by: thread, now: BootClock.now()) }
     }
 
-    /// Does something with names in a directory. In one that is gone there are none; but where
-    /// another one has its name by now, the kernel has to look again (decision 0004).
+    /// Runs an operation on the names of a directory. A removed directory is empty, so the error is
+    /// ENOENT. If another directory has taken its name, the error is ESTALE, which makes the kernel
+    /// repeat the path walk (decision 0004).
     func inDirectory<Value>(
         _ parent: fuse_ino_t, _ cancellation: Cancellation,
         _ body: (InodeID) throws(FileError) -> Value
@@ -217,7 +219,7 @@ extension FuseOperations {
         }
     }
 
-    /// The attributes of an inode; of a directory that is gone its last ones, without links.
+    /// The attributes of an inode. A removed directory has its last attributes, with no links.
     func attributes(
         _ number: fuse_ino_t, _ cancellation: Cancellation
     ) throws(FileError) -> Attributes {

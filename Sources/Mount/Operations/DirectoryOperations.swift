@@ -1,13 +1,14 @@
-// Reading directories as libfuse calls it. Offsets are the cell's cookies, which start at 3:
-// 1 follows ".", 2 follows "..".
+// The FUSE operations that read directories. Offsets are the cell's cookies, which start at 3.
+// Offset 1 follows ".", and offset 2 follows "..".
 //
 // Invariants:
-//  1. An offset means the same to every open directory and for ever, so seekdir works.
-//  2. Attributes are never older than the request that carries them: an older size would make the
-//     kernel drop pages that were written meanwhile. Names may be as old as the open directory's
-//     last read from its start.
-//  3. Reading ends: a file that gets another name comes again at the end, so who renames all that
-//     he reads would never be done. After as many names as there were, every old one was seen.
+//  1. An offset has the same meaning in every open directory and at all times, so seekdir works.
+//  2. Attributes are never older than the request that returns them, because an old size would make
+//     the kernel drop pages that were written since. Names may be as old as the handle's last read
+//     from offset 0.
+//  3. A listing ends. A renamed file appears again at the end, so a program that renames each entry
+//     would never finish. The listing therefore has a limit, based on the directory's entry count,
+//     within which every old entry has been returned.
 
 import Base
 import CFuse
@@ -16,9 +17,9 @@ import Glibc
 import Platform
 import Synchronization
 
-/// Names read ahead for one open directory.
+/// An open directory, with its prefetched entries.
 final class DirectoryHandle: KernelHandle, Sendable {
-    /// Names that follow `offset`, in order.
+    /// The entries that follow `offset`, in order.
     struct Ahead {
         var offset: UInt64 = 0
         var entries: ArraySlice<DirectoryEntry> = []
@@ -26,16 +27,16 @@ final class DirectoryHandle: KernelHandle, Sendable {
     }
     let ahead = Mutex(Ahead())
 
-    /// Names that were given one after the other.
+    /// A sequence of consecutive reads.
     private struct Run {
         var end: UInt64 = 0
         var given = 0
-        /// Nil: the directory was not asked yet how many it has.
+        /// The limit of invariant 3. Nil until the directory's entry count has been fetched.
         var most: Int?
     }
     private let run = Mutex(Run())
 
-    /// Whether names behind an offset may be older than the reading; `count`: how many there are.
+    /// Whether entries after `offset` may predate this listing. `count` fetches the entry count.
     func hasMore(
         behind offset: UInt64, _ count: () throws(FileError) -> UInt64
     ) throws(FileError) -> Bool {
@@ -43,7 +44,7 @@ final class DirectoryHandle: KernelHandle, Sendable {
             if offset <= 2 || offset != run.end { run = Run() }
             return run
         }
-        // A small directory is read at once.
+        // A small directory takes one read, and needs no count.
         guard known.given > 0 else { return true }
         let most: Int
         if let known = known.most { most = known } else { most = known.given + Int(try count()) }
@@ -58,13 +59,13 @@ final class DirectoryHandle: KernelHandle, Sendable {
     }
 }
 
-/// Fills the kernel's buffer with names.
+/// Fills the kernel's buffer with directory entries.
 private struct NameBuffer {
     let request: FuseRequest
     let room: UnsafeMutableRawBufferPointer
     var used = 0
 
-    /// False if there is no room for it.
+    /// Returns false if the entry does not fit.
     mutating func add(_ name: [UInt8], _ status: stat, offset: UInt64) -> Bool {
         let request = request.raw
         return add(name) { start, room, name in
@@ -73,7 +74,7 @@ private struct NameBuffer {
             }
         }
     }
-    /// The same with attributes; an entry without an inode number says that there are none.
+    /// Adds an entry with attributes. A node number of 0 means that the attributes are absent.
     mutating func add(_ name: [UInt8], _ entry: fuse_entry_param, offset: UInt64) -> Bool {
         let request = request.raw
         return add(name) { start, room, name in
@@ -169,7 +170,7 @@ extension FuseOperations {
             guard try hasMore(handle, number, UInt64(offset), cancellation) else {
                 return (entries: [DirectoryEntry](), atEnd: true)
             }
-            // 152 bytes and the name: no more are asked for than can fit.
+            // An entry takes 152 bytes plus its name. Fetch only as many as can fit.
             let limit = max(1, min(Limits.directoryPage, size / 160))
             return try self.names(
                 of: number, after: UInt64(offset), limit: limit, withAttributes: true, cancellation)
@@ -179,7 +180,7 @@ extension FuseOperations {
         buffers.withBuffer { buffer in
             let room = UnsafeMutableRawBufferPointer(rebasing: buffer.prefix(size))
             var names = NameBuffer(request: request, room: room)
-            // The kernel remembers them as if it had looked each up.
+            // The kernel caches each entry as if it had looked it up.
             withCacheTTL(number) { ttl in
                 _ = addDots(number, from: UInt64(offset)) {
                     names.add($0, fuse_entry_param(dots: $1), offset: $2)
@@ -217,7 +218,7 @@ extension FuseOperations {
             do throws(FileError) {
                 return try fileSystem.attributes(inode(number), cancellation).size
             } catch {
-                // The directory is gone, and so are its names.
+                // A removed directory is empty.
                 guard error == .stale else { throw error }
                 return 0
             }
@@ -231,7 +232,7 @@ extension FuseOperations {
         fileSystem.noteAccess(known.attributes)
     }
 
-    /// Names after an offset; none where the directory is gone.
+    /// The entries after an offset. A removed directory has none.
     private func names(
         of number: fuse_ino_t, after offset: UInt64, limit: Int, withAttributes: Bool = false,
         _ cancellation: Cancellation
@@ -246,7 +247,7 @@ extension FuseOperations {
         }
     }
 
-    /// Adds "." and ".." where the offset is before them; the offset after them.
+    /// Adds "." and ".." if they follow the offset. Returns the new offset.
     private func addDots(
         _ number: fuse_ino_t, from offset: UInt64,
         _ add: ([UInt8], fuse_ino_t, UInt64) -> Bool
@@ -260,7 +261,7 @@ extension FuseOperations {
 }
 
 extension fuse_entry_param {
-    /// A name without attributes: the kernel takes number and type for readdir only.
+    /// An entry without attributes. The kernel uses its inode number and type only for readdir.
     fileprivate init(named entry: DirectoryEntry) {
         self.init()
         attr.st_ino = UInt(entry.inode.rawValue)

@@ -1,21 +1,21 @@
-// The flags that chattr and lsattr have, as the kernel asks for them: FS_IOC_GETFLAGS and its kin.
-// It has checked that the caller may change them.
+// The ioctls of chattr and lsattr: FS_IOC_GETFLAGS, FS_IOC_FSGETXATTR and their setters. The kernel
+// has already checked that the caller may change the flags.
 
 import Base
 import CFuse
 import Client
 import Glibc
 
-/// One flag as each of the two requests has it.
+/// Each flag, with its bit in the two ioctl formats.
 private let flags: [(flag: InodeFlags, bit: UInt32, extendedBit: UInt32)] = [
     (.immutable, 0x10, 0x8), (.appendOnly, 0x20, 0x10),
 ]
 
-/// The numbers of the requests, in which their sizes are left out.
+/// The ioctl numbers, without their size fields.
 private enum Wish: UInt32 {
     case get = 0x8000_6601
     case set = 0x4000_6602
-    /// Of struct fsxattr: its first word has the flags.
+    /// These use struct fsxattr, whose first word holds the flags.
     case getExtended = 0x8000_581F
     case setExtended = 0x4000_5820
 
@@ -49,7 +49,7 @@ extension FuseOperations {
                 if bits & bit != 0 { changes.flags?.insert(flag) }
                 bits &= ~bit
             }
-            // Projects, sizes of extents: nothing here has them.
+            // Other flags, project ids and extent sizes are not supported.
             guard bits == 0, input.dropFirst(4).allSatisfy({ $0 == 0 }) else {
                 throw .notSupported
             }

@@ -1,10 +1,9 @@
-// Open files as libfuse calls them. The kernel's handle is a retained FileHandle.
+// The FUSE operations on open files. The kernel's handle is a retained `FileHandle`.
 //
 // Invariants:
-//  1. A handle is made by open or create and released once: by release, or at once when the
-//     caller went away before the answer.
-//  2. Bytes read are answered from a pooled buffer on this thread: no hop, and no copy but the
-//     kernel's.
+//  1. `open` or `create` makes a handle, and it is released once: by `release`, or immediately if
+//     the request was aborted before the reply.
+//  2. A read replies from a pooled buffer on the same thread. Only the kernel copies the reply.
 
 import Base
 import CFuse
@@ -37,7 +36,7 @@ extension KernelHandle {
 /// An open file.
 final class FileHandle: KernelHandle, Sendable {
     let file: OpenFile
-    /// Its writes go around the kernel's pages.
+    /// Writes through this handle bypass the page cache.
     let isDirect: Bool
     init(file: OpenFile, isDirect: Bool) {
         self.file = file
@@ -51,7 +50,7 @@ extension FuseRequest {
         if caller.user == 0 { return true }
         let wanted: UInt16 = (options.read ? 4 : 0) | (options.write ? 2 : 0)
         if caller.user == file.user { return file.mode >> 6 & wanted == wanted }
-        // Who else may is in its list, which only the kernel reads.
+        // An ACL decides for other users, and the mount leaves ACL checks to the kernel.
         if file.flags.contains(.accessList) { return false }
         return (isMember(of: file.group) ? file.mode >> 3 : file.mode) & wanted == wanted
     }
@@ -65,18 +64,19 @@ extension FuseOperations {
             truncate: flags & O_TRUNC != 0)
     }
 
-    /// The kernel chooses the place of an append by the size that it knows, and keeps the bytes
-    /// there. It keeps none of a handle that only appends: nothing can be mapped through it.
+    /// Creates the kernel's handle. The kernel caches appended bytes at the file size that it
+    /// knows, which may be stale. An append-only handle therefore uses direct I/O; it cannot be
+    /// mapped anyway.
     private func handle(
         _ file: OpenFile, _ options: OpenOptions, _ info: UnsafeMutablePointer<fuse_file_info>
     ) {
         let isDirect = options.append && !options.read
         if isDirect { info.pointee.direct_io = 1 }
-        // What nobody else can have changed is as the kernel has it.
+        // The cached pages are valid if no other client can have changed the file.
         if fileSystem.kernelCache.isExclusive(file) {
             info.pointee.keep_cache = 1
             if !isDirect { fileSystem.kernelCache.markCached(file) }
-            // It may be read without our hearing of it.
+            // Reads from the page cache do not reach the mount, so record the access now.
             if !options.write, info.pointee.flags & MARTLET_O_NOATIME == 0 {
                 fileSystem.noteAccess(file)
             }
@@ -119,7 +119,7 @@ extension FuseOperations {
             let made = try inDirectory(parent, cancellation) {
                 (directory) throws(FileError) -> (OpenFile, Attributes)? in
                 try require([.write, .search], on: parent, request, cancellation)
-                // A file without a name (O_TMPFILE) comes with one that no other has.
+                // An O_TMPFILE request has the name "/".
                 let name = strcmp(name, "/") == 0 ? [] : try self.name(name)
                 while true {
                     do throws(FileError) {
@@ -130,8 +130,8 @@ extension FuseOperations {
                     } catch {
                         guard error == .exists, !exclusive else { throw error }
                     }
-                    // Somebody else made it since the kernel looked: it must look again, and check
-                    // whether the caller may open it. It does that once.
+                    // Another client created the file after the kernel's lookup. ESTALE makes the
+                    // kernel repeat the lookup and check permissions, but only once.
                     if races.isFirst(request, directory, name) { return nil }
                     let found = try openFound(request, directory, name, options, cancellation)
                     if let found { return found }
@@ -151,8 +151,8 @@ extension FuseOperations {
         }
     }
 
-    /// Opens a file for a caller who lost the race to make it twice, if its mode lets him. Nil: it
-    /// is gone again.
+    /// Opens the existing file for a caller that lost the race to create it twice, if the mode
+    /// allows that. Returns nil if the file has been removed again.
     private func openFound(
         _ request: FuseRequest, _ directory: InodeID, _ name: [UInt8], _ options: OpenOptions,
         _ cancellation: Cancellation
@@ -215,7 +215,7 @@ extension FuseOperations {
             let (count, start) = try fileSystem.writeSome(
                 handle.file, at: UInt64(offset), bytes, appends: appends, cancellation)
             if handle.isDirect {
-                // The kernel leaves this to us as well, and does not see what readers have.
+                // With direct I/O, the kernel neither syncs nor invalidates the pages of readers.
                 if flags & O_DSYNC != 0 { try fileSystem.sync(handle.file, cancellation) }
                 if fileSystem.kernelCache.isCached(handle.file) {
                     pages.drop(handle.file.inode, from: min(start, UInt64(offset)))
@@ -228,7 +228,8 @@ extension FuseOperations {
         if let taken { request.reply(written: taken) }
     }
 
-    /// The kernel does not see all of them: what only appends, and set-gid without group execution.
+    /// Clears set-uid and set-gid. The kernel misses two cases: append-only handles, and set-gid
+    /// without group execute permission.
     func dropPrivileges(
         _ request: FuseRequest, _ inode: InodeID, _ known: Attributes?, _ cancellation: Cancellation
     ) throws(FileError) {
@@ -238,8 +239,8 @@ extension FuseOperations {
         if isChanged { pages.dropAttributes(of: inode) }
     }
 
-    /// The kernel has checked that the file may be written and that the range is one, drops what it
-    /// has of what becomes zeros, and refuses the other modes.
+    /// The kernel has checked the write permission and the range. It also drops the cached pages of
+    /// a zeroed range, and refuses the other modes.
     func fallocate(
         _ request: FuseRequest, _ mode: Int32, _ offset: off_t, _ length: off_t,
         _ info: UnsafePointer<fuse_file_info>
@@ -274,7 +275,7 @@ extension FuseOperations {
         if let copied { request.reply(written: Int(copied)) }
     }
 
-    /// SEEK_DATA or SEEK_HOLE; the rest is the kernel's.
+    /// Handles SEEK_DATA and SEEK_HOLE. The kernel handles the other values of `whence`.
     func seek(
         _ request: FuseRequest, _ offset: off_t, _ whence: Int32,
         _ info: UnsafePointer<fuse_file_info>
@@ -331,8 +332,8 @@ extension FuseOperations {
         }
     }
 
-    /// Names and attributes; of the directory that is mounted everything, as `sync` does not get
-    /// here.
+    /// Syncs names and attributes. On the mount's root it syncs everything, because sync(2) does
+    /// not reach a FUSE file system.
     func fsyncdir(_ request: FuseRequest, _ number: fuse_ino_t) {
         request.perform { (cancellation) throws(FileError) in
             if number == fuse_ino_t(FUSE_ROOT_ID) {

@@ -33,7 +33,7 @@ final class FuseOperations: Sendable {
     let nodes = Mutex(DirectoryNodes())
     let races = LostRaces()
     let options: SystemOptions
-    /// Root of this host is nobody (SquashedRoot.swift).
+    /// The key maps this host's root user to nobody (SquashedRoot.swift).
     let squashesRoot: Bool
 
     init(fileSystem: FileSystem, root: InodeID, options: SystemOptions) {
@@ -47,7 +47,7 @@ final class FuseOperations: Sendable {
         number == UInt64(FUSE_ROOT_ID) ? root : DirectoryNodes.inode(of: number)
     }
 
-    /// The bytes of a name; longer ones than the cell has never leave this machine.
+    /// The bytes of a name. A name that is too long is refused without a request.
     func name(_ name: UnsafePointer<CChar>) throws(FileError) -> [UInt8] {
         let count = strlen(name)
         guard count <= Limits.nameLength else { throw .nameTooLong }
@@ -226,14 +226,14 @@ final class FuseOperations: Sendable {
         }
     }
 
-    /// Flags that we do not know are refused: what they ask for must not become a plain rename.
+    /// Unknown flags are refused, so that such a request never becomes a plain rename.
     func rename(
         _ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>,
         _ newParent: fuse_ino_t, _ newName: UnsafePointer<CChar>, flags: UInt32
     ) {
         request.perform { (cancellation) throws(FileError) in
             noteCall(request)
-            // The bits are those of the kernel.
+            // `RenameFlags` uses the kernel's bit values.
             guard let bits = UInt8(exactly: flags) else { throw .invalid }
             let flags = RenameFlags(rawValue: bits)
             let (user, group) = request.caller
@@ -266,7 +266,7 @@ final class FuseOperations: Sendable {
         answer.f_blocks = UInt(found.capacity) / page
         answer.f_bfree = free
         answer.f_bavail = free
-        // Inodes are bounded by memory only: as many as there are free pages.
+        // Only memory limits the number of inodes, so report one free inode per free page.
         answer.f_files = UInt(found.files) + free
         answer.f_ffree = free
         answer.f_favail = free
@@ -302,7 +302,7 @@ extension FuseOperations {
             } catch {
                 // A removed directory keeps its last attributes, without extended ones.
                 if error == .stale, directories.find(inode(number)) != nil { throw .noAttribute }
-                // `ls -l` asks for the label of each file, until it hears that there are none.
+                // `ls -l` requests the SELinux label of each file until it gets EOPNOTSUPP.
                 let isLabel = strcmp(name, "security.selinux") == 0
                 throw isLabel && error == .noAttribute ? .notSupported : error
             }
@@ -313,7 +313,8 @@ extension FuseOperations {
     private func isAccessList(_ name: UnsafePointer<CChar>) -> Bool {
         strncmp(name, "system.posix_acl_", 17) == 0
     }
-    /// The kernel asks in each directory on the way of a path, just after it has looked it up.
+    /// Answers from recent attributes. The kernel requests the ACL of each directory in a path,
+    /// right after its lookup.
     private func hasNoAccessList(_ number: fuse_ino_t) -> Bool {
         directories.findNews(of: inode(number)).map { !$0.flags.contains(.accessList) } ?? false
     }
@@ -327,7 +328,7 @@ extension FuseOperations {
                 []
             }
             return names.filter {
-                // As xattr(7) has it: others do not even see these.
+                // Trusted attributes are hidden from unprivileged users; see xattr(7).
                 isPrivileged || !$0.starts(with: "trusted.".utf8)
             }
         }
@@ -358,7 +359,7 @@ extension FuseOperations {
             let file = try attributes(number, cancellation)
             // A default ACL does not change the mode.
             guard strcmp(name, "system.posix_acl_access") == 0 else { return }
-            // Who is not in the group must not give its rights to others.
+            // A caller outside the file's group must not keep set-gid on it.
             let isPrivileged = request.caller.user == 0 || request.isMember(of: file.group)
             if file.mode & 0o2000 != 0, !isPrivileged {
                 var changes = AttributeChanges()

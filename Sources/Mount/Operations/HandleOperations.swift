@@ -1,20 +1,20 @@
-// Lookups of what is known by its number alone: a program that keeps a handle of a file, as NFS
-// servers do, opens it by that when the kernel has long forgotten the file's name.
+// Lookups by file handle. A program such as an NFS server keeps a handle, and opens it after the
+// kernel has evicted the file's name.
 //
-// Inode numbers are never given out again (S8), so a handle finds its own file or none, also after
-// a rename or in another mount of the same directory, and the generation is always 0.
+// Inode numbers are never reused (S8), so the generation is always 0. A handle finds its own file
+// or none, even after a rename or in another mount of the same directory.
 
 import Base
 import CFuse
 import Client
 import Synchronization
 
-/// "." and "..", which the kernel looks up for handles only.
+/// "." and "..", which the kernel looks up only for file handles.
 enum RelativeName {
     case itself
     case above
 
-    /// nil for all other names.
+    /// Returns nil for any other name.
     init?(_ name: UnsafePointer<CChar>) {
         let dot = CChar(UInt8(ascii: "."))
         guard name[0] == dot else { return nil }
@@ -38,7 +38,7 @@ extension FuseOperations {
         }
         guard let found else { return }
         var entry = fuse_entry_param(found)
-        // The kernel knows the directory that is mounted by another number than the cell.
+        // The mounted directory has the node number 1, whatever its inode id is.
         if found.inode == root {
             entry.ino = fuse_ino_t(FUSE_ROOT_ID)
         } else if name == .itself, found.kind == .directory {

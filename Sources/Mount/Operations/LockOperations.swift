@@ -1,7 +1,8 @@
-// Locks of files as libfuse calls them: fcntl's, those of open file descriptions, and flock (K8).
+// The FUSE operations on file locks: POSIX locks, open file description locks and flock (K8).
 //
-// The kernel names each owner by a number: of a process's POSIX locks by its table of descriptors,
-// of the others by the open file. The former end with FLUSH, the latter with RELEASE.
+// The kernel identifies each owner by a number. For POSIX locks it stands for the process's
+// descriptor table, and the locks end with FLUSH. For the others it stands for the open file, and
+// the locks end with RELEASE.
 
 import Base
 import CFuse
@@ -9,11 +10,12 @@ import Client
 import Glibc
 import Synchronization
 
-/// Calls that wait for a lock.
+/// The number of calls that wait for a lock.
 private let waits = Atomic<Int>(0)
 
 extension FuseOperations {
-    /// Adds what lets the cell decide locks; without it the kernel does, for this mount alone.
+    /// Registers the lock callbacks. Without them, the kernel would enforce locks only on this
+    /// mount.
     static func addLocks(to table: inout fuse_lowlevel_ops) {
         table.getlk = { request, _, info, lock in
             of(request).getlk(FuseRequest(raw: request!), info!, lock!.pointee)
@@ -27,7 +29,7 @@ extension FuseOperations {
         }
     }
 
-    /// libfuse gives ranges from the start of the file, within 63 bits.
+    /// libfuse passes absolute ranges that fit in 63 bits.
     private func wish(_ lock: Glibc.flock, _ info: UnsafePointer<fuse_file_info>) -> FileLock {
         let first = UInt64(lock.l_start)
         return FileLock(
@@ -51,7 +53,7 @@ extension FuseOperations {
             answer.l_len =
                 found.lock.last == FileLock.end
                 ? 0 : off_t(found.lock.last - found.lock.first + 1)
-            // A process of another machine has no number here.
+            // The pid of a process on another client is meaningless here.
             answer.l_pid = found.isOwn ? pid_t(truncatingIfNeeded: found.lock.process) : 0
             return answer
         }
@@ -94,7 +96,7 @@ extension FuseOperations {
         _ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>, _ wish: FileLock,
         waits isPatient: Bool
     ) {
-        // Each has a thread.
+        // Each waiting call occupies a thread.
         let count = isPatient ? waits.add(1, ordering: .relaxed).newValue : 0
         defer { if isPatient { waits.subtract(1, ordering: .relaxed) } }
         guard count <= ReaderPool.lockWaits else { return request.fail(.noLocks) }
@@ -104,7 +106,7 @@ extension FuseOperations {
                 wish, through: FileHandle.of(info).file, waits: isPatient, cancellation)
         }
         guard let isNews else { return }
-        // The kernel may have pages from before the last holder wrote.
+        // The page cache may predate the writes of the previous holder.
         if isNews {
             fileSystem.kernelCache.finishInvalidations(of: wish.inode)
             pages.drop(wish.inode)

@@ -1,12 +1,13 @@
-// Root of this host, where its key makes it nobody. The kernel lets root do everything, and servers
-// refuse only what no other user could do either (S12): what belongs to others is refused here.
+// Permission checks for a root user that the key maps to nobody. The kernel allows root everything,
+// and the servers refuse only what no other user could do either (S12). The mount therefore checks
+// root's access to the files of other users.
 
 import Base
 import CFuse
 import Client
 
 extension FuseOperations {
-    /// The attributes of an inode, if the caller is nobody and it is somebody else's.
+    /// The attributes of an inode, if the caller is the squashed root and does not own it.
     private func foreign(
         _ number: fuse_ino_t, _ request: FuseRequest, _ cancellation: Cancellation
     ) throws(FileError) -> Attributes? {
@@ -16,7 +17,7 @@ extension FuseOperations {
         return found?.user == ClientKey.nobody ? nil : found
     }
 
-    /// Error: accessDenied. An access list gives nobody nothing.
+    /// Throws `accessDenied`. Entries of an ACL grant the squashed root nothing.
     func require(
         _ wanted: Rights, on number: fuse_ino_t, _ request: FuseRequest,
         _ cancellation: Cancellation
@@ -28,14 +29,14 @@ extension FuseOperations {
         }
     }
 
-    /// Error: notPermitted.
+    /// Throws `notPermitted`.
     func requireOwner(
         of number: fuse_ino_t, _ request: FuseRequest, _ cancellation: Cancellation
     ) throws(FileError) {
         if try foreign(number, request, cancellation) != nil { throw .notPermitted }
     }
 
-    /// Before a name is made, replaced or removed.
+    /// Checks that a name may be created, replaced or removed.
     func require(
         name: UnsafePointer<CChar>, in parent: fuse_ino_t, _ request: FuseRequest,
         _ cancellation: Cancellation
@@ -48,7 +49,7 @@ extension FuseOperations {
         if old.user != ClientKey.nobody { throw .notPermitted }
     }
 
-    /// Before attributes are changed.
+    /// Checks that attributes may be changed.
     func require(
         _ changes: AttributeChanges, of number: fuse_ino_t, _ request: FuseRequest,
         _ cancellation: Cancellation

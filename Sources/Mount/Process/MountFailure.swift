@@ -1,10 +1,10 @@
-// Why a mount could not be made, in one line with what helps. libfuse returns -1; its reason, or
-// that of fusermount3, goes to standard error only.
+// One-line messages for a failed mount, with the remedy. libfuse only returns -1; it and
+// fusermount3 write the cause to standard error.
 
 import Glibc
 
-/// Runs `body` and returns what is written to standard error meanwhile, also by its children. It is
-/// written there afterwards.
+/// Runs `body` and captures what this process and its children write to standard error. The text is
+/// then passed on to standard error, and returned.
 func hearingErrors<Result>(_ body: () -> Result) -> (Result, String) {
     var ends: [Int32] = [0, 0]
     let errors = dup(2)
@@ -16,7 +16,7 @@ func hearingErrors<Result>(_ body: () -> Result) -> (Result, String) {
     let result = body()
     dup2(errors, 2)
     close(errors)
-    // What a pipe holds.
+    // The capacity of a pipe.
     var bytes = [UInt8](repeating: 0, count: 64 << 10)
     let count = max(0, read(ends[0], &bytes, bytes.count))
     close(ends[0])
@@ -24,7 +24,7 @@ func hearingErrors<Result>(_ body: () -> Result) -> (Result, String) {
     return (result, String(decoding: bytes[..<count], as: UTF8.self))
 }
 
-/// The reason why libfuse can't mount, by what is missing here, or else by what it said.
+/// Explains a failed mount by a missing prerequisite, or else by the output of libfuse.
 func reasonNotToMount(on path: String, _ said: String) -> String {
     if access("/dev/fuse", F_OK) != 0 {
         return "there is no /dev/fuse: `modprobe fuse`, or give the container that device"

@@ -1,23 +1,23 @@
-// A place in the local tree where something is or will be mounted.
+// Mount points and the kernel's mount table.
 //
 // Invariants:
-//  1. A live mount is never taken away here but by `unmount`; `clearStale` removes only mounts
-//     whose process is gone (the kernel answers ENOTCONN).
-//  2. Nothing here waits for a file system's answer: the kernel says where a path leads and what is
-//     mounted there, and a probe gives up after a moment. Only `unmount` waits for dirty pages.
+//  1. Only `unmount` removes a live mount. `clearStale` removes only mounts whose process has
+//     exited, for which the kernel returns ENOTCONN.
+//  2. No call blocks on a file system. Paths and mounts come from the kernel's own tables, and a
+//     probe has a timeout. Only `unmount` waits, for dirty pages.
 
 import Base
 import CFuse
 import Glibc
 import Platform
 
-/// Why a mount could not be made or taken away.
+/// The reason why mounting or unmounting failed.
 package enum MountError: Error, Hashable, Sendable {
-    /// The place does not exist or is no directory: its path.
+    /// The path does not exist or is not a directory.
     case notDirectory(String)
-    /// Something of ours is mounted there and alive: its path.
+    /// A live Martlet mount exists at the path.
     case alreadyMounted(String)
-    /// A system call failed: what was tried, and the errno.
+    /// A system call failed: the operation and the errno.
     case system(String, Int32)
     /// libfuse refused; it wrote the reason to standard error.
     case fuse(String)
@@ -25,21 +25,21 @@ package enum MountError: Error, Hashable, Sendable {
 
 /// One line of /proc/self/mountinfo.
 package struct MountEntry: Hashable, Sendable {
-    /// The kernel's number of the mount.
+    /// The kernel's mount id.
     package var id: Int
     /// `major:minor` of the device.
     package var device: String
     package var path: String
     /// `ro`, `nosuid`, …
     package var options: [String]
-    /// The kind of file system; ours is `fuse.martlet`.
+    /// The file system type. Martlet's is `fuse.martlet`.
     package var type: String
-    /// What is mounted, as it was given.
+    /// The source, as it was given to mount.
     package var source: String
-    /// Who mounted it, where the kernel says so.
+    /// The user who mounted it, if the kernel reports one.
     package var owner: UInt32?
 
-    /// nil if it is no such line.
+    /// Returns nil if the line is malformed.
     package init?(line: String) {
         let fields = line.split(whereSeparator: { $0 == " " || $0 == "\n" })
         guard let separator = fields.firstIndex(of: "-"), separator >= 6,
@@ -51,7 +51,7 @@ package struct MountEntry: Hashable, Sendable {
         type = String(fields[separator + 1])
         source = Self.unescape(fields[separator + 2])
         let shared = fields[separator + 3].split(separator: ",").map(String.init)
-        // Whether the file system as a whole can be written stands apart from the mount's flags.
+        // The superblock has its own read-only flag, apart from that of the mount.
         options = fields[5].split(separator: ",").map(String.init)
         if shared.contains("ro") { options.append("ro") }
         let prefix = "user_id="
@@ -98,7 +98,7 @@ package struct MountEntry: Hashable, Sendable {
         return entries
     }
 
-    /// The kernel writes blanks and backslashes of paths as three octal digits.
+    /// The kernel escapes white space and backslashes in paths as three octal digits.
     private static func unescape(_ text: Substring) -> String {
         var bytes: [UInt8] = []
         var rest = Array(text.utf8)[...]
@@ -120,7 +120,7 @@ package struct MountPoint: Hashable, Sendable {
     /// Absolute, without symbolic links.
     package let path: String
 
-    /// Makes a path absolute. Where nothing is, only the directory above is resolved.
+    /// Makes a path absolute. If it does not exist, only its parent is resolved.
     package init(_ path: String) {
         self.path = Self.absolute(path)
     }
@@ -134,11 +134,11 @@ package struct MountPoint: Hashable, Sendable {
         return real == "/" ? "/" + last : real + "/" + last
     }
 
-    /// Where a path leads, by the kernel's own tables: the file system there is not asked.
+    /// A path as the kernel's own tables resolve it, without a request to the file system there.
     private struct Place {
         /// Without symbolic links.
         let path: String
-        /// The number of the topmost mount there.
+        /// The id of the topmost mount at the path.
         let mount: Int
 
         init?(_ path: String) {
@@ -164,8 +164,8 @@ package struct MountPoint: Hashable, Sendable {
         }
     }
 
-    /// Sees the mounts of others from now on, and mounts among them; `path` is a file of
-    /// /proc/PID/ns. 0, or the errno. Before any thread is started.
+    /// Enters the mount namespace of `path`, a file in /proc/PID/ns. Returns 0 or the errno. Must
+    /// be called before any thread starts.
     package static func enter(namespace path: String) -> Int32 {
         let file = open(path, O_RDONLY | O_CLOEXEC)
         guard file >= 0 else { return errno }
@@ -173,48 +173,48 @@ package struct MountPoint: Hashable, Sendable {
         return martlet_enter_mounts(file) == 0 ? 0 : errno
     }
 
-    /// The topmost mount here, if any: not one that lies below it, or below a mount further up.
+    /// The topmost mount at this path, if any. Mounts that another mount covers are ignored.
     package var entry: MountEntry? {
         guard let mount = Place(path)?.mount else { return nil }
         return MountEntry.all().first { $0.id == mount && $0.path == path }
     }
 
-    /// Whether a Martlet is mounted here, alive or stale.
+    /// Whether a Martlet file system is mounted here, live or stale.
     package var isMartlet: Bool { entry?.type == "fuse.martlet" }
 
-    /// Makes room for a mount: what a dead process left goes, and what somebody unmounts at this
-    /// moment gets the time for that. Error: alreadyMounted.
+    /// Prepares for a new mount: removes stale mounts, and waits briefly for an unmount in
+    /// progress. Throws `alreadyMounted`.
     package func makeFree() throws(MountError) {
         try clearStale()
         for _ in 0..<60 where isMartlet { usleep(5_000) }
         if isMartlet { throw .alreadyMounted(path) }
     }
 
-    /// Whether what is mounted here has lost its process. One that does not answer within a second
-    /// has not: it waits for its cell.
+    /// Whether the process of this mount has exited. A mount that does not answer within a second
+    /// is not stale: it is waiting for its cell.
     package var isStale: Bool {
         guard entry != nil, let code = probe(within: .seconds(1)) else { return false }
         return code == ENOTCONN || code == ECONNABORTED
     }
-    /// Whether a Martlet is mounted here and answers a request within five seconds.
+    /// Whether a Martlet file system is mounted here and answers within five seconds.
     package var isServing: Bool {
         guard isMartlet, let code = probe(within: .seconds(5)) else { return false }
         return (code == 0 || code == EACCES) && isMartlet
     }
-    /// The errno of stat(2), or 0; nil if the call takes longer.
+    /// The errno of stat(2), or 0. Returns nil on timeout.
     private func probe(within limit: Interval) -> Int32? {
         let path = path
         let code = Monitor<Int32?>(nil)
         NamedThread.detach("mount-probe") {
             var status = Glibc.stat()
-            // Outside of the lock: it may take as long as the cell is away.
+            // The call blocks while the cell is unreachable, so it runs outside the lock.
             let result = stat(path, &status) == 0 ? 0 : errno
             code.update { $0 = result }
         }
         return code.wait(atMost: limit) { $0 }
     }
 
-    /// Takes stale mounts away, however many lie on one another: what SIGKILL of a mount leaves.
+    /// Removes all stale mounts that are stacked here. SIGKILL of a mount process leaves one.
     package func clearStale() throws(MountError) {
         while isStale {
             let result = unmount(.lazily)
@@ -222,13 +222,13 @@ package struct MountPoint: Hashable, Sendable {
         }
     }
 
-    /// How a mount is taken away.
+    /// The ways to unmount.
     package enum Unmounting: Sendable {
-        /// Fails while it is in use, and waits for what was written to it.
+        /// Fails while the mount is in use, and waits for dirty data.
         case wholly
-        /// Out of the tree now, gone with its last user.
+        /// Detaches the mount now. It ends with its last user.
         case lazily
-        /// What waits for an answer fails first.
+        /// Aborts the pending requests first.
         case byForce
 
         fileprivate var flags: Int32 {
@@ -240,7 +240,7 @@ package struct MountPoint: Hashable, Sendable {
         }
     }
 
-    /// Unmounts; 0, or the errno.
+    /// Returns 0 or the errno.
     package func unmount(_ way: Unmounting) -> Int32 {
         if umount2(path, way.flags) == 0 { return 0 }
         guard errno == EPERM, entry?.owner == geteuid() else { return errno }
@@ -249,7 +249,7 @@ package struct MountPoint: Hashable, Sendable {
         return Self.end(of: child) == 0 ? 0 : EBUSY
     }
 
-    /// Starts a program; nil and errno if there is none.
+    /// Starts a program and returns its pid. On failure, it sets errno and returns nil.
     package static func start(_ program: String, _ words: [String]) -> Int32? {
         var pointers = words.map { strdup($0) } + [nil]
         defer { for pointer in pointers { free(pointer) } }
@@ -258,14 +258,14 @@ package struct MountPoint: Hashable, Sendable {
         errno = result
         return result == 0 ? child : nil
     }
-    /// Waits for a program's end: its exit code, or 128 and the signal that ended it.
+    /// Waits for a child. Returns its exit code, or 128 plus the signal that ended it.
     package static func end(of child: Int32) -> Int32 {
         var status: Int32 = 0
         while waitpid(child, &status, 0) < 0 { if errno != EINTR { return -1 } }
         return status & 0x7F == 0 ? status >> 8 & 0xFF : 128 + status & 0x7F
     }
 
-    /// Gives the mount other options; 0, or the errno. Flags that are not named stay.
+    /// Changes the mount's options, and keeps the flags that are not named. Returns 0 or the errno.
     package func remount(_ words: [String]) -> Int32 {
         guard let entry else { return EINVAL }
         var options = SystemOptions(shown: entry.options)
@@ -273,14 +273,15 @@ package struct MountPoint: Hashable, Sendable {
         return mount(nil, path, nil, UInt(MS_REMOUNT) | options.flags, nil) == 0 ? 0 : errno
     }
 
-    /// Gives a new mount the flags that libfuse does not know; 0, or the errno.
+    /// Sets the flags that libfuse does not know on a new mount. Returns 0 or the errno.
     func complete(_ options: SystemOptions) -> Int32 {
         let flags = UInt(MS_REMOUNT | MS_BIND) | options.flags
         return mount(nil, path, nil, flags, nil) == 0 ? 0 : errno
     }
 
-    /// Raises the kernel's read-ahead of this mount: 128 KiB requests halve a cold read. Only root
-    /// may, and only after INIT was answered, which the `stat` waits for.
+    /// Raises the kernel's read-ahead for this mount; requests of 128 KiB halve the throughput of
+    /// cold reads. This needs root, and works only after the INIT reply, for which the `stat`
+    /// waits.
     func raiseReadAhead(toKiB size: Int) {
         var answer = Glibc.stat()
         guard stat(path, &answer) == 0, let device = entry?.device else { return }

@@ -1,19 +1,19 @@
-// How `umount` knows that a mount's process is through with all that was written to it: the process
-// holds a socket until it ends, whose name is made of the mount's device.
-// The process sends a message there only if writes were lost.
+// Lets `umount` wait until a mount process has stored all dirty data. The process holds a socket,
+// named after the mount's device, until it exits. It sends a message on that socket only if writes
+// were lost.
 
 import Glibc
 import Synchronization
 
-/// The process that serves a mount, seen from another.
+/// The process that serves a mount, as another process observes it.
 package final class MountProcess {
     private static let listener = Atomic<Int32>(-1)
     private static let messageLimit = 16 << 10
     private let socket: Int32
-    /// Its number among processes.
+    /// The process id.
     package let id: Int32
 
-    /// An abstract name: it is gone with the process.
+    /// The socket has an abstract name, which disappears with the process.
     private static func withAddress<Result>(
         _ device: String, _ body: (UnsafePointer<sockaddr>, socklen_t) -> Result
     ) -> Result {
@@ -34,8 +34,9 @@ package final class MountProcess {
         return Glibc.socket(AF_UNIX, Int32(kind), 0)
     }
 
-    /// Says that this process serves a device, from now until it ends. For a thread of its own: the
-    /// kernel gives out numbers again while the last one's process still writes.
+    /// Registers this process as the server of a device until it exits. This can block, so it needs
+    /// its own thread: the kernel reuses a device number while the previous process is still
+    /// flushing.
     static func serve(_ device: String) {
         let socket = makeSocket()
         guard socket >= 0 else { return }
@@ -70,7 +71,8 @@ package final class MountProcess {
         return (pid_t(peer[0]), peer[1])
     }
 
-    /// nil if nobody says that he serves the device, or somebody who has no business to.
+    /// Returns nil if no process is registered for the device, or if that process belongs neither
+    /// to root nor to the mount's owner.
     package init?(of entry: MountEntry) {
         let socket = Self.makeSocket()
         guard socket >= 0 else { return nil }
@@ -92,7 +94,7 @@ package final class MountProcess {
         return count > 0 ? String(decoding: bytes[..<count], as: UTF8.self) : nil
     }
 
-    /// Whether it ended, or sent its last message, within so many milliseconds.
+    /// Whether the process exits, or sends its last message, within the timeout.
     package func hasEnded(within milliseconds: Int32) -> Bool {
         var request = pollfd(fd: socket, events: Int16(POLLIN), revents: 0)
         return poll(&request, 1, milliseconds) > 0

@@ -1,19 +1,19 @@
-// What mount(8) and umount(8) say to the program that knows a kind of file system:
+// The arguments that mount(8) and umount(8) pass to the helper of a file system type:
 //
 //     mount.TYPE SOURCE DIRECTORY [-sfnv] [-N NAMESPACE] [-o OPTIONS] [-t TYPE]
 //     umount.TYPE DIRECTORY [-flnrv] [-N NAMESPACE] [-t TYPE]
 
-/// Such a call, taken apart.
+/// The parsed arguments.
 package struct MountingWords: Hashable, Sendable {
     /// Source and directory, or the directory alone.
     package private(set) var words: [String] = []
     package private(set) var options: [String] = []
-    /// The single letters that have no value.
+    /// The flags that take no value.
     package private(set) var letters: Set<Character> = []
     /// The file of another mount namespace.
     package private(set) var namespace: String?
 
-    /// nil if the value of a letter is missing or more is said than there is to say.
+    /// Returns nil if an option lacks its value, or if a flag is unknown.
     package init?(_ arguments: [String]) {
         var rest = arguments[...]
         while let word = rest.popFirst() {
@@ -27,7 +27,7 @@ package struct MountingWords: Hashable, Sendable {
                     self.letters.insert(letter)
                     continue
                 }
-                // The rest of the word is the value, or else the next one.
+                // The value is the rest of this argument, or else the next argument.
                 guard let value = letters.isEmpty ? rest.popFirst() : String(letters) else {
                     return nil
                 }

@@ -1,37 +1,37 @@
-// The options that mount(8) and fstab have for every file system.
+// The options of mount(8) and fstab that apply to every file system.
 
 package import Client
 import Glibc
 
-/// What `-o` says to the kernel, and not to Martlet.
+/// The `-o` options that are meant for the kernel, not for Martlet.
 package struct SystemOptions: Hashable, Sendable {
-    /// MS_… of mount(2). Programs of others get no rights from a mount unless it is said.
+    /// The MS_… flags of mount(2). Set-uid programs and devices are disabled by default.
     package private(set) var flags = UInt(MS_NOSUID | MS_NODEV)
-    /// What libfuse or the kernel's security modules take as text.
+    /// The options that libfuse or the kernel's security modules take as text.
     package private(set) var texts: [String] = []
-    /// The kernel asks for access control lists, and keeps to them.
+    /// The kernel fetches and enforces ACLs.
     package private(set) var hasAccessLists = true
-    /// The mount that is there gets other options.
+    /// The options are for an existing mount.
     package private(set) var isRemount = false
 
-    /// None.
+    /// Creates the default options.
     package init() {}
-    /// Whether changes are to be on disk before they are answered.
+    /// Whether each change must be durable before its reply.
     package var areSynchronous: Bool { flags & UInt(MS_SYNCHRONOUS | MS_DIRSYNC) != 0 }
-    /// When a read of a file, or of a directory, changes the time of the last one.
+    /// When reading a file or a directory updates its atime.
     package var accessRules: (files: AccessRule, directories: AccessRule) {
         if flags & UInt(MS_NOATIME | MS_RDONLY) != 0 { return (.never, .never) }
         let rule = flags & UInt(MS_STRICTATIME) != 0 ? AccessRule.always : .relative
         return (rule, flags & UInt(MS_NODIRATIME) != 0 ? .never : rule)
     }
-    /// Those of a mount as mountinfo shows them; the rest of them can't be changed.
+    /// Takes the flags of a mount from mountinfo. Its other options cannot be changed.
     package init(shown words: [String]) {
         flags = 0
         for word in words { _ = add(word) }
         texts = []
     }
 
-    /// Words that are flags, each with the ones it ends.
+    /// The options that are flags, with the bits that each sets and clears.
     private static let known: [String: (set: Int, clear: Int)] = [
         "ro": (MS_RDONLY, 0), "rw": (0, MS_RDONLY),
         "nosuid": (MS_NOSUID, 0), "suid": (0, MS_NOSUID),
@@ -46,15 +46,15 @@ package struct SystemOptions: Hashable, Sendable {
         "nosymfollow": (noLinks, 0), "symfollow": (0, noLinks),
     ]
     private static let atimes = MS_NOATIME | MS_RELATIME | MS_STRICTATIME
-    /// MS_NOSYMFOLLOW, which older C libraries do not name.
+    /// MS_NOSYMFOLLOW, which older C libraries do not define.
     private static let noLinks = 256
 
-    /// Words for libfuse and the kernel, which do not come as flags; some have a value.
+    /// The options that are passed to libfuse and the kernel as text. Some have a value.
     private static let passed: Set<String> = [
         "allow_other", "allow_root", "context", "fscontext", "defcontext", "rootcontext",
     ]
-    /// Words for mount(8), for who reads fstab, or for what this kind of file system does not have;
-    /// and what the kernel shows of a mount, which mount(8) repeats for a remount.
+    /// The options for mount(8), for other readers of fstab, and for features that Martlet lacks.
+    /// The last ones appear in mountinfo, and mount(8) repeats them on a remount.
     private static let ignored: Set<String> = [
         "defaults", "auto", "noauto", "nofail", "_netdev", "_rnetdev", "nobootwait", "comment",
         "user", "nouser", "users", "nousers", "owner", "noowner", "group", "nogroup", "uhelper",
@@ -63,11 +63,11 @@ package struct SystemOptions: Hashable, Sendable {
         "user_id", "group_id", "rootmode", "default_permissions", "max_read", "blksize",
     ]
 
-    /// All words, for hints.
+    /// All option names, for spelling suggestions.
     package static var names: [String] {
         (Array(known.keys) + passed + ignored + ["acl", "noacl", "remount"]).sorted()
     }
-    /// Those worth telling.
+    /// The options that messages list.
     package static let usual = [
         "ro", "nosuid", "nodev", "noexec", "sync", "dirsync", "noatime", "noacl", "nosymfollow",
         "allow_other", "allow_root", "remount",
@@ -89,7 +89,7 @@ package struct SystemOptions: Hashable, Sendable {
         return isQuoted ? nil : words.filter { !$0.isEmpty }
     }
 
-    /// Takes one word; false if it is none of these.
+    /// Adds one option. Returns false if it is not a system option.
     package mutating func add(_ word: String) -> Bool {
         let name = String(word.prefix { $0 != "=" })
         if let (set, clear) = Self.known[word] {
@@ -106,7 +106,7 @@ package struct SystemOptions: Hashable, Sendable {
         return true
     }
 
-    /// What libfuse understands of it. It takes flags as words, and not all of them.
+    /// The options for libfuse, which takes flags by name and does not know all of them.
     package var forLibrary: [String] {
         func word(_ flag: Int, _ set: String, _ clear: String) -> String {
             flags & UInt(flag) == 0 ? clear : set
@@ -121,16 +121,16 @@ package struct SystemOptions: Hashable, Sendable {
         if flags & UInt(MS_DIRSYNC) != 0 { words.append("dirsync") }
         return words + texts.map(\.escapedForLibrary)
     }
-    /// Whether links are not to be followed: a promise that others may build on.
+    /// Whether `nosymfollow` is set. Users may rely on it for security.
     var refusesLinks: Bool { flags & UInt(Self.noLinks) != 0 }
-    /// Whether flags are left that libfuse does not know.
+    /// Whether any flag is set that libfuse does not know.
     var needMore: Bool {
         flags & UInt(MS_NODIRATIME | MS_STRICTATIME | Self.noLinks) != 0
     }
 }
 
 extension String {
-    /// As a value among libfuse's options, where a comma ends it.
+    /// Escaped as the value of a libfuse option, which a comma would end.
     var escapedForLibrary: String {
         replacing("\\", with: "\\\\").replacing(",", with: "\\,")
     }
