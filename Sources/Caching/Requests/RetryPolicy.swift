@@ -18,8 +18,6 @@ package struct RetryPolicy: Hashable, Sendable {
         guard now < deadline else { return nil }
         return min(grow(), deadline - now)
     }
-    /// Begins with the shortest pause again, after something got better.
-    package mutating func reset() { pause = Limits.retryFirst }
 
     private mutating func grow() -> Interval {
         defer { pause = min(pause * 2, Limits.retryLast) }
