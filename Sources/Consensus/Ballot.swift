@@ -1,5 +1,5 @@
 // The number of one leadership (M1).
-// Invariant: a ballot is used by one leadership only: its node persists it before it says it.
+// Invariant: only one leadership uses a ballot, because its node persists it before sending it.
 
 package import Base
 
@@ -7,12 +7,11 @@ package import Base
 package struct Ballot: Hashable, Comparable, Sendable, CustomStringConvertible {
     /// Number of the configuration whose voters decide in it (M17).
     package let configuration: UInt32
-    /// Raised by whoever wants to lead.
+    /// Each candidate raises the round.
     package let round: UInt64
-    /// Who leads in it.
+    /// The leader of this ballot.
     package let node: MasterID
 
-    /// All three parts.
     package init(configuration: UInt32, round: UInt64, node: MasterID) {
         self.configuration = configuration
         self.round = round
@@ -41,13 +40,13 @@ package struct Ballot: Hashable, Comparable, Sendable, CustomStringConvertible {
     }
 }
 
-/// The number of a record that the host was asked to make durable: 1, 2, 3 … in order.
+/// The sequence number of a record that the host must make durable, starting at 1.
 package struct PaxosTicket: Identifier {
     package let rawValue: UInt64
     package init(rawValue: UInt64) { self.rawValue = rawValue }
 }
 
-/// The host's name for a proposal or a read; it comes back with the outcome.
+/// The host's identifier for a proposal or a read. It is returned with the outcome.
 package struct PaxosTag: Identifier {
     package let rawValue: UInt64
     package init(rawValue: UInt64) { self.rawValue = rawValue }

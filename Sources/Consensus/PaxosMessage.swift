@@ -1,41 +1,41 @@
-// What masters say to each other. Every message but the heartbeat names its ballot.
+// The messages between masters. Those of the Paxos phases carry their ballot.
 
 package import Base
 
-/// How a master is, ten times a second (M8).
+/// A master's state, which it sends ten times a second (M8).
 package struct Heartbeat: Hashable, Sendable {
     /// The sender's clock.
     var sent: Instant
     /// `sent` of the last heartbeat that the sender had from the receiver: proof that both
     /// directions work.
     var echo: Instant?
-    /// The highest ballot it promised; its own if it leads.
+    /// The highest ballot that the sender promised; its own if it leads.
     var promised: Ballot
-    /// The ballot its log was last synced in.
+    /// The ballot of the sender's last sync.
     var accepted: Ballot
-    /// Its log is there above `start`; its end, and how much of it is durable in `accepted`.
+    /// The log covers the slots after `start` up to `end`. `durable` is in the ballot `accepted`.
     var start: Slot
     var end: Slot
     var durable: Slot
     var chosen: Slot
-    /// It leads `promised`, or is trying to.
+    /// The sender is the leader or a candidate of the ballot `promised`.
     var isLeading: Bool
-    /// It leads with a quorum, or hears from a happy leader.
+    /// The sender leads with a quorum, or hears a happy leader.
     var isHappy: Bool
-    /// Its log is sound: it votes.
+    /// The sender's log is undamaged, so it votes.
     var isTrusted: Bool
-    /// The last configuration that it knows to have begun (M17).
+    /// The last configuration that the sender knows to have begun (M17).
     var started: ConfigurationStart
-    /// Its disk (M18).
+    /// The sender's disk (M18).
     var disk: DiskID
-    /// The highest ballot of which the receiver told the sender that it had promised it, and on
-    /// which disk: if that is its disk, and knows of none so high, it is an old copy (M18).
+    /// The highest promise that the receiver ever reported to the sender, and from which disk. If
+    /// that is the receiver's disk and it has a lower promise, the disk is an old copy (M18).
     var told: Ballot
     var toldDisk: DiskID
-    /// Durable there, the newest first (M15).
+    /// The sender's durable snapshots, newest first (M15).
     var snapshots: [SnapshotMark]
-    /// Where the sender is; nil: where the log says. It is told always: what the receiver knows may
-    /// be older than what the sender does.
+    /// The sender's address; nil for the one in the log. Every heartbeat has it, because the
+    /// receiver's log may be behind the sender's.
     var address: PeerAddress?
 
     func encode(into writer: inout ByteWriter) {
@@ -82,17 +82,17 @@ extension Heartbeat {
     }
 }
 
-/// What an acceptor has when it promises.
+/// The state of an acceptor at its promise.
 package struct PromiseState: Hashable, Sendable {
-    /// The ballot its log was last synced in.
+    /// The ballot of the last sync.
     package var accepted: Ballot
-    /// Its log is there above it.
+    /// The log begins after this slot.
     package var start: Slot
     package var end: Slot
     package var chosen: Slot
-    /// False: its log is damaged and the promise does not count.
+    /// False if the log is damaged. The promise then does not count.
     package var isTrusted: Bool
-    /// Where it is durable (M18).
+    /// The disk that stores the promise (M18).
     package var disk: DiskID
 }
 
@@ -101,7 +101,7 @@ package struct SyncPage: Hashable, Sendable {
     var ballot: Ballot
     /// Numbers the syncs of a ballot (M20).
     var sequence: UInt64
-    /// The follower's log up to here stays, and has this hash there.
+    /// The follower keeps its log up to this slot, which must have the hash `keepHash`.
     var keepThrough: Slot
     var keepHash: ShortHash
     var entries: [PaxosEntry]
@@ -110,59 +110,59 @@ package struct SyncPage: Hashable, Sendable {
     var chosen: Slot
 }
 
-/// New entries of a follower that has been synced in this ballot (M4).
+/// New entries for a follower that has been synced in this ballot (M4).
 package struct AcceptPage: Hashable, Sendable {
     var ballot: Ballot
-    /// Slot of the first entry, and the hash before it. Without entries: a question how far the
-    /// follower is.
+    /// The slot of the first entry, and the hash before it. An empty page requests the follower's
+    /// position.
     var first: Slot
     var previous: ShortHash
     var entries: [PaxosEntry]
     var chosen: Slot
 }
 
-/// How far a follower is in a ballot (M5).
+/// A follower's position in a ballot (M5).
 package struct Acceptance: Hashable, Sendable {
     package var ballot: Ballot
-    /// What counts as its vote.
+    /// The last durable slot, which is the follower's vote.
     package var durable: Slot
-    /// With what is on its way to the disk.
+    /// The last slot, including those that are still being written.
     package var end: Slot
-    /// It was sent entries that do not follow `end`.
+    /// The follower received entries that do not follow `end`.
     package var hasGap: Bool
-    /// Where it is durable (M18).
+    /// The disk that stores the entries (M18).
     package var disk: DiskID
 }
 
 /// A message between two masters.
 package enum PaxosMessage: Hashable, Sendable {
     case heartbeat(Heartbeat)
-    /// With what the candidate knows of configurations (M17).
+    /// Includes the last configuration that the candidate knows (M17).
     case prepare(Ballot, ConfigurationStart)
     case promise(Ballot, PromiseState)
-    /// A message in a lower ballot was refused; this is what the sender promised.
+    /// The sender refused a message of another ballot. This is the ballot that it promised.
     case refuse(Ballot)
     /// A candidate asks for entries from a slot on.
     case fetch(Ballot, from: Slot)
     case fetched(Ballot, [PaxosEntry])
     case sync(SyncPage)
-    /// The sync has come up to this slot; go on.
+    /// The follower has received the sync up to this slot, and waits for the next page.
     case syncProgress(Ballot, sequence: UInt64, received: Slot)
     case accept(AcceptPage)
     case accepted(Acceptance)
-    /// Do you still obey this ballot? (M10)
+    /// Asks whether the receiver still follows this ballot (M10).
     case probe(Ballot, nonce: UInt64)
     case probeAnswer(Ballot, nonce: UInt64, disk: DiskID)
     /// The leader of the ballot wants the receiver to take over.
     case lead(Ballot)
-    /// The receiver is no master any more since the configuration that begins there.
+    /// The receiver is not a member of this configuration.
     case removed(ConfigurationStart)
-    /// The sender's disk lost what the entry of this slot, with this hash, says.
+    /// Requests the body of the entry with this slot and hash, which the sender's disk lost.
     case mend(Slot, ShortHash)
     case mended([PaxosEntry])
 
-    /// One byte for the case, then its fields; 1, 2, 3, 10, 12, 13 and 14 were other forms of 15
-    /// to 19. At most `Limits.frameHead` bytes.
+    /// Writes a tag byte and the fields, in at most `Limits.frameHead` bytes. The tags 1, 2, 3, 10,
+    /// 12, 13 and 14 are retired; they were earlier forms of 15 to 19.
     package func encode(into writer: inout ByteWriter) {
         func tag(_ value: UInt8, _ ballot: Ballot? = nil) {
             writer.write(value)
@@ -321,7 +321,7 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    /// Entries that follow each other, each with its right hash.
+    /// Reads consecutive entries and verifies their hashes.
     fileprivate mutating func readEntries() throws(DecodeError) -> [PaxosEntry] {
         var last: PaxosEntry?
         return try readList(bound: 4_096) { (reader) throws(DecodeError) in

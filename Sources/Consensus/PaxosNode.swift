@@ -1,94 +1,97 @@
-// One master's part in gap-free Multi-Paxos (rules S1-S10, M1-M8, M10, M19, M20): an
-// acceptor, an election, and, while it leads, a leader with its reads.
+// One master's part in gap-free Multi-Paxos (rules S1-S10, M1-M8, M10, M19, M20). A node has an
+// acceptor and an election. While it leads, it also has a leader and a read index.
 //
-//   event      acceptor        leader                       election
-//   tick                       asks again (lost messages)   heartbeat, take-over, step-down (M9)
-//   message    promise,        promises, votes, answers     heartbeats
-//              sync, accept
-//   persisted  tells, votes    own promise, own vote
-//   propose                    appends, sends, or fails
-//   readIndex                  probes (M10), or fails
-//   order                      proposes other masters, or
-//                              refuses (M17)
+// The node is a pure state machine. Its *host*, the master's core, passes events to `step` and
+// executes the effects. A *slot* is a log position, and an entry is *chosen* once it is committed.
+// A *sync* replaces the suffix of a follower's log with the new leader's. A *snapshot* is a
+// checkpoint of the host's state.
+//
+//   event      acceptor              leader                    election
+//   tick                             repeats lost requests     heartbeats, elections (M9)
+//   message    promises, accepts     counts promises, votes    records heartbeats
+//   persisted  sends held replies    counts its own
+//   propose                          appends and sends
+//   readIndex                        probes a majority (M10)
+//   order                            changes members (M17)
 //
 // Invariants:
-//  1. Each chosen entry is delivered once, in slot order, on every node.
-//  2. A leader whose promise is no longer the highest here stops at once.
-//  3. Between becameLeader and stoppedLeading, and only then, proposals and reads are taken.
-//  4. It acts in the last configuration of the chosen log in which it is a member; where a later
-//     one has begun without it, it leads no more (M17).
+//  1. Every node delivers each chosen entry once, in slot order.
+//  2. A leader steps down as soon as its own acceptor promises a higher ballot.
+//  3. Proposals and reads are accepted only between `becameLeader` and `stoppedLeading`.
+//  4. A node acts in the last chosen configuration of which it is a member. If a later one has
+//     begun without it, it no longer leads (M17).
 
 package import Base
 
-/// Input of a node.
+/// The input of a node.
 package enum PaxosEvent: Hashable, Sendable {
-    /// Time passed; with the wall clock, for the next Begin.
+    /// Time has passed. The wall clock time is for the next Begin entry.
     case tick(Timestamp)
     case message(from: MasterID, PaxosMessage)
     /// Every record up to this ticket is durable.
     case persisted(through: PaxosTicket)
     /// A batch of the host's commands: 1 to `EntryBody.bound` bytes.
     case propose(PaxosTag, [UInt8])
-    /// One read, or all reads of a turn.
+    /// One read, or all reads of one loop iteration.
     case readIndex(PaxosTag)
-    /// An operator wants other masters, or another leader.
+    /// An operator's request to change the membership or the leader.
     case order(PaxosTag, MasterOrder)
 }
 
-/// An entry that can never change any more.
+/// A committed entry, which can never change.
 package struct ChosenEntry: Hashable, Sendable {
     package var slot: Slot
-    /// In which it was first proposed.
+    /// The ballot in which the entry was first proposed.
     package var ballot: Ballot
     package var hash: ShortHash
     package var body: EntryBody
-    /// Set where the entry is this node's own proposal of the present leadership.
+    /// Set if this node proposed the entry in its current leadership.
     package var tag: PaxosTag?
 }
 
-/// What a node wants done.
+/// An action that the host must perform.
 package enum PaxosEffect: Hashable, Sendable {
-    /// Append the record to the log of the disk; answer `persisted` when it is durable.
+    /// Append the record to the disk's log, and report `persisted` when it is durable.
     case persist(PaxosRecord, PaxosTicket)
     case send(MasterID, PaxosMessage)
-    /// Apply it; in slot order.
+    /// Apply the entry. Entries arrive in slot order.
     case chosen(ChosenEntry)
     /// The Begin of this ballot is chosen and was delivered (M6).
     case becameLeader(Ballot)
     case stoppedLeading
-    /// What is applied up to the slot, which was delivered, answers the read.
+    /// The read may be answered from a state that includes this slot, which was already delivered.
     case readReady(PaxosTag, Slot)
     /// This node does not lead, or too many reads wait.
     case readFailed(PaxosTag)
-    /// Not proposed, or the leadership ended first: then the outcome is unknown (S7).
+    /// The batch was not proposed, or the leadership ended first and the outcome is unknown (S7).
     case proposalFailed(PaxosTag)
-    /// The order is under way, or was refused and changed nothing.
+    /// The order is in progress (nil), or was refused and changed nothing.
     case ordered(PaxosTag, Refusal?)
     /// Two logs that must be equal differ at this slot: this node must stop.
     case diverged(Slot)
 }
 
-/// Another master as this one sees it.
+/// This master's view of another master.
 package struct PaxosPeer: Hashable, Sendable {
     package var id: MasterID
-    /// Heard of within `Limits.quorumLoss`.
+    /// A heartbeat arrived within `Limits.quorumLoss`.
     package var isUp: Bool
-    /// Its log is damaged.
+    /// The peer's log is damaged.
     package var hasRot: Bool
-    /// It is on another disk than the one that has its vote (M18).
+    /// The peer runs on another disk than the one that holds its vote (M18).
     package var isStranger: Bool
-    /// How much of its log was durable.
+    /// The peer's last durable slot.
     package var durable: Slot
     package var chosen: Slot
-    /// The highest ballot it promised.
+    /// The highest ballot that the peer promised.
     package var promised: Ballot
-    /// Its log is there above this slot.
+    /// The peer's log begins after this slot.
     package var start: Slot
-    /// Durable there, the newest first.
+    /// The peer's durable snapshots, newest first.
     package var snapshots: [SnapshotMark]
 }
 
-/// A master's Paxos.
+/// The Paxos state of one master.
 package struct PaxosNode: Hashable, Sendable {
     package let id: MasterID
     var acceptor: Acceptor
@@ -96,23 +99,23 @@ package struct PaxosNode: Hashable, Sendable {
     var leader: Leader?
     var reads = ReadIndex(peers: [], others: 0)
     private var wall = Timestamp.zero
-    /// The masters by the last entry that was delivered.
+    /// The membership as of the last delivered entry.
     package internal(set) var membership: Membership
-    /// The same, or the last ones of which this is one.
+    /// The last membership that includes this master. It equals `membership` until a removal.
     var acting: Membership
-    /// Others say that it is no master any more.
+    /// A peer has reported that this master was removed.
     var isDismissed = false
-    /// Others were told of promises that its disk does not know: an old copy (M18).
+    /// Peers remember promises that the disk lacks, so the disk is an old copy (M18).
     package internal(set) var isOldCopy = false
-    /// Its disk is slow: it does not lead (S11).
+    /// The disk is slow, so this master avoids leading (S11).
     package var isSick = false
-    /// The host's durable snapshots, the newest first, at most two: the others are told.
+    /// The host's durable snapshots, newest first and at most two. Heartbeats announce them.
     package var snapshots: [SnapshotMark] = []
-    /// Where this master is, by word of its operator; nil: as the log says.
+    /// The address that the operator gave this master; nil to use the one in the log.
     package var address: PeerAddress?
 
-    /// Replays the records of the disk behind `base` in log order. With `hasRot`, or if they do
-    /// not fit together, the node takes part but neither votes nor leads. `members`: as of `base`.
+    /// Replays the disk's records after `base`, in order. `members` is the membership at `base`. If
+    /// `hasRot` is set or the records are inconsistent, the node neither votes nor leads.
     package init(
         id: MasterID, disk: DiskID, members: Membership, base: PaxosBase = .none,
         records: [PaxosRecord], hasRot: Bool, seed: UInt64, now: Instant
@@ -131,43 +134,43 @@ package struct PaxosNode: Hashable, Sendable {
         }
     }
 
-    // MARK: What the host may ask
+    // MARK: State for the host
 
-    /// Proposals and reads are taken.
+    /// Whether this node is the leader and its Begin entry is chosen.
     package var isServing: Bool { leader?.isServing ?? false }
-    /// Proposals are taken now: the configuration does not end, nor the leadership.
+    /// Whether proposals are accepted now: no stop entry or leadership transfer is pending.
     package var isOpen: Bool { isServing && leader?.isOpen ?? false }
-    /// Who leads, as far as this node knows.
+    /// The leader, as far as this node knows.
     package func leaderHint(now: Instant) -> MasterID? {
         isServing ? id : election.leader(above: acceptor.promised, now: now)
     }
-    /// Its log is damaged: it does not vote.
+    /// The log is damaged, so this node does not vote.
     package var hasRot: Bool { !acceptor.isTrusted }
-    /// Its log is damaged, and it gets what it lacks from others.
+    /// The log is damaged, and the node is fetching the lost entries from its peers.
     package var isMending: Bool { acceptor.isMending }
-    /// Whom it asks for them beside the masters that it knows already.
+    /// The masters to ask for the lost entries, in addition to the known members.
     package var namedMasters: [MasterMember] { acceptor.named }
-    /// How many entries it lacks.
+    /// The number of lost entries.
     package var missing: Int { acceptor.missing.count }
-    /// The highest ballot it promised.
+    /// The highest ballot that this node promised.
     package var promised: Ballot { acceptor.promised }
-    /// The ballot its log was last synced in.
+    /// The ballot of the last sync.
     package var accepted: Ballot { acceptor.accepted }
-    /// Its log is in memory above this slot.
+    /// The log in memory begins after this slot.
     package var start: Slot { acceptor.log.start }
-    /// It leads, or tries to.
+    /// Whether this node is the leader or a candidate.
     package var isLeadingOrTrying: Bool { leader != nil }
-    /// The end of its log.
+    /// The last slot of the log.
     package var end: Slot { acceptor.log.end }
-    /// What is durable in `accepted`: its vote.
+    /// The last slot that is durable in the ballot `accepted`. This is the node's vote.
     package var durable: Slot { acceptor.durable }
     /// Every slot up to here is chosen.
     package var chosen: Slot { acceptor.chosen }
     /// Every slot up to here was delivered.
     package var delivered: Slot { acceptor.delivered }
-    /// Proposals without a decision.
+    /// The number of proposals that are not chosen yet.
     package var undecided: Int { leader?.proposals.count ?? 0 }
-    /// When it wants a tick although nothing happened.
+    /// The time at which the node needs a tick, even without other events.
     package var wakeTime: Instant { election.wakeTime }
 
     /// The other masters, in ascending order.
@@ -186,16 +189,16 @@ package struct PaxosNode: Hashable, Sendable {
                 snapshots: neighbour.last?.snapshots ?? [])
         }
     }
-    /// The hash of a slot from `start` to `end`: equal on all nodes where it is chosen.
+    /// The hash of a slot from `start` to `end`. For a chosen slot, it is equal on all nodes.
     package func hash(at slot: Slot) -> ShortHash { acceptor.log.hash(at: slot) }
     /// The entry of a slot above `start`, up to `end`.
     package func entry(at slot: Slot) -> PaxosEntry { acceptor.log[slot] }
 
     // MARK: Snapshots
 
-    /// What a start from a snapshot of this slot goes on with: delivered, and above `start`.
+    /// The restart state for a local snapshot. The slot must be delivered and above `start`.
     package func base(at slot: Slot) -> PaxosBase { acceptor.base(at: slot) }
-    /// What a start from a snapshot of others goes on with. `ballot`: see `install`.
+    /// The restart state for a peer's snapshot. See `install` for `ballot`.
     package func base(
         after slot: Slot, _ hash: ShortHash, _ ballot: Ballot, _ started: ConfigurationStart
     ) -> PaxosBase {
@@ -204,19 +207,20 @@ package struct PaxosNode: Hashable, Sendable {
             accepted: acceptor.accepted,
             started: started.number > acceptor.started.number ? started : acceptor.started)
     }
-    /// Gives the records that a start from `base(at: slot)` needs, besides all later ones.
+    /// Rewrites the entries above the slot. A restart from `base(at: slot)` needs only these
+    /// records and later ones.
     package mutating func carry(above slot: Slot) -> [PaxosEffect] {
         var effects: [PaxosEffect] = []
         acceptor.carry(above: slot, &effects)
         return effects
     }
-    /// The same for a start from `base(after: slot, hash …)`: where the log follows the snapshot.
+    /// Like `carry(above:)`, for a peer's snapshot. Does nothing unless the log contains its hash.
     package mutating func carry(above slot: Slot, following hash: ShortHash) -> [PaxosEffect] {
         acceptor.log.has(slot, hash) ? carry(above: slot) : []
     }
-    /// A snapshot of others, above all that was delivered, is durable here and takes the place
-    /// of the log up to its slot. `ballot`: the promise of a master that had it. Every record
-    /// must be durable; not while it leads.
+    /// Replaces the log up to `slot` with a peer's snapshot, which is durable here and is ahead of
+    /// all delivered entries. `ballot` is the promise of a master that had the snapshot. All
+    /// records must be durable, and this node must not lead.
     package mutating func install(
         _ slot: Slot, _ hash: ShortHash, _ ballot: Ballot, _ members: Membership,
         _ started: ConfigurationStart
@@ -228,12 +232,12 @@ package struct PaxosNode: Hashable, Sendable {
         election.note(ballot)
         return effects
     }
-    /// Entries up to the slot are in durable snapshots: they leave the memory, some at a time.
+    /// Drops entries up to the slot from memory, a few per call. Durable snapshots must cover them.
     package mutating func forget(through slot: Slot) { acceptor.forget(through: slot) }
 
     // MARK: Steps
 
-    /// Takes one event; the effects are to be carried out in order.
+    /// Handles one event. The host must execute the effects in order.
     package mutating func step(_ event: PaxosEvent, now: Instant) -> [PaxosEffect] {
         var effects: [PaxosEffect] = []
         switch event {
@@ -347,7 +351,7 @@ package struct PaxosNode: Hashable, Sendable {
         }
     }
 
-    /// Asks for an entry that it lacks.
+    /// Requests the next lost entry.
     func ask(_ master: MasterID, _ effects: inout [PaxosEffect]) {
         guard let (slot, hash) = acceptor.wanted else { return }
         effects.append(.send(master, .mend(slot, hash)))
@@ -423,7 +427,7 @@ package struct PaxosNode: Hashable, Sendable {
         }
     }
 
-    /// Answers to this node's own ballot; late ones of an older ballot are dropped.
+    /// Handles replies to this node's ballot. Late replies to older ballots are dropped.
     private mutating func receiveAnswer(
         _ message: PaxosMessage, from: MasterID, now: Instant, _ effects: inout [PaxosEffect]
     ) {
@@ -456,7 +460,7 @@ package struct PaxosNode: Hashable, Sendable {
         election.heard(heartbeat, from: from, now: now)
         let isMine = heartbeat.toldDisk == acceptor.disk
         if isMine, acceptor.isTrusted, heartbeat.told > acceptor.promised {
-            // What this master promised then, it may break now.
+            // The disk has forgotten a promise, so this master could break it.
             isOldCopy = true
             acceptor.distrust()
             stop(now: now, &effects)

@@ -1,45 +1,45 @@
-// Who the masters are, for one of them (M17, M18).
+// Membership changes, as one master handles them (M17, M18).
 //
-//   event                                  what follows
-//   an order, and it leads                 proposes other masters, or a hand-over; or refuses
-//   a master is not where the log says     proposes the same masters with its address
-//   (leader)
-//   a learner is in step (leader)          proposes the stop entry that gives it a vote
-//   disks of voters were unknown (leader)  proposes the stop entry that names them
-//   a voter follows on another disk, for   proposes the stop entry that names that one
-//   some time (leader)
-//   entry of masters, same number          learners come or go, or somebody moved
-//   stop entry, and it is a voter          acts in the new configuration; who led before tries
-//                                          to lead there at once
-//   stop entry without it                  leads no more; tells the others what it knows
-//   `removed`, by one who knows more       as well; does not vote any more
+//   event on the leader                      action
+//   an operator's order                      proposes a membership, transfers, or refuses
+//   a master has a new address               proposes the same members with that address
+//   a learner has caught up                  proposes a stop entry that makes it a voter
+//   the disks of voters were unknown         proposes a stop entry that names them
+//   a voter stays on another disk            proposes a stop entry that names the new disk
 //
-// Invariant: only a stop entry changes who votes; it is chosen when majorities of both
+//   event on any master                      action
+//   a membership with the same number        updates learners and addresses
+//   a stop entry that keeps this master      acts in the new configuration; the previous leader
+//                                            starts an election at once
+//   a stop entry without this master         stops leading, and informs its peers
+//   `removed`, with a later configuration    stops leading and voting
+//
+// Invariant: only a stop entry changes the voters. It is chosen when majorities of both
 // configurations have it.
 
 package import Base
 
 extension PaxosNode {
-    /// It has a vote where it acts, and no later configuration is known to have begun.
+    /// Whether this master is a voter, and knows of no later configuration than its own.
     var mayLead: Bool {
         acceptor.isTrusted && !isDismissed && acting.hasVote(id, on: acceptor.disk)
             && acceptor.promised.configuration <= acting.number
             && acting.number == membership.number
     }
-    /// It was a master, and is none any more.
+    /// Whether this master has been removed from the cell.
     package var isRemoved: Bool {
         isDismissed || (acting[id] != nil && membership[id] == nil)
     }
-    /// The masters know it on another disk: it has no vote (M18).
+    /// Whether the membership names another disk for this master, which then has no vote (M18).
     package var isStranger: Bool {
         guard let own = membership[id], own.isVoter else { return false }
         return own.disk != .none && own.disk != acceptor.disk
     }
-    /// The disk that it has.
+    /// This master's disk.
     package var disk: DiskID { acceptor.disk }
 
-    /// The masters, each where it says that it is. Each speaks for itself only: what it was told of
-    /// the others may be old.
+    /// The membership, with the address that each master reports for itself. A master's knowledge
+    /// of other addresses may be stale, so it is not used.
     package var located: Membership {
         var located = membership
         if let address { located.move(id, to: address) }
@@ -58,7 +58,7 @@ extension PaxosNode {
         election.follow(next)
     }
 
-    /// Takes note of an entry that was delivered.
+    /// Applies a delivered membership entry.
     mutating func adopt(
         _ next: Membership, at entry: PaxosEntry, now: Instant, _ effects: inout [PaxosEffect]
     ) {
@@ -78,7 +78,7 @@ extension PaxosNode {
         guard let old = leader else { return }
         stop(now: now, &effects)
         if mayLead { takeOver(now: now, &effects) }
-        // With it the others hear what has begun.
+        // The heartbeat announces the new configuration.
         beat(now: now, &effects)
         guard leader == nil else { return }
         let heirs = old.followers.filter { next.hasVote($0.id, on: $0.disk) }
@@ -86,7 +86,7 @@ extension PaxosNode {
         effects.append(.send(heir.id, .lead(acceptor.promised)))
     }
 
-    /// A snapshot of others brought these masters.
+    /// Applies the membership of a peer's snapshot.
     mutating func adopt(
         _ next: Membership, _ started: ConfigurationStart, _ effects: inout [PaxosEffect]
     ) {
@@ -98,7 +98,7 @@ extension PaxosNode {
 
     // MARK: Orders
 
-    /// Why an order is refused; nil: it is under way.
+    /// Starts an order. Returns the reason if it is refused.
     mutating func carryOut(
         _ order: MasterOrder, now: Instant, _ effects: inout [PaxosEffect]
     ) -> Refusal? {
@@ -149,8 +149,8 @@ extension PaxosNode {
         self.leader?.handover = Handover(to: heir.id, since: now)
     }
 
-    /// Whether enough voters of a configuration are up and follow closely: without them it could
-    /// not begin, and nothing would be chosen any more.
+    /// Checks that a quorum of the next configuration is up and has caught up. Otherwise that
+    /// configuration could not begin, and no further entry would be chosen.
     private func checkMajority(_ next: Membership, now: Instant) throws(Refusal) {
         let able = next.voters.filter { voter in
             voter.id == id
@@ -163,7 +163,7 @@ extension PaxosNode {
         }
     }
 
-    /// Where votes of a master came from.
+    /// The disk from which a master's votes came.
     private func disk(of id: MasterID) -> DiskID {
         if id == self.id { return acceptor.disk }
         return leader?.followers.first { $0.id == id }?.disk ?? .none
@@ -174,15 +174,15 @@ extension PaxosNode {
         return next
     }
 
-    // MARK: Changes in time
+    // MARK: Automatic changes
 
-    /// A leader gives a learner its vote, and closes a configuration in which the disk of a voter
-    /// is not known or is gone (M18), when the next one can begin.
+    /// Promotes a learner, or replaces a configuration in which a voter's disk is unknown or lost
+    /// (M18). The leader does so only when the next configuration can begin.
     mutating func changeInTime(now: Instant, _ effects: inout [PaxosEffect]) {
         guard isServing, let leader, leader.isOpen, leader.membersSlot <= acceptor.delivered
         else { return }
         if isSick {
-            // Where nobody can lead it goes on as well as it can.
+            // If no other master can take over, this one keeps leading.
             try? handOver(to: nil, now: now)
             self.leader?.handOver(acceptor, &effects)
             return
@@ -206,8 +206,8 @@ extension PaxosNode {
         propose(next, &effects)
     }
 
-    /// A voter that lost its disk, or has it under a new name: as such it follows closely, and
-    /// nothing was heard of the one before for some time (M18).
+    /// A voter whose disk was replaced or has a new identity. It must have caught up, and its old
+    /// disk must have been silent for some time (M18).
     private func stranger(_ leader: Leader, now: Instant) -> (MasterID, DiskID)? {
         let found = leader.followers.first { follower in
             guard let member = membership[follower.id], member.isVoter,
@@ -224,9 +224,9 @@ extension PaxosNode {
         return found.map { ($0.id, $0.disk) }
     }
 
-    // MARK: Others
+    // MARK: Messages from non-members
 
-    /// Whether what another says is for this node: it is a master, or of a later configuration.
+    /// Whether to handle a message: its sender must be a peer or belong to a later configuration.
     mutating func isHeard(
         _ message: PaxosMessage, from: MasterID, _ effects: inout [PaxosEffect]
     ) -> Bool {
@@ -252,12 +252,12 @@ extension PaxosNode {
         case .accept(let page): return page.ballot.configuration > acting.number
         case .accepted(let state): return state.ballot.configuration > acting.number
         case .removed(let started): return started.number > acting.number
-        // The hash says whether an entry is the right one.
+        // The hash authenticates the entry, whoever sends it.
         case .mend, .mended: return true
         }
     }
 
-    /// Another master knows a later configuration without this one.
+    /// Handles a peer's report of a later configuration without this master.
     mutating func dismissed(
         _ started: ConfigurationStart, now: Instant, _ effects: inout [PaxosEffect]
     ) {

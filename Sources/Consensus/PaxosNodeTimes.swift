@@ -1,14 +1,13 @@
-// For exploration, where time stands still and whoever wants to lead tries: safety must not depend
-// on when that is (S1).
+// Entry points for the model checker. Time stands still there, and any voter may start an election
+// at any step, because safety must not depend on timing (S1).
 
 package import Base
 
 extension PaxosNode {
-    /// It has a vote where it acts, and neither leads nor tries to.
+    /// Whether this master may lead, and has not started an election.
     package var isCandidate: Bool { mayLead && !isLeadingOrTrying }
 
-    /// A candidate tries to lead at once, whatever it knows of the others. `wall`: what its Begin
-    /// will say.
+    /// Starts an election at once, whatever the state of the peers. `wall` is for the Begin entry.
     package mutating func lead(wall: Timestamp) -> [PaxosEffect] {
         precondition(isCandidate, "who has no vote does not lead")
         var effects = step(.tick(wall), now: .zero)
@@ -16,7 +15,7 @@ extension PaxosNode {
         return effects
     }
 
-    /// A leader gives its learner a vote although nobody knows whether it follows (M17).
+    /// Makes the learner a voter, without checking that it has caught up (M17).
     package mutating func promoteLearner() -> [PaxosEffect] {
         guard isOpen, let learner = membership.learner else { return [] }
         var effects: [PaxosEffect] = []
@@ -24,6 +23,6 @@ extension PaxosNode {
         return effects + step(.tick(.zero), now: .zero)
     }
 
-    /// Forgets everything that only decides when it tries to lead.
+    /// Clears the state that only determines when an election starts.
     package mutating func forgetTimes() { election.forgetTimes() }
 }

@@ -1,32 +1,32 @@
-// What a master promised and accepted: its log, in memory and on disk.
+// The acceptor: a master's promises and its log, in memory and on disk.
 //
 //   message      condition                     action
 //   prepare b    b < promised                  refuse
-//                b = promised                  promise again, when durable
+//                b = promised                  repeat the promise, once it is durable
 //                b > promised                  persist b, then promise
-//   sync b       b ≠ promised                  refuse if below, else nothing
-//                accepted = b                  answer how far the log is (M20)
-//                page follows what was staged  persist; with the last page the log is replaced
-//   accept b     b ≠ promised                  refuse if below, else nothing
-//                b ≠ accepted                  promise again, to be synced again
-//                entries follow the log        persist; accepted when durable
-//                they do not                   say where the log ends
+//   sync b       b ≠ promised                  refuse
+//                accepted = b                  report the end of the log (M20)
+//                page follows the staged ones  persist; the last page replaces the log's suffix
+//   accept b     b ≠ promised                  refuse
+//                b ≠ accepted                  repeat the promise, to get a new sync
+//                entries follow the log        persist; acknowledge when durable
+//                entries leave a gap           report the end of the log
 //
 // Invariants:
-//  1. promised ≥ accepted; both only rise (M1).
-//  2. Nothing is told before the record that it depends on is durable (S2): it waits in `pending`
-//     for its ticket.
-//  3. A sync changes log and `accepted` when its last page is there, and counts when its syncEnd
-//     is durable (M3); within one ballot the log never shrinks (M20).
+//  1. promised ≥ accepted, and neither decreases (M1).
+//  2. No message is sent before the record that it depends on is durable (S2). Until then it waits
+//     in `pending` for that record's ticket.
+//  3. A sync changes the log and `accepted` when its last page arrives, and counts as a vote when
+//     its syncEnd is durable (M3). Within one ballot the log never shrinks (M20).
 //  4. Chosen entries never change.
-//  5. What it knows of the start of configurations only rises, and is durable before a promise
-//     that came with it. With the stop entry in its log it obeys no earlier configuration (M17).
+//  5. `started` never decreases, and is durable before a promise that arrived with it. Once the
+//     stop entry is in its log, the acceptor refuses ballots of earlier configurations (M17).
 
 import Base
 
 /// The state of one acceptor.
 struct Acceptor: Hashable {
-    /// What becomes true when a ticket is durable.
+    /// The action to take when a ticket is durable.
     enum Waiting: Hashable {
         case promised(Ballot, to: MasterID?)
         case appended(Ballot, end: Slot)
@@ -36,7 +36,7 @@ struct Acceptor: Hashable {
         var ticket: PaxosTicket
         var waiting: Waiting
     }
-    /// A sync whose last page has not come yet.
+    /// A sync whose last page has not arrived yet.
     private struct Staging: Hashable {
         var sequence: UInt64
         var keepThrough: Slot
@@ -47,10 +47,11 @@ struct Acceptor: Hashable {
 
     let id: MasterID
     let disk: DiskID
-    /// False when its disk has lost records: it neither promises nor accepts.
+    /// False if the disk has lost records. The acceptor then neither promises nor accepts.
     private(set) var isTrusted: Bool
-    /// All that it lost is what these entries say: it asks others for that, and is trusted again
-    /// when it has all. Empty also while the last of it is on its way to the disk.
+    /// The entries whose bodies were lost, if nothing else was. The acceptor fetches them from its
+    /// peers, and is trusted again once it has all. The list is already empty while the last body
+    /// is being written.
     var missing: [Slot] = []
     private(set) var isMending = false
     private(set) var promised = Ballot.none
@@ -59,20 +60,20 @@ struct Acceptor: Hashable {
     /// The ballot of the last sync.
     private(set) var accepted = Ballot.none
     var log: PaxosLog
-    /// How much of the log is durable in `accepted`.
+    /// The last slot that is durable in the ballot `accepted`.
     private(set) var durable = Slot.none
-    /// Every slot up to here is chosen; at most the end of the log.
+    /// Every slot up to this one is chosen. It never exceeds the end of the log.
     private(set) var chosen = Slot.none
-    /// Up to here the host has heard of them.
+    /// The last slot that was delivered to the host.
     private(set) var delivered = Slot.none
     /// The last configuration that is known to have begun.
     private(set) var started: ConfigurationStart
     private var staging: Staging?
     private var pending: [Pending] = []
     private var lastTicket = PaxosTicket(rawValue: 0)
-    /// The last `chosen` that went to the disk.
+    /// The last value of `chosen` that was written to the disk, as a hint for recovery.
     private var hinted = Slot.none
-    /// How often the hint is written.
+    /// The number of slots between two hints.
     private static let hintEvery: UInt64 = 128
 
     var state: PromiseState {
@@ -83,8 +84,8 @@ struct Acceptor: Hashable {
 
     // MARK: Recovery
 
-    /// Replays what the disk has behind `base`, in which a configuration was in force. Records that
-    /// do not fit together count as damage.
+    /// Replays the records that follow `base`. `configuration` was in force at `base`. Inconsistent
+    /// records count as damage.
     init(
         id: MasterID, disk: DiskID, configuration: UInt32, base: PaxosBase,
         records: [PaxosRecord], hasRot: Bool
@@ -153,7 +154,7 @@ struct Acceptor: Hashable {
         case .chosen(let slot): hint = max(hint, slot)
         case .started(let start): if start.number > started.number { started = start }
         case .installed(let slot, let hash):
-            // Unless the snapshot is there, what this master told since is lost.
+            // Without that snapshot, everything that this master acknowledged since is lost.
             guard log.has(slot, hash) else { return false }
             staging = nil
             hint = max(hint, slot)
@@ -185,18 +186,18 @@ struct Acceptor: Hashable {
 
     // MARK: Snapshots
 
-    /// What a start from a snapshot of this slot goes on with.
+    /// The state from which a restart at a snapshot of this slot resumes.
     func base(at slot: Slot) -> PaxosBase {
         PaxosBase(
             slot: slot, hash: log.hash(at: slot), promised: promised, accepted: accepted,
             started: started)
     }
 
-    /// Writes again what is above the slot: records up to here are not needed any more by a
-    /// start from `base(at: slot)`.
+    /// Rewrites the entries above the slot, so that a restart from `base(at: slot)` needs no
+    /// earlier record.
     mutating func carry(above slot: Slot, _ effects: inout [PaxosEffect]) {
         if staging != nil {
-            // On the disk a promise ends it too; the leader begins it again.
+            // On disk, a promise record aborts the sync. The leader then restarts it.
             staging = nil
             persist(.promise(promised), &effects)
         }
@@ -207,10 +208,10 @@ struct Acceptor: Hashable {
         }
     }
 
-    /// The snapshot of others up to this slot takes the place of what was delivered; entries
-    /// above stay where they follow it, and so does the ballot of the log. `ballot` is one in
-    /// which, or before which, all of it was chosen: the leaders of lower ones may not know
-    /// it, and are not obeyed any more. Nothing may be on its way to the disk.
+    /// Replaces the log up to `slot` with a peer's snapshot. Later entries are kept if they follow
+    /// the snapshot, and so is `accepted`. The whole snapshot was chosen in `ballot` or earlier.
+    /// Leaders of lower ballots may not know that, so they are refused from now on. No write may be
+    /// pending.
     mutating func install(
         _ slot: Slot, _ hash: ShortHash, _ ballot: Ballot, _ effects: inout [PaxosEffect]
     ) {
@@ -218,7 +219,7 @@ struct Acceptor: Hashable {
         staging = nil
         if ballot > promised {
             promised = ballot
-            // The snapshot's manifest has it.
+            // The snapshot's manifest already contains the ballot.
             promiseDurable = ballot
             persist(.promise(ballot), &effects)
         }
@@ -232,10 +233,10 @@ struct Acceptor: Hashable {
         persist(.installed(slot, hash), &effects)
     }
 
-    /// Drops delivered entries up to the slot from memory, some at a time.
+    /// Drops delivered entries up to the slot from memory, a few per call.
     mutating func forget(through slot: Slot) { log.forget(through: min(slot, delivered)) }
 
-    /// Its disk has lost what it told: it does not vote any more.
+    /// Stops voting, because the disk has lost state that peers were told of.
     mutating func distrust() { isTrusted = false }
 
     // MARK: Promises
@@ -253,8 +254,8 @@ struct Acceptor: Hashable {
         }
     }
 
-    /// Tells again what was promised, once it is durable (S2): else a loss of power would make
-    /// this disk look like an old copy (masters seed 583).
+    /// Repeats the promise once it is durable (S2). If it were sent earlier, a power loss would
+    /// make this disk look like an old copy.
     private mutating func repeatPromise(to: MasterID, _ effects: inout [PaxosEffect]) {
         if promiseDurable == promised {
             effects.append(.send(to, .promise(promised, state)))
@@ -263,7 +264,7 @@ struct Acceptor: Hashable {
         }
     }
 
-    /// Promises a ballot; a candidate's own promise is to nobody.
+    /// Promises a ballot. `to` is nil for a candidate's promise to itself.
     mutating func promise(_ ballot: Ballot, to: MasterID?, _ effects: inout [PaxosEffect]) {
         precondition(isTrusted && ballot > promised, "promise goes back")
         promised = ballot
@@ -282,7 +283,7 @@ struct Acceptor: Hashable {
 
     // MARK: Entries
 
-    /// Takes a page of a sync (M2, M3).
+    /// Handles one page of a sync (M2, M3).
     mutating func sync(_ page: SyncPage, from: MasterID, _ effects: inout [PaxosEffect]) {
         guard obeys(page.ballot, from: from, &effects) else { return }
         guard accepted < page.ballot else {
@@ -314,7 +315,7 @@ struct Acceptor: Hashable {
         learn(page.chosen)
     }
 
-    /// Begins a sync with its first page; false if it is another page, or does not fit.
+    /// Begins a sync. Returns false if the page is not the first, or does not match the log.
     private mutating func start(_ page: SyncPage, _ effects: inout [PaxosEffect]) -> Bool {
         guard page.entries.first?.slot ?? page.keepThrough.next == page.keepThrough.next,
             page.keepThrough >= log.start, page.keepThrough <= log.end
@@ -352,7 +353,7 @@ struct Acceptor: Hashable {
         finish(ballot, staging?.received ?? keep, &effects)
     }
 
-    /// The leader's next entry; its slot.
+    /// Appends the leader's next entry and returns it.
     mutating func append(_ content: EntryBody, _ effects: inout [PaxosEffect]) -> PaxosEntry {
         let entry = PaxosEntry(
             slot: log.end.next, ballot: accepted, previous: log.hash(at: log.end),
@@ -362,11 +363,11 @@ struct Acceptor: Hashable {
         return entry
     }
 
-    /// Takes entries of the leader (M4).
+    /// Handles entries from the leader (M4).
     mutating func accept(_ page: AcceptPage, from: MasterID, _ effects: inout [PaxosEffect]) {
         guard obeys(page.ballot, from: from, &effects) else { return }
         guard accepted == page.ballot else {
-            // A crash took the sync that the leader knows of: it must come again.
+            // A crash lost the sync that the leader remembers, so the leader must repeat it.
             repeatPromise(to: from, &effects)
             return
         }
@@ -413,10 +414,10 @@ struct Acceptor: Hashable {
 
     // MARK: Chosen
 
-    /// The leader of `accepted` says, or its followers' votes show, that slots are chosen.
+    /// Marks slots as chosen, as the leader of `accepted` reports or its followers' votes show.
     mutating func learn(_ slot: Slot) { chosen = max(chosen, min(slot, log.end)) }
 
-    /// A configuration has begun, by the word of others or by the log here (M17).
+    /// Records the start of a configuration, known from a peer or from the local log (M17).
     mutating func note(_ start: ConfigurationStart, _ effects: inout [PaxosEffect]) {
         guard isTrusted, start.number > started.number else { return }
         started = start
@@ -425,19 +426,19 @@ struct Acceptor: Hashable {
     private var hasStart: Bool {
         started.slot > .none && log.has(started.slot, started.hash)
     }
-    /// Below every ballot of the last configuration.
+    /// A ballot below every real ballot of the last configuration.
     private var floor: Ballot {
         Ballot(configuration: started.number, round: 0, node: MasterID(rawValue: 0))
     }
-    /// Where the stop entry that began the last configuration is in the log, it is chosen, and so
-    /// is all before it; leaders who may not know that are not obeyed any more.
+    /// If the log contains the stop entry that began the last configuration, that entry and all
+    /// before it are chosen. Leaders of earlier configurations may not know that, and are refused.
     mutating func learnStart(_ effects: inout [PaxosEffect]) {
         guard isTrusted, promised < floor || chosen < started.slot, hasStart else { return }
         chosen = max(chosen, started.slot)
         if promised < floor { promise(floor, to: nil, &effects) }
     }
 
-    /// The next chosen entry that the host has not heard of (each exactly once, in order).
+    /// The next chosen entry for the host. Each is delivered exactly once, in order.
     mutating func deliver() -> PaxosEntry? {
         guard delivered < chosen, !isMending else { return nil }
         delivered = delivered.next
@@ -454,7 +455,7 @@ struct Acceptor: Hashable {
         pending.append(Pending(ticket: lastTicket, waiting: waiting))
     }
 
-    /// Everything up to `ticket` is on disk: tells what waited for it.
+    /// All records up to `ticket` are durable. Sends the messages that waited for them.
     mutating func persisted(through ticket: PaxosTicket, _ effects: inout [PaxosEffect]) {
         let count = pending.prefix { $0.ticket <= ticket }.count
         var moved = false

@@ -1,25 +1,25 @@
-// An acceptor whose disk lost what entries say and nothing else (docs/decisions/0015): slot,
-// ballot and hash of each are known, and so is every promise.
+// The repair of an acceptor whose disk lost only entry bodies (decision 0015). It still knows the
+// slot, ballot and hash of each entry, and every promise.
 //
-//   state      event                            next
-//   mending    another sends a body that        the body is logged again
-//              fits slot and hash
-//   mending    the last one is durable          sound: it goes on where it ended
-//   mending    nobody has a body                the host may let the log go (M18)
+//   state      event                            result
+//   mending    a peer sends a body that         the body is logged again
+//              matches the slot and hash
+//   mending    the last body is durable         the acceptor is trusted and resumes
+//   mending    no peer has a body               the host may discard the log (M18)
 //
-// Invariant: while it is mending it is as good as down: it promises, accepts and delivers nothing.
-// So it never tells of a log that lacks what it accepted.
+// Invariant: while it is mending, the acceptor behaves as if it were down. It promises, accepts and
+// delivers nothing, so it never reports a log that lacks an accepted entry.
 
 import Base
 
 extension Acceptor {
-    /// What it asks the others for next.
+    /// The next entry to request from the peers.
     var wanted: (slot: Slot, hash: ShortHash)? {
         missing.first.map { ($0, log.hash(at: $0)) }
     }
 
-    /// Whom its log names as masters, as the last entry about each does. Until it is sound it can't
-    /// tell who of them still is one, so it asks them all (masters seed 100144).
+    /// The masters that the log names, each as in the last entry about it. Until the repair ends,
+    /// the acceptor cannot tell which of them are still members, so it asks them all.
     var named: [MasterMember] {
         guard isMending else { return [] }
         var named: [MasterMember] = []
@@ -34,20 +34,20 @@ extension Acceptor {
         return named
     }
 
-    /// Takes bodies of others: only those that it had have these hashes.
+    /// Stores bodies from a peer. The hashes prove that they are the lost ones.
     mutating func mend(with page: [PaxosEntry], _ effects: inout [PaxosEffect]) {
         let found = page.filter {
             missing.contains($0.slot) && log.has($0.slot, $0.hash) && !$0.body.isEmpty
         }
         guard !found.isEmpty else { return }
-        // On the disk a sync may have been cut short: a promise ends it.
+        // The disk may contain an incomplete sync. A promise record aborts it.
         persist(.promise(promised), &effects)
         for entry in found { persist(.entry(log.fill(entry.slot, entry.body)), &effects) }
         missing.removeAll { slot in found.contains { $0.slot == slot } }
         if missing.isEmpty { wait(.mended) }
     }
 
-    /// What another asks for, and what follows, if it is here.
+    /// The entry that a peer requests and those after it, as far as this log has their bodies.
     func page(from slot: Slot, _ hash: ShortHash) -> [PaxosEntry] {
         guard slot > log.start, log.has(slot, hash) else { return [] }
         return Array(log.page(from: slot).prefix { !$0.body.isEmpty })

@@ -1,36 +1,36 @@
-// Who may lead: ballot leader election after OmniPaxos (M8). Pre-vote and check-quorum in one.
+// Ballot leader election, as in OmniPaxos (M8). It combines Raft's pre-vote and check-quorum.
 //
-//   happy      I lead, or try to, and hear a quorum in both directions; or I hear a happy leader
-//              of a ballot that I may obey.
-//   take over  unhappy for the jitter, a quorum heard in both directions, and every neighbour
-//              that is heard is unhappy too.
+// A master is *happy* if it leads, or is a candidate, with two-way contact to a quorum. It is also
+// happy if it hears a happy leader whose ballot is not below its own promise.
+//
+// A master starts an election when it has been unhappy for a random delay, has two-way contact to a
+// quorum, and hears no happy voter.
 //
 // Invariants:
-//  1. Time decides only when a master tries; safety is the ballots' (S1).
-//  2. One that can't hear, or is not heard, raises no ballot.
-//  3. Only voters of the configuration count, by their disk (M17, M18); others are just heard.
+//  1. Time decides only when an election starts. Safety depends on ballots alone (S1).
+//  2. A master that cannot hear a quorum, or is not heard by one, raises no ballot.
+//  3. Only voters of the configuration count, each on its registered disk (M17, M18).
 
 import Base
 
-/// What a master knows of the others' health.
+/// A master's view of the health of its peers.
 struct Election: Hashable {
     /// Another master.
     struct Neighbour: Hashable {
         let id: MasterID
-        /// When a heartbeat last came.
+        /// The arrival time of the last heartbeat.
         var heard: Instant?
-        /// When a heartbeat left here of which it is known that it arrived there and the answer
-        /// arrived here.
+        /// The send time of the last local heartbeat that this peer has echoed.
         var twoWay: Instant?
         var last: Heartbeat?
-        /// It has a vote if its disk is this one; `.none`: any.
+        /// A voter counts only on `disk`, or on any disk if that is `.none`.
         var isVoter: Bool
         var disk: DiskID
-        /// The highest ballot that it said it had promised, and on which disk.
+        /// The highest ballot that the peer reported as promised, and the disk that it had then.
         var told = Ballot.none
         var toldDisk = DiskID.none
 
-        /// Its vote counts, as far as is known.
+        /// Whether the peer's vote counts, according to its last heartbeat.
         var counts: Bool {
             guard isVoter, let last, last.isTrusted else { return false }
             return disk == .none || last.disk == disk
@@ -47,7 +47,8 @@ struct Election: Hashable {
     private var random: SeededRandom
     private var nextBeat: Instant
     private var lastTick: Instant
-    /// Until then a stall of this very process is forgiven: what was sent to it still comes.
+    /// After a stall of this process, silence is ignored until this time, because heartbeats may
+    /// still be queued.
     private var forgiveUntil: Instant
 
     init(id: MasterID, round: UInt64, seed: UInt64, now: Instant) {
@@ -62,7 +63,7 @@ struct Election: Hashable {
         forgiveUntil = now
     }
 
-    /// These masters are in force; what is known of those who stay is kept.
+    /// Switches to a membership, and keeps the state of the peers that remain.
     mutating func follow(_ membership: Membership) {
         neighbours = membership.members.filter { $0.id != id }.map { member in
             var neighbour =
@@ -75,7 +76,7 @@ struct Election: Hashable {
         othersForQuorum = membership.quorum - 1
         drawJitter()
     }
-    /// A master of a configuration that this one does not know: it is heard, without a vote.
+    /// Adds a non-voting peer from a configuration that this master does not know.
     mutating func admit(_ guide: MasterID) {
         guard neighbours.count < Limits.masters * 2 else { return }
         neighbours.append(Neighbour(id: guide, isVoter: false, disk: .none))
@@ -108,7 +109,7 @@ struct Election: Hashable {
         return others.count >= othersForQuorum
     }
 
-    /// A master promised, or accepted in, a ballot.
+    /// Records that a peer promised a ballot, or accepted entries in it.
     mutating func told(_ ballot: Ballot, on disk: DiskID, by id: MasterID) {
         guard let index = neighbours.firstIndex(where: { $0.id == id }) else { return }
         let isSame = neighbours[index].toldDisk == disk
@@ -116,13 +117,13 @@ struct Election: Hashable {
         neighbours[index].toldDisk = disk
     }
 
-    /// Whether a master was heard in both directions of late.
+    /// Whether there was recent two-way contact with a master.
     func isReached(_ id: MasterID, now: Instant) -> Bool {
         let neighbour = neighbours.first { $0.id == id }
         return neighbour?.twoWay.map { now - $0 < Limits.quorumLoss } ?? false
     }
 
-    /// The neighbour that leads in the highest ballot, not below `promised`, if one is happy.
+    /// The happy leader with the highest ballot, if that ballot is at least `promised`.
     func leader(above promised: Ballot, now: Instant) -> MasterID? {
         let candidates = neighbours.filter { neighbour in
             guard let heard = neighbour.heard, let last = neighbour.last else { return false }
@@ -132,14 +133,14 @@ struct Election: Hashable {
         return candidates.max { $0.last!.promised < $1.last!.promised }?.id
     }
 
-    /// What a tick found.
+    /// The result of a tick.
     struct Verdict {
         var beats = false
         var takesOver = false
     }
 
-    /// Judges health; `isLeading` while this master leads or tries to, `mayLead` if it has a vote
-    /// and is well.
+    /// Updates `isHappy` and decides what to do. `isLeading` includes being a candidate. `mayLead`
+    /// means that this master has a vote and a healthy disk.
     mutating func tick(
         _ state: PromiseState, promised: Ballot, isLeading: Bool, mayLead: Bool, now: Instant
     ) -> Verdict {
@@ -172,8 +173,8 @@ struct Election: Hashable {
                 let last = neighbour.last
             else { continue }
             if last.isHappy { return false }
-            // One with more log goes first: it need not fetch what it lacks; all the more if
-            // this master can't, because it is in a snapshot only (M16).
+            // A peer with a longer log goes first, because it has nothing to fetch. The wait is
+            // longer if the entries that this master lacks exist only in a snapshot (M16).
             if last.isTrusted, (state.accepted, state.end) < (last.accepted, last.end) {
                 wait = max(wait, jitter + Limits.masterHeartbeat)
             }
@@ -185,7 +186,7 @@ struct Election: Hashable {
         return now - unhappySince >= wait
     }
 
-    /// A try begins or failed, or the leadership ended: the next one waits a new jitter.
+    /// Draws a new election delay, after a candidacy has failed or a leadership has ended.
     mutating func restart(now: Instant) {
         isHappy = false
         unhappySince = now
@@ -193,7 +194,7 @@ struct Election: Hashable {
         nextBeat = now
     }
 
-    /// Counts a try as happy from its start, so that nobody else tries.
+    /// A candidate counts as happy from the start, so that no other master competes.
     mutating func startedLeading(now: Instant) {
         isHappy = true
         nextBeat = now
@@ -209,7 +210,7 @@ struct Election: Hashable {
         }
     }
 
-    /// When the next tick has something to do. A master without neighbours has nothing.
+    /// The time of the next tick that has work to do. A master without peers needs none.
     var wakeTime: Instant {
         if neighbours.isEmpty { return Instant(nanoseconds: .max) }
         let attempt = unhappySince + jitter

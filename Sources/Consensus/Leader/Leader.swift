@@ -1,21 +1,21 @@
 // One leadership, from the first promise to its end.
 //
-//   phase      entered when                           does
-//   promising  a take-over begins                     persists its own promise
-//   preparing  the own promise is durable             asks the others for theirs (M2)
-//   fetching   a majority promised; another has more  fetches what the best log has more
-//   leading    the log is adopted in this ballot      syncs followers, proposes (M2-M7)
+//   phase      entered when                             action
+//   promising  an election begins                       persists its own promise
+//   preparing  its own promise is durable               requests the peers' promises (M2)
+//   fetching   a majority promised; one has more log    fetches the missing suffix
+//   leading    it has adopted the log in this ballot    syncs followers, proposes (M2-M7)
 //
-// A follower is unknown until it promised, then syncing until its log is this leader's in this
-// ballot, then streaming. Learners are followers without a vote. LeaderMembership.swift has what
-// concerns configurations.
+// A follower is `unknown` until it promises, `syncing` until its log matches the leader's in this
+// ballot, and then `streaming`. Learners are followers without a vote. LeaderMembership.swift
+// handles configurations.
 //
 // Invariants:
-//  1. Only durable acceptances in this very ballot are votes (M5).
-//  2. One sync is on its way to a follower, with a sequence of its own (M20).
-//  3. What is on its way is bounded: undecided entries, bytes per follower (M19, S10).
-//  4. Nothing is appended behind a stop entry (M17). It counts as chosen when majorities of both
-//     configurations have it: then whoever leads in the next one finds it among them.
+//  1. Only durable acceptances in this ballot count as votes (M5).
+//  2. At most one sync is in flight to a follower, and each has its own sequence number (M20).
+//  3. Undecided entries and the bytes in flight to each follower are bounded (M19, S10).
+//  4. Nothing is appended after a stop entry (M17). It is chosen when majorities of both
+//     configurations have it, so every leader of the next configuration finds it.
 
 import Base
 
@@ -27,20 +27,20 @@ struct Follower: Hashable {
         case streaming
     }
     let id: MasterID
-    /// Of its last acceptance, and since when it was the same.
+    /// The disk of the follower's last acceptance, and the time since which it is unchanged.
     var disk = DiskID.none
     var diskSince = Instant.zero
     var promise: PromiseState?
     var state = State.unknown
     /// The next slot to send.
     var next = Slot.none.next
-    /// Durable there in this ballot.
+    /// The last slot that is durable on the follower in this ballot (Raft's match index).
     var durable = Slot.none
     /// Bytes sent above `durable`.
     var inFlight = 0
-    /// When it was last heard of, or asked again.
+    /// The time of the last reply or retry.
     var lastProgress: Instant
-    /// Where sending began again last.
+    /// The slot after which sending was last restarted.
     var rewound = Slot.none
 }
 
@@ -49,44 +49,45 @@ struct Leader: Hashable {
     enum Phase: Hashable {
         case promising
         case preparing
-        /// From whom, its log's ballot and end, what stays of the own log, what came so far.
+        /// The peer with the best log, the last local slot to keep, the end of the peer's log, and
+        /// the entries received so far.
         case fetching(from: MasterID, keep: Slot, end: Slot, entries: [PaxosEntry])
         case leading
     }
-    /// A proposal of the host that is not decided.
+    /// An undecided proposal of the host.
     struct Proposal: Hashable {
         var slot: Slot
         var tag: PaxosTag
         var size: Int
     }
-    /// Progress of the phases before leading, and of followers, must come within this time.
+    /// The phases before `leading` must make progress within this time.
     static let patience = Limits.quorumLoss * 2
     private static let followerPatience = Limits.masterHeartbeat * 2
 
     let ballot: Ballot
-    /// Whose votes count.
+    /// The configuration whose votes count.
     var membership: Membership
     var phase = Phase.promising
-    /// When the phase last came forward.
+    /// The time of the last progress in the current phase.
     var since: Instant
     var followers: [Follower]
-    /// The ballot in which the adopted log was accepted before, and its end then.
+    /// The ballot and the end of the adopted log, as they were before the adoption.
     private var source = PromiseState(
         accepted: .none, start: .none, end: .none, chosen: .none, isTrusted: true, disk: .none)
-    /// It lacks what the best log has no more (M16): another must lead.
+    /// The best log no longer has entries that this master lacks (M16), so another must lead.
     private(set) var isTooFarBehind = false
-    /// Where the Begin is.
+    /// The slot of this ballot's Begin entry.
     private(set) var begin: Slot?
     /// The Begin is chosen and was delivered (M6).
     var isServing = false
     var proposals: [Proposal] = []
     private(set) var undecidedBytes = 0
     private var syncSequence: UInt64 = 0
-    /// At the end of the log.
+    /// The stop entry at the end of the log, if any.
     private var stopEntry: StopEntry?
-    /// Where masters were proposed last.
+    /// The slot of the last proposed membership.
     private(set) var membersSlot = Slot.none
-    /// Who is asked to take over, and since when.
+    /// The leadership transfer in progress, if any.
     var handover: Handover?
 
     init(ballot: Ballot, membership: Membership, now: Instant) {
@@ -100,7 +101,7 @@ struct Leader: Hashable {
 
     // MARK: Before leading
 
-    /// Goes on as far as possible; called after every event.
+    /// Advances as far as possible. Called after every event.
     mutating func advance(
         _ acceptor: inout Acceptor, wall: Timestamp, now: Instant, _ effects: inout [PaxosEffect]
     ) {
@@ -113,7 +114,7 @@ struct Leader: Hashable {
         if phase == .leading { decide(&acceptor) }
     }
 
-    /// With the promises of a majority, takes the best log (M2).
+    /// Selects the best log, once a majority has promised (M2).
     private mutating func choose(
         _ acceptor: inout Acceptor, wall: Timestamp, now: Instant, _ effects: inout [PaxosEffect]
     ) {
@@ -143,7 +144,7 @@ struct Leader: Hashable {
         effects.append(.send(best.id, .fetch(ballot, from: keep.next)))
     }
 
-    /// Takes entries of the best log.
+    /// Handles a page of the best log.
     mutating func fetched(
         _ page: [PaxosEntry], from: MasterID, _ acceptor: inout Acceptor, wall: Timestamp,
         now: Instant, _ effects: inout [PaxosEffect]
@@ -169,7 +170,7 @@ struct Leader: Hashable {
         }
     }
 
-    /// Makes a log its own, in its ballot, with a Begin behind it (M2, M6).
+    /// Accepts a log in this ballot, and appends a Begin entry (M2, M6).
     private mutating func adopt(
         _ entries: [PaxosEntry], keep: Slot, _ acceptor: inout Acceptor, wall: Timestamp,
         now: Instant, _ effects: inout [PaxosEffect]
@@ -209,7 +210,8 @@ struct Leader: Hashable {
         guard let state = followers[index].promise else { return }
         followers[index].lastProgress = now
         followers[index].inFlight = 0
-        // One that is too far behind promises again now and then, until it has a snapshot.
+        // A follower that is too far behind is asked to promise periodically, until it has a
+        // snapshot.
         followers[index].state = .unknown
         if state.accepted == ballot {
             guard state.end >= acceptor.log.start, state.end <= acceptor.log.end else { return }
@@ -218,7 +220,7 @@ struct Leader: Hashable {
             ask(index, acceptor, &effects)
             return
         }
-        // A snapshot may have brought it what was chosen in this ballot.
+        // Through a snapshot, the follower may have entries that were chosen in this ballot.
         let chosen = min(state.chosen, acceptor.log.end)
         let keep =
             state.accepted == source.accepted
@@ -296,12 +298,12 @@ struct Leader: Hashable {
         stream(index, acceptor, &effects)
     }
 
-    /// A follower has more on its disk.
+    /// Records that more of the log is durable on a follower.
     private mutating func note(_ durable: Slot, _ index: Int, _ acceptor: Acceptor) {
         let known = followers[index].durable
         followers[index].durable = durable
         guard known >= acceptor.log.start else {
-            // What was on its way is not in memory any more; nearly all of it has arrived.
+            // The entries in flight have left memory, and nearly all of them have arrived.
             followers[index].inFlight = 0
             return
         }
@@ -313,7 +315,7 @@ struct Leader: Hashable {
         followers[index].inFlight = max(0, followers[index].inFlight)
     }
 
-    /// Sends new entries to every follower that is in step.
+    /// Whether a streaming follower lacks entries and has room for more in flight.
     func needsStream(_ index: Int, _ acceptor: Acceptor) -> Bool {
         followers[index].state == .streaming && followers[index].next <= acceptor.log.end
             && followers[index].inFlight < Limits.paxosInFlight
@@ -332,12 +334,12 @@ struct Leader: Hashable {
             followers[index].next = entries[entries.count - 1].slot.next
         }
     }
-    /// Asks how far a follower is: an Accept without entries.
+    /// Requests a follower's position with an empty Accept.
     private mutating func ask(_ index: Int, _ acceptor: Acceptor, _ effects: inout [PaxosEffect]) {
         guard isWithinLog(index, acceptor) else { return }
         send(index, [], acceptor, &effects)
     }
-    /// Whether the log still has what a follower needs next; else it needs a snapshot first.
+    /// Whether the log still has the follower's next entry. If not, the follower needs a snapshot.
     private mutating func isWithinLog(_ index: Int, _ acceptor: Acceptor) -> Bool {
         if followers[index].next > acceptor.log.start { return true }
         followers[index].state = .unknown
@@ -355,7 +357,7 @@ struct Leader: Hashable {
         effects.append(.send(followers[index].id, .accept(page)))
     }
 
-    /// Asks again where no answer came.
+    /// Repeats the requests that got no reply.
     mutating func tick(_ acceptor: Acceptor, now: Instant, _ effects: inout [PaxosEffect]) {
         handOver(acceptor, &effects)
         if case .fetching(let source, let keep, _, let entries) = phase {
@@ -380,8 +382,8 @@ struct Leader: Hashable {
         }
     }
 
-    /// A follower does not know the ballot, or no longer: it lost its disk, or has it under a new
-    /// name (masters seeds 177 and 2004545).
+    /// Handles a follower that does not know the ballot, because it lost its disk or the disk has a
+    /// new identity.
     func refused(
         by id: MasterID, _ acceptor: Acceptor, _ effects: inout [PaxosEffect]
     ) {
@@ -391,7 +393,7 @@ struct Leader: Hashable {
 
     // MARK: Deciding
 
-    /// What a majority has durable in this ballot is chosen (M5).
+    /// Entries that are durable on a majority in this ballot are chosen (M5).
     private func decide(_ acceptor: inout Acceptor) {
         var slot = durable(in: membership, acceptor)
         if let stop = stopEntry, slot >= stop.slot,
@@ -410,7 +412,7 @@ struct Leader: Hashable {
         isOpen && proposals.count < Limits.undecidedEntries
             && undecidedBytes + size <= Limits.undecidedBytes
     }
-    /// Other masters, by an entry of the log.
+    /// Proposes a new membership.
     mutating func propose(
         _ next: Membership, _ acceptor: inout Acceptor, _ effects: inout [PaxosEffect]
     ) {

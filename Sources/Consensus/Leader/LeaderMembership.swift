@@ -1,5 +1,5 @@
-// What concerns configurations in a leadership: whose votes count, stop entries, and the end of it
-// in favour of another master (M17, M18, S11).
+// The leader's handling of configurations: quorums, stop entries and leadership transfers (M17,
+// M18, S11).
 
 import Base
 
@@ -9,7 +9,7 @@ struct StopEntry: Hashable {
     var membership: Membership
 }
 
-/// A master that is asked to take over.
+/// A leadership transfer in progress.
 struct Handover: Hashable {
     var to: MasterID
     var since: Instant
@@ -25,8 +25,8 @@ struct LogRank: Comparable {
 }
 
 extension Leader {
-    /// How a log ranks among those of a majority. One of an earlier configuration has nothing that
-    /// this leader does not know to be chosen.
+    /// The rank of a promised log. A log from an earlier configuration ranks lowest, because it has
+    /// nothing that this leader does not already know to be chosen.
     func rank(_ state: PromiseState) -> LogRank {
         guard state.accepted.configuration == ballot.configuration else {
             return LogRank(accepted: .none, end: .none)
@@ -51,7 +51,7 @@ extension Leader {
         return votes[membership.quorum - 1]
     }
 
-    /// Learners came or went.
+    /// Updates the followers after learners were added or removed.
     mutating func follow(_ next: Membership, now: Instant) {
         membership = next
         followers = next.members.filter { $0.id != ballot.node }.map { member in
@@ -59,7 +59,7 @@ extension Leader {
         }
     }
 
-    /// Whether a master follows the log closely.
+    /// Whether a master has caught up with the log.
     func isInStep(_ id: MasterID, _ acceptor: Acceptor) -> Bool {
         if id == ballot.node { return true }
         guard let follower = followers.first(where: { $0.id == id }) else { return false }
@@ -67,7 +67,7 @@ extension Leader {
             && follower.durable.rawValue + Limits.learnerLag >= acceptor.log.end.rawValue
     }
 
-    /// Goes on with a hand-over: the other one takes over when it has everything.
+    /// Continues a leadership transfer. The successor takes over once it has the whole log.
     func handOver(_ acceptor: Acceptor, _ effects: inout [PaxosEffect]) {
         guard let handover, let follower = followers.first(where: { $0.id == handover.to }),
             follower.durable == acceptor.log.end

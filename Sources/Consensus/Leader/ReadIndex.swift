@@ -1,16 +1,16 @@
-// Reads that are as fresh as if they went through the log (M10).
+// Linearizable reads without a log entry (M10).
 //
 // Invariants:
-//  1. A nonce is used once; a retry gets a new one.
-//  2. A read is ready when a majority answered a probe that left after the read came, in the
-//     ballot in which it came.
+//  1. Each nonce is used once. A retry gets a new one.
+//  2. A read is ready when a majority has answered a probe that was sent after the read arrived, in
+//     the same ballot.
 //
-// A probe goes to as few peers as make a majority, those that were quick; one in 16, and each
-// retry, goes to all of them and shows who is quick.
+// A probe goes only to the fastest peers that make a majority. Every 16th probe and every retry go
+// to all peers, and determine which are fastest.
 
 import Base
 
-/// A question to some peers, whether they still obey the leader.
+/// Asks some peers to confirm that they still follow the leader.
 struct Probe {
     var nonce: UInt64
     var peers: [MasterID]
@@ -18,7 +18,7 @@ struct Probe {
 
 /// The leader's reads that wait for a probe.
 struct ReadIndex: Hashable {
-    /// A read, or all reads of one turn of the host.
+    /// One read, or all reads of one loop iteration of the host.
     private struct Waiting: Hashable {
         var tag: PaxosTag
         var nonce: UInt64
@@ -29,19 +29,19 @@ struct ReadIndex: Hashable {
         var peer: MasterID
         var nonce: UInt64
     }
-    /// A probe that went to all.
+    /// A probe that was sent to all peers.
     private struct Race: Hashable {
         var nonce: UInt64
         var answers: Int
     }
     private var waiting: [Waiting] = []
-    /// The quick peers first.
+    /// The fastest peers come first.
     private var answers: [Answer]
     /// How many peers make a quorum with the leader.
     private let others: Int
     private var nonce: UInt64 = 0
     private var lastProbe = Instant.zero
-    /// The last probe that went to all, and how many answers to it came.
+    /// The last probe to all peers, and the number of its replies.
     private var race = Race(nonce: 0, answers: 0)
 
     init(peers: [MasterID], others: Int) {
@@ -49,14 +49,14 @@ struct ReadIndex: Hashable {
         self.others = others
     }
 
-    /// Attaches a read to a new probe; nil when too many wait (S10).
+    /// Attaches a read to a new probe. Returns nil if too many reads are waiting (S10).
     mutating func attach(_ tag: PaxosTag, index: Slot, now: Instant) -> Probe? {
         guard waiting.count < Limits.waitingReads else { return nil }
         let probe = probe(toAll: nonce.isMultiple(of: 16), now: now)
         waiting.append(Waiting(tag: tag, nonce: nonce, index: index))
         return probe
     }
-    /// A new probe for reads whose own got no answer in time; an answer to it serves them all.
+    /// A new probe for reads whose probes timed out. Its replies serve all of them.
     mutating func retry(now: Instant) -> Probe? {
         guard !waiting.isEmpty, now - lastProbe >= Limits.masterHeartbeat else { return nil }
         return probe(toAll: true, now: now)
@@ -86,6 +86,6 @@ struct ReadIndex: Hashable {
         defer { waiting.removeFirst(count) }
         return waiting.prefix(count).map { .readReady($0.tag, $0.index) }
     }
-    /// The leadership is over.
+    /// Fails all reads, because the leadership has ended.
     func failAll() -> [PaxosEffect] { waiting.map { .readFailed($0.tag) } }
 }

@@ -1,14 +1,14 @@
-// One entry of the log and its hash chain.
+// One entry of the log, and its hash chain.
 // Invariants:
-//  1. The hash covers the previous entry's hash, the slot and the body: equal hashes at a slot
-//     mean equal logs up to it.
-//  2. The ballot is the one in which the entry was first proposed; it is not in the hash, because
-//     later ballots take the entry over as it is.
+//  1. The hash covers the previous entry's hash, the slot and the body. Equal hashes at a slot
+//     therefore mean equal logs up to that slot.
+//  2. The ballot is the one in which the entry was first proposed. It is not hashed, because later
+//     ballots adopt the entry unchanged.
 
 package import Base
 
 extension ShortHash {
-    /// Of an entry: over (previous hash, slot, body).
+    /// The hash of an entry.
     init(previous: ShortHash, slot: Slot, body: ArraySlice<UInt8>) {
         var writer = ByteWriter(capacity: body.count + 24)
         previous.encode(into: &writer)
@@ -18,14 +18,14 @@ extension ShortHash {
     }
 }
 
-/// What an entry says.
+/// The content of an entry.
 package enum EntryBody: Hashable, Sendable {
     /// The first entry of a ballot, with the leader's wall time (M6, M14).
     case begin(Timestamp)
     /// The host's batch.
     case commands(ArraySlice<UInt8>)
-    /// The masters from here on. With a higher number it is a stop entry (M17): nothing follows it
-    /// in the configuration in which it is chosen.
+    /// The membership from this slot on. With a higher configuration number, this is a stop entry
+    /// (M17): the last entry of the configuration in which it is chosen.
     case members(Membership)
 
     /// Largest batch in bytes: two of them and their headers fit in one frame.
@@ -66,12 +66,12 @@ package enum EntryBody: Hashable, Sendable {
 /// One slot of the log.
 package struct PaxosEntry: Hashable, Sendable {
     package let slot: Slot
-    /// In which it was first proposed.
+    /// The ballot in which the entry was first proposed.
     package let ballot: Ballot
     /// Hash of the entry before it.
     package let previous: ShortHash
     package let hash: ShortHash
-    /// A coded `EntryBody`; empty where the disk lost it (docs/decisions/0015).
+    /// An encoded `EntryBody`. Empty if the disk lost it (decision 0015).
     package let body: ArraySlice<UInt8>
 
     init(slot: Slot, ballot: Ballot, previous: ShortHash, content: EntryBody) {
@@ -89,17 +89,17 @@ package struct PaxosEntry: Hashable, Sendable {
         self.hash = hash
         self.body = body
     }
-    /// Whether the hash is that of the content, and the body can be read.
+    /// Whether the hash matches and the body decodes.
     var isSound: Bool {
         hash == ShortHash(previous: previous, slot: slot, body: body)
             && (try? EntryBody(body)) != nil
     }
-    /// The masters that it names, if it does.
+    /// The membership in this entry, if any.
     var membership: Membership? {
         guard body.first == 3, case .members(let membership) = content else { return nil }
         return membership
     }
-    /// What it says; the body was checked when the entry came in.
+    /// The decoded body, which was validated when the entry arrived.
     package var content: EntryBody {
         guard let content = try? EntryBody(body) else { preconditionFailure("unsound entry") }
         return content

@@ -1,15 +1,15 @@
-// The log in memory: slots start + 1 ... end without gaps, each chained to the one before. What is
-// at or below `start` is in a snapshot (M16); only the hash at `start` is left of it.
+// The log in memory: the slots start + 1 ... end, without gaps, each chained to its predecessor.
+// Slots up to `start` are in a snapshot (M16), and only the hash at `start` remains of them.
 //
-// Invariant: all chunks but the last are full, so a slot's place is found by division, and what
-// leaves at the front leaves in whole chunks, without moving the rest.
+// Invariant: all chunks but the last are full. A division therefore locates a slot, and the front
+// of the log is dropped in whole chunks, without moving entries.
 
 package import Base
 
 struct PaxosLog: Hashable {
     private static let chunk = 32
     private var chunks: [[PaxosEntry]] = []
-    /// The last slot that is not there any more.
+    /// The last slot that was dropped.
     private(set) var start: Slot
     private var startHash: ShortHash
     private(set) var end: Slot
@@ -26,7 +26,7 @@ struct PaxosLog: Hashable {
         return chunks[index / Self.chunk][index % Self.chunk]
     }
 
-    /// The last entry, if it is still there.
+    /// The last entry, unless it was dropped.
     var last: PaxosEntry? { chunks.last?.last }
 
     /// The hash at a slot from `start` to `end`.
@@ -50,7 +50,7 @@ struct PaxosLog: Hashable {
         chunks[chunks.count - 1].append(entry)
         end = entry.slot
     }
-    /// Gives an entry its body back; the entry.
+    /// Restores the body of an entry, and returns the entry.
     mutating func fill(_ slot: Slot, _ body: ArraySlice<UInt8>) -> PaxosEntry {
         let old = self[slot]
         let entry = PaxosEntry(
@@ -70,7 +70,7 @@ struct PaxosLog: Hashable {
         }
         end = slot
     }
-    /// Drops entries up to a slot or some before it: whole chunks, a few at a time.
+    /// Drops a few whole chunks of entries, none beyond `slot`.
     mutating func forget(through slot: Slot) {
         guard slot > start else { return }
         precondition(slot <= end, "what is not there can't be forgotten")
@@ -80,8 +80,8 @@ struct PaxosLog: Hashable {
         start = last.slot
         startHash = last.hash
     }
-    /// Entries from `first` on: at least one if there is any, at most `Limits.paxosPage` bytes.
-    /// None where they are not there any more.
+    /// The entries from `first` on, up to `Limits.paxosPage` bytes but at least one. The result is
+    /// empty if `first` was dropped or is beyond the end.
     func page(from first: Slot) -> [PaxosEntry] {
         guard first > start else { return [] }
         var size = 0
@@ -98,36 +98,36 @@ struct PaxosLog: Hashable {
     }
 }
 
-/// Where an acceptor goes on by word of a snapshot: what it was when the records behind began.
+/// The acceptor state that a snapshot stores. The records after the snapshot are replayed onto it.
 package struct PaxosBase: Hashable, Sendable {
     /// The last slot in the snapshot, and the hash of the log up to it.
     package var slot: Slot
     package var hash: ShortHash
     var promised: Ballot
     var accepted: Ballot
-    /// The last configuration that it knew of.
+    /// The last known configuration.
     var started: ConfigurationStart
 
-    /// Before everything.
+    /// The state of an empty log.
     package static let none = PaxosBase(
         slot: .none, hash: .none, promised: .none, accepted: .none,
         started: ConfigurationStart(first: 0))
 
-    /// Of a cell that starts from a dump: nothing was promised or accepted.
+    /// The state of a cell that starts from a dump: nothing was promised or accepted.
     package static func loaded(
         _ slot: Slot, _ hash: ShortHash, _ started: ConfigurationStart
     ) -> PaxosBase {
         PaxosBase(slot: slot, hash: hash, promised: .none, accepted: .none, started: started)
     }
 
-    /// For one that begins with it under another name (M18), which has accepted nothing.
+    /// The state for a master that restarts under a new identity (M18), which has accepted nothing.
     package var unaccepted: PaxosBase {
         var base = self
         base.accepted = .none
         return base
     }
 
-    /// Slot, hash, both ballots, the start.
+    /// Writes the slot, the hash, both ballots and the start of the configuration.
     package func encode(into writer: inout ByteWriter) {
         writer.write(slot)
         hash.encode(into: &writer)

@@ -1,18 +1,18 @@
-// What a master keeps in the log of its disk. Records are replayed in log order.
+// The records that a master stores in its disk's log. They are replayed in order.
 //
 // Invariants:
-//  1. syncBegin, its entries and syncEnd take effect together, when syncEnd is read (M3); a
-//     syncBegin alone counts as a promise.
+//  1. A syncBegin, its entries and its syncEnd take effect together, when the syncEnd is read (M3).
+//     A syncBegin alone counts as a promise.
 //  2. An entry outside a sync was accepted in the ballot of the last sync.
-//  3. `chosen` is a hint: true, but maybe old.
-//  4. An entry that is there already changes nothing: those above a snapshot's slot are written
-//     again behind the place where a start from it begins to read.
+//  3. `chosen` is a hint: it is correct, but may be out of date.
+//  4. A duplicate entry has no effect. Duplicates occur because the entries above a snapshot's slot
+//     are rewritten after the position at which its replay begins.
 
 package import Base
 
 /// One record of the Paxos log on disk.
 package enum PaxosRecord: Hashable, Sendable {
-    /// No ballot below is obeyed any more (M1).
+    /// Lower ballots are refused from now on (M1).
     case promise(Ballot)
     case entry(PaxosEntry)
     /// The log from `keepThrough` on is about to be replaced, in this ballot.
@@ -21,12 +21,12 @@ package enum PaxosRecord: Hashable, Sendable {
     case syncEnd(Ballot, end: Slot)
     /// Every slot up to here is chosen.
     case chosen(Slot)
-    /// The log up to the slot came as a snapshot of another master; its hash.
+    /// A peer's snapshot replaced the log up to this slot, which has this hash.
     case installed(Slot, ShortHash)
-    /// A configuration begins there: the entry of the slot with this hash is chosen (M17).
+    /// A configuration has begun: the entry with this slot and hash is chosen (M17).
     case started(ConfigurationStart)
 
-    /// All but the payload; at most 100 bytes.
+    /// Writes everything except the payload, in at most 100 bytes.
     package func encodeHeader(into writer: inout ByteWriter) {
         switch self {
         case .promise(let ballot):
@@ -61,7 +61,7 @@ package enum PaxosRecord: Hashable, Sendable {
         if case .entry(let entry) = self { entry.body } else { [] }
     }
 
-    /// Reads what `encodeHeader` wrote, and takes the payload, both in full.
+    /// Decodes a header and a payload. Trailing bytes in either are an error.
     package init(header: ArraySlice<UInt8>, payload: ArraySlice<UInt8>) throws(DecodeError) {
         var reader = ByteReader(header)
         switch try reader.read(UInt8.self) {
