@@ -57,7 +57,7 @@ import Testing
         _ = copies.heard(7, [], asked: .zero, now: .zero)
         try copied(&copies)
         let change = Change.setAttributes(file.inode, AttributeChanges())
-        var gone = copies.drop(touchedBy: change, .zero)
+        var gone = copies.drop(touchedBy: change)
         #expect(gone == [directory])
         expect(copies, 1, false)
         try copied(&copies)

@@ -85,7 +85,7 @@ package struct DirectoryCopies: KnownNames, Sendable {
         }
     }
     /// What this client is about to change is not answered from here. Returns those directories.
-    package mutating func drop(touchedBy change: Change, _ now: Instant) -> [InodeID] {
+    package mutating func drop(touchedBy change: Change) -> [InodeID] {
         guard !used.isEmpty else { return [] }
         var touched = part.touched(by: change)
         if case .lock(let wish, _) = change {

@@ -377,7 +377,7 @@ final class DelegationCache: Sendable {
             return
         case .change(let change):
             try confirm(deadline)
-            if let session { returnCopies(session) { $0.drop(touchedBy: change, $1) } }
+            if let session { returnCopies(session) { copies, _ in copies.drop(touchedBy: change) } }
         case .query(let query):
             let subjects = query.subjects
             guard !subjects.isEmpty else { return }
