@@ -24,27 +24,30 @@ private func simulate(_ arguments: [String]) async throws -> (output: String, st
     return (String(decoding: data, as: UTF8.self), process.terminationStatus)
 }
 
-/// Runs seeds on two cores; they must all pass and reach what `probes` names.
+/// Runs seeds on two cores. All must pass, and together they must reach every probe. A twentieth of
+/// them run again in another process, which has other hash seeds, and must give the same events.
 private func expectNoFailure(
     _ scenario: String, from first: Int, count: Int, probes: [String]
 ) async throws {
-    let half = count / 2
-    let results = try await withThrowingTaskGroup(of: (output: String, status: Int32).self) {
-        group in
-        for start in [first, first + half] {
-            group.addTask {
-                try await simulate([
-                    "--scenario", scenario, "--seed", "\(start)", "--count", "\(half)", "--quiet",
-                ])
-            }
-        }
-        var all: [(output: String, status: Int32)] = []
-        for try await result in group { all.append(result) }
-        return all
+    @Sendable func run(from seed: Int, count: Int) async throws -> [Substring] {
+        let result = try await simulate([
+            "--scenario", scenario, "--seed", "\(seed)", "--count", "\(count)",
+        ])
+        let lines = result.output.split(separator: "\n")
+        #expect(
+            result.status == 0,
+            "\(lines.filter { !$0.contains("digest=") }.joined(separator: "\n"))")
+        return lines
     }
-    let output = results.map(\.output).joined()
-    #expect(results.allSatisfy { $0.status == 0 }, "\(output)")
-    for probe in probes { #expect(output.contains(probe), "no seed reached \(probe)") }
+    async let lower = run(from: first, count: count / 2)
+    async let upper = run(from: first + count / 2, count: count / 2)
+    let lines = try await lower + upper
+    let reached = lines.filter { $0.contains("reached: ") }.joined(separator: " ")
+    for probe in probes { #expect(reached.contains(probe), "no seed reached \(probe)") }
+
+    let repeated = (count + 19) / 20
+    let digests = try await run(from: first, count: repeated).filter { $0.contains("digest=") }
+    #expect(digests.count == repeated && lines.starts(with: digests), "a seed is not repeatable")
 }
 
 @Suite(.serialized) struct SeedTests {
@@ -156,19 +159,6 @@ private func expectNoFailure(
                 "brokenLink", "crash", "faults", "fullCell", "loss-reported", "openFile", "replace",
                 "staleTail", "twoWriters",
             ])
-    }
-
-    /// Each process has hash seeds of its own.
-    @Test(
-        "A twentieth of the seeds gives the same events in another process",
-        arguments: ["log", "masters", "replicas", "rights", "files"])
-    func determinism(scenario: String) async throws {
-        let words = ["--scenario", scenario, "--seed", "300001", "--count", "20"]
-        async let other = simulate(words)
-        let first = try await simulate(words)
-        let second = try await other
-        #expect(first.output == second.output)
-        #expect(first.output.split(separator: "\n").count { $0.contains("digest=") } == 20)
     }
 
     @Test("Wrong usage is told and ends with 2")
