@@ -88,7 +88,9 @@ let package = Package(
         // I/O: threads, disks, sockets, and the event loop of a server.
         module("Platform", "Base"),
         module("Storage", "Base", "Platform", "Store", log),
-        module("Transport", "Base", "Wire", "CCrypto", log, nioCore, nioPosix, nioHTTP, nioSSL),
+        module(
+            "Transport", "Base", "Platform", "Wire", "CCrypto", log, nioCore, nioPosix, nioHTTP,
+            nioSSL),
         module(
             "Node", "Base", "Platform", "Store", "Wire", "Storage", "Transport", log, nioCore,
             nioPosix),
@@ -147,8 +149,8 @@ let package = Package(
         tests("ConsensusTests", "Base", "Consensus", optimized: true),
         tests("ExplorationTests", "Base", "Exploration"),
         tests(
-            "MartletAdminTests", "Base", "Placement", "Wire", "Master", "MartletKit", "MartletAdmin"
-        ),
+            "MartletAdminTests", "Base", "Placement", "Wire", "Transport", "Master", "MartletKit",
+            "MartletAdmin"),
         tests("MasterStateTests", "Base", "FileTree", "MasterState"),
         tests(
             "MasterTests", "Base", "Consensus", "FileTree", "MasterState", "Placement", "Store",

@@ -29,7 +29,10 @@ package struct Admin: SetSource, Sendable {
     package init(
         connectingTo target: CellTarget, _ options: ClientOptions, until end: Instant? = nil
     ) throws(MartletError) {
-        self.init(FileSystem(target: target, options: options), of: target, until: end)
+        let client = Result { () throws(ClientError) in
+            try FileSystem(starting: target, options: options)
+        }
+        self.init(try client.mapError { MartletError($0) }.get(), of: target, until: end)
         do throws(ClientError) {
             try fileSystem.connect()
         } catch {

@@ -129,6 +129,7 @@ public struct MartletError: Error, CustomStringConvertible, Sendable {
                 .denied,
                 "the client key was revoked or has expired; see `martlet key renew` and `key new`"
             )
+        case .local(let text): self.init(.failed, text)
         case .session(let text):
             self.init(.unreachable, "the masters did not open a session: \(text)")
         }

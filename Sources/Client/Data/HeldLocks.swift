@@ -228,11 +228,13 @@ final class HeldLocks: Sendable {
 
     // MARK: The recall thread
 
-    /// Starts the thread, unless it runs already or the client has closed.
-    func startThread(_ body: @escaping @Sendable () -> Void) {
+    /// Starts the thread, unless it runs already or the client has closed. Returns false if the
+    /// system refuses it.
+    func startThread(_ body: @escaping @Sendable () -> Void) -> Bool {
         state.update { state in
-            guard state.recallThread == nil, !state.isClosed else { return }
-            state.recallThread = NamedThread("recall", body)
+            guard state.recallThread == nil, !state.isClosed else { return true }
+            state.recallThread = try? NamedThread(starting: "recall", body)
+            return state.recallThread != nil
         }
     }
 

@@ -16,6 +16,7 @@
 package import Base
 import Caching
 import Logging
+import Platform
 import Synchronization
 import Transport
 package import Wire
@@ -53,6 +54,14 @@ package final class FileSystem: Sendable {
             masters: target.masters, options: options,
             connector: Dialer(clientOf: target.cell, target.keys))
     }
+    /// The same, for a process that must survive a failure to start a thread.
+    package convenience init(starting target: CellTarget, options: ClientOptions)
+        throws(ClientError)
+    {
+        self.init(
+            masters: target.masters, options: options,
+            connector: try Dialer.start(clientOf: target.cell, target.keys))
+    }
     /// Creates a client that connects through `connector`, as the simulator does.
     package init(masters: [MasterTarget], options: ClientOptions, connector: any ServerConnector) {
         precondition(!masters.isEmpty, "a cell without masters")
@@ -78,6 +87,7 @@ package final class FileSystem: Sendable {
     /// Finds the leader. Must succeed before any other call, and may be retried.
     package func connect() throws(ClientError) {
         start()
+        if let failure = threads.failure { throw .local(failure.description) }
         let deadline = Deadline(timeout ?? Limits.commandDeadline)
         do throws(FileError) {
             _ = try masters.reach(deadline)
@@ -110,11 +120,11 @@ package final class FileSystem: Sendable {
             threads.start("delegation") { [self] in
                 while threads.pause(.zero) { delegator.returnLeaving() }
             }
-            recalls.start()
-        } else {
+        }
+        if !delegations.isEnabled || !recalls.start() {
             // A new leader waits for this client's poll. Short commands end before it starts.
             threads.start("recall-start") { [self] in
-                if threads.pause(.seconds(1)) { recalls.start() }
+                while threads.pause(.seconds(1)), !recalls.start() {}
             }
         }
         threads.start("session") { [self] in

@@ -41,7 +41,8 @@ final class RecallListener: Sendable {
         _ = try metadata.change(.unlock(ranges), session: session, deadline)
     }
 
-    func start() { held.startThread { [self] in run() } }
+    /// Returns false if the thread cannot be started. `FileSystem` retries until it runs.
+    @discardableResult func start() -> Bool { held.startThread { [self] in run() } }
 
     /// Leaves the release of a lock to the background thread.
     func unlockLater(_ hold: HeldLocks.Hold) {

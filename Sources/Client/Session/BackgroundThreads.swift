@@ -7,13 +7,21 @@ import Platform
 final class BackgroundThreads: Sendable {
     private struct State {
         var threads: [NamedThread] = []
+        var failure: ThreadError?
         var isClosed = false
     }
     private let state = Monitor(State())
 
+    /// Set once a thread could not be started. The client is then unusable and must be closed.
+    var failure: ThreadError? { state.withLock { $0.failure } }
+
     func start(_ name: String, _ body: @escaping @Sendable () -> Void) {
-        let thread = NamedThread(name, body)
-        state.withLock { $0.threads.append(thread) }
+        do throws(ThreadError) {
+            let thread = try NamedThread(starting: name, body)
+            state.withLock { $0.threads.append(thread) }
+        } catch {
+            state.withLock { $0.failure = error }
+        }
     }
     /// Sleeps for `interval`. Returns false if the client is closing.
     func pause(_ interval: Interval) -> Bool {

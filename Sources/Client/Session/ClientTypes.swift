@@ -87,6 +87,8 @@ package enum ClientError: Error, Hashable, Sendable {
     case revoked
     /// The masters did not open a session.
     case session(String)
+    /// This process lacks a resource, such as a thread.
+    case local(String)
 }
 
 /// Ends the wait of one call, which then throws `FileError.interrupted`. Another thread can cancel

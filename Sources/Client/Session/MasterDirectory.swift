@@ -5,6 +5,7 @@
 // unreachable address therefore never leaves the client without masters.
 
 package import Base
+import Platform
 package import Transport
 package import Wire
 
@@ -47,9 +48,19 @@ struct MasterDirectory {
 extension Dialer {
     /// Creates a dialer with a random client identity.
     package convenience init(clientOf cell: CellID, _ keys: KeyRing) {
+        self.init(credentials: Self.client(of: cell, keys), loops: Self.clientLoops)
+    }
+    /// The same with one event loop. A failure to start its thread is an error.
+    static func start(clientOf cell: CellID, _ keys: KeyRing) throws(ClientError) -> Dialer {
+        do throws(ThreadError) {
+            return try Dialer(starting: client(of: cell, keys))
+        } catch {
+            throw .local(error.description)
+        }
+    }
+    private static func client(of cell: CellID, _ keys: KeyRing) -> Credentials {
         let identity = PeerIdentity(cell: cell, role: .client, node: .random(in: 1 ... .max))
-        self.init(
-            credentials: Credentials(identity: identity, keys: keys), loops: Self.clientLoops)
+        return Credentials(identity: identity, keys: keys)
     }
 }
 
@@ -61,7 +72,7 @@ extension MasterTarget {
 
     /// Queries the membership from this master, whether or not it leads.
     package func ask(_ cell: CellID, _ keys: KeyRing) throws(ClientError) -> MastersView {
-        let dialer = Dialer(clientOf: cell, keys)
+        let dialer = try Dialer.start(clientOf: cell, keys)
         defer { dialer.shutDown() }
         let target = self
         let reply: MetadataReply?

@@ -10,8 +10,8 @@ package final class MeasureReader: Sendable {
     private let dialer: Dialer
     private let connections = Mutex<[PeerAddress: PeerConnection]>([:])
 
-    package init(of target: CellTarget) {
-        dialer = Dialer(clientOf: target.cell, target.keys)
+    package init(of target: CellTarget) throws(ClientError) {
+        dialer = try Dialer.start(clientOf: target.cell, target.keys)
     }
     package func close() { dialer.shutDown() }
 

@@ -25,6 +25,7 @@ struct MasterProbe {
             case .failure(.unreachable(let reason)), .failure(.session(let reason)):
                 "no answer: \(reason)"
             case .failure(.refused(_, let reason)): "refuses the connection: \(reason)"
+            case .failure(.local(let reason)): "not queried: \(reason)"
             case .failure(.revoked): "refuses this key"
             }
         }

@@ -176,7 +176,8 @@ package final class TopSampler {
     /// Each server takes a connection. With more than `serverLimit` chunk servers, only the masters
     /// are sampled.
     package init(_ admin: Admin, serverLimit: Int) throws(MartletError) {
-        let reader = MeasureReader(of: admin.target)
+        let reader = try Result { () throws(ClientError) in try MeasureReader(of: admin.target) }
+            .mapError { MartletError($0) }.get()
         do throws(MartletError) {
             last = try LoadReading(admin, reader, serverLimit: serverLimit)
         } catch {

@@ -5,6 +5,7 @@ package import Base
 import Glibc
 package import NIOCore
 import NIOPosix
+package import Platform
 package import Wire
 
 /// Opens connections under one identity. Safe from any thread.
@@ -21,7 +22,7 @@ package final class Dialer: Sendable {
     package let counters: TransportCounters
     /// The loop of the links that `dial` makes. `connect` uses all loops of the dialer in turn.
     package let eventLoop: any EventLoop
-    private let ownGroup: MultiThreadedEventLoopGroup?
+    private let ownGroup: (any EventLoopGroup)?
     private let secure: SecureSide
     private let resolver: HostResolver
 
@@ -38,6 +39,18 @@ package final class Dialer: Sendable {
             credentials: credentials, on: group.next(), counters: TransportCounters(),
             ownGroup: group, resolver: resolver)
     }
+    /// Like `init(credentials:)`, for a process that must survive a failure to start the thread.
+    /// NIO's own groups stop the process in that case.
+    package convenience init(starting credentials: Credentials) throws(ThreadError) {
+        let started = Monitor<(any EventLoop)?>(nil)
+        try NamedThread(starting: "dialer") {
+            MultiThreadedEventLoopGroup.withCurrentThreadAsEventLoop { loop in
+                started.update { $0 = loop }
+            }
+        }.detach()
+        let loop = started.wait { $0.take() }
+        self.init(credentials: credentials, on: loop, counters: TransportCounters(), ownGroup: loop)
+    }
     /// A dialer on somebody's event loop.
     package convenience init(
         credentials: Credentials, on eventLoop: any EventLoop, counters: TransportCounters
@@ -46,7 +59,7 @@ package final class Dialer: Sendable {
     }
     private init(
         credentials: Credentials, on eventLoop: any EventLoop, counters: TransportCounters,
-        ownGroup: MultiThreadedEventLoopGroup?, resolver: HostResolver = .system
+        ownGroup: (any EventLoopGroup)?, resolver: HostResolver = .system
     ) {
         self.resolver = resolver
         self.credentials = credentials
