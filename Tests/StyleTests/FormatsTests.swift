@@ -13,7 +13,7 @@ func formatRows() throws {
         CellEvent.fields.shape, Measures.fields.shape, ClientKey.fields.shape,
         PermitSecret.fields.shape, CellDiagnostics.fields.shape, ClientReport.fields.shape,
         LinkProbe.fields.shape, AuditRequest.fields.shape, AuditReply.fields.shape,
-        RestoreLosses.fields.shape,
+        RestoreLosses.fields.shape, SetSummary.fields.shape, SetFault.fields.shape,
     ]
     while let shape = waiting.popLast() {
         switch shape {
