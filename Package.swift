@@ -98,7 +98,7 @@ let package = Package(
         // Roles.
         module(
             "Master", "Base", "Platform", "Consensus", "FileTree", "MasterState", "Placement",
-            "Store", "Wire", "Storage", "Node", log),
+            "Store", "Wire", "Storage", "Node", log, deque),
         module(
             "ChunkServer", "Base", "Replication", "Store", "Wire", "Storage", "Transport", "Node",
             log, deque),

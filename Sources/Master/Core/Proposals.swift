@@ -1,9 +1,10 @@
 // The commands that the leader issues itself, from submission until they are applied or fail.
 
+import DequeModule
 import MasterState
 
 struct Proposals: Sendable {
-    private var queue = Fifo<(action: Command.Action, purpose: Purpose)>()
+    private var queue = Deque<(action: Command.Action, purpose: Purpose)>()
     private var pending: [Purpose: Int] = [:]
     /// The number of pending commands that change an existing replica set.
     private(set) var setChanges = 0

@@ -4,6 +4,7 @@
 // An entry may be obsolete. That costs one review.
 
 import Base
+import DequeModule
 import FileTree
 import MasterState
 import Wire
@@ -48,7 +49,7 @@ struct RepairQueue: Sendable {
     private var load: [Pool: Int] = [:]
     private var waiters: [Pool: OrderedTable<RepairRank>] = [:]
     /// Pools with waiters that may have a free slot.
-    private var freed = Fifo<Pool>()
+    private var freed = Deque<Pool>()
     private var queuedPools: Set<Pool> = []
     /// The searches for a target that this turn may still run, and the sets that wait for one.
     private var draws = 0

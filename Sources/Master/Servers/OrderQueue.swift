@@ -1,6 +1,7 @@
 // The chunk servers that are owed orders, and what each was last sent.
 
 import Base
+import DequeModule
 import Wire
 
 struct OrderQueue: Sendable {
@@ -21,8 +22,8 @@ struct OrderQueue: Sendable {
     private static let secretInterval = Interval.seconds(1)
 
     private var histories: [ServerID: History] = [:]
-    private var answers = Fifo<ServerID>()
-    private var due = Fifo<ServerID>()
+    private var answers = Deque<ServerID>()
+    private var due = Deque<ServerID>()
     private var owed: Set<ServerID> = []
     private var announcedFences: UInt64 = 0
     /// The primaries that are to find the ends of files, as of the last round.

@@ -4,6 +4,7 @@
 // Invariant: the reports of one server are processed in order, and without others in between.
 
 import Base
+import DequeModule
 import Wire
 
 struct ReportBacklog: Sendable {
@@ -12,8 +13,8 @@ struct ReportBacklog: Sendable {
     private static let refillBytes = 16 << 20
     private static let refillsPerRound = 64
 
-    private var order = Fifo<ServerID>()
-    private var frames: [ServerID: Fifo<Frame>] = [:]
+    private var order = Deque<ServerID>()
+    private var frames: [ServerID: Deque<Frame>] = [:]
     private var bytes = 0
     private var refills = 0
 
@@ -25,7 +26,7 @@ struct ReportBacklog: Sendable {
         guard bytes + frame.head.count <= Self.capacity else { return false }
         bytes += frame.head.count
         if frames[server] == nil { order.append(server) }
-        frames[server, default: Fifo()].append(frame)
+        frames[server, default: Deque()].append(frame)
         return true
     }
 

@@ -11,6 +11,7 @@
 // Invariant: a batch is bounded, and every source gets a share of it.
 
 import Base
+import DequeModule
 import MasterState
 
 struct ReviewQueue: Sendable {
@@ -31,7 +32,7 @@ struct ReviewQueue: Sendable {
     /// Two rotations, so that many queued repairs do not delay the timers of blocked sets.
     private var watched = Rotation()
     private var queued = Rotation()
-    private var disks = Fifo<DiskID>()
+    private var disks = Deque<DiskID>()
     private var queuedDisks: Set<DiskID> = []
     /// The remaining sets of the disk that is being reviewed.
     private var walk: [SetID] = []

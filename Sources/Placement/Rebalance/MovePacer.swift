@@ -4,7 +4,7 @@
 package import Base
 
 package struct MovePacer: Sendable {
-    private static let slowest: UInt64 = 20 << 20
+    private static let slowest = Limits.balanceRate
     private static let fastest: UInt64 = 80 << 20
     private static let fillSeconds: UInt64 = 2 * 86_400
 
