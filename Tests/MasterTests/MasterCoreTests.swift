@@ -227,6 +227,24 @@ import Wire
         #expect(group.query(.attributes(file.inode)) == .outcome(.failed(.stale)))
     }
 
+    @Test("A file that is removed between a lookup and its open can still be opened (K13)")
+    func openAfterLookup() throws {
+        let group = MasterGroup(masters: 1, servers: 3)
+        let (remover, reader) = (
+            try #require(group.openSession(1)), try #require(group.openSession(2))
+        )
+        let seen = try #require(group.create(remover, 1, "a"))
+        let unseen = try #require(group.create(remover, 2, "b"))
+        #expect(group.query(.lookup(parent: .root, name: [97]), reader) == .outcome(.entry(seen)))
+        #expect(group.change(remover, 3, .unlink(parent: .root, name: [97])) == .done)
+        #expect(group.change(remover, 4, .unlink(parent: .root, name: [98])) == .done)
+        #expect(group.query(.open(unseen.inode), reader) == .outcome(.failed(.stale)))
+        guard case .outcome(.opened) = group.query(.open(seen.inode), reader) else {
+            Issue.record("the file was freed before its open")
+            return
+        }
+    }
+
     @Test("A new leader does not know who has files open, and loses none")
     func inheritedOpen() throws {
         let group = MasterGroup(masters: 3, servers: 3)
