@@ -199,12 +199,7 @@ package struct ClusterView: Hashable, Sendable {
     private static func find<Item, Key: Comparable>(
         _ items: [Item], _ wanted: Key, _ key: (Item) -> Key
     ) -> Int? {
-        var low = 0
-        var high = items.count
-        while low < high {
-            let middle = (low + high) / 2
-            if key(items[middle]) < wanted { low = middle + 1 } else { high = middle }
-        }
+        let low = items.sortedIndex(notBelow: { key($0) < wanted })
         return low < items.count && key(items[low]) == wanted ? low : nil
     }
 

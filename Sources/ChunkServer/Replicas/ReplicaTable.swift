@@ -44,12 +44,7 @@ struct ReplicaTable: Sendable {
     }
 
     private func rank(after set: SetID) -> Int {
-        var (low, high) = (0, ascending.count)
-        while low < high {
-            let middle = (low + high) / 2
-            if ascending[middle] <= set { low = middle + 1 } else { high = middle }
-        }
-        return low
+        ascending.sortedIndex(notBelow: { $0 <= set })
     }
 
     /// Steps a replica and updates the indexes.

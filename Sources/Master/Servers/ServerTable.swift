@@ -236,11 +236,6 @@ struct ServerTable: Sendable {
         return index < ids.count && ids[index] == id ? index : nil
     }
     private func position(of id: ServerID) -> Int {
-        var (low, high) = (0, ids.count)
-        while low < high {
-            let middle = (low + high) / 2
-            if ids[middle].rawValue < id.rawValue { low = middle + 1 } else { high = middle }
-        }
-        return low
+        ids.sortedIndex(notBelow: { $0 < id })
     }
 }

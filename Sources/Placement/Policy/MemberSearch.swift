@@ -129,7 +129,7 @@ struct MemberSearch {
         var lowest = Int.max
         for _ in 0..<Self.draws where total > 0 && (drawn.count < 2 || lowest > 0) {
             let lot = UInt64.random(in: 0..<total, using: &random)
-            let position = pool[ends.firstSorted { $0 > lot }]
+            let position = pool[ends.sortedIndex(notBelow: { $0 <= lot })]
             guard isAllowed(view.disks[position].id) else { continue }
             let own = penalty(view.disks[position].id)
             if own < lowest { (drawn, lowest) = ([], own) }
@@ -172,17 +172,5 @@ extension ClusterView {
             }
         }
         return counts
-    }
-}
-
-extension Array {
-    /// The index of the first element that satisfies a predicate which all later ones satisfy too.
-    func firstSorted(where isAtOrAfter: (Element) -> Bool) -> Int {
-        var (low, high) = (0, count)
-        while low < high {
-            let middle = (low + high) / 2
-            if isAtOrAfter(self[middle]) { high = middle } else { low = middle + 1 }
-        }
-        return low
     }
 }

@@ -104,6 +104,6 @@ struct DiskUsage: Sendable {
     }
 
     private func rank(of disk: Int) -> Int {
-        order.firstSorted { (fullness($0), $0) >= (fullness(disk), disk) }
+        order.sortedIndex(notBelow: { (fullness($0), $0) < (fullness(disk), disk) })
     }
 }

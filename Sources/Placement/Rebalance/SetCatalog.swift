@@ -65,7 +65,7 @@ struct MoveCandidates: Sendable {
                 .sorted { ($0.bytes, $1.set) < ($1.bytes, $0.set) }
         }
         let all = sets[copyset] ?? []
-        let above = all.firstSorted { $0.bytes > min(ideal, most) }
+        let above = all.sortedIndex(notBelow: { $0.bytes <= min(ideal, most) })
         return all[max(0, above - 1)..<min(all.count, above + 1)].filter { $0.bytes <= most }
             .min { $0.distance(to: ideal) < $1.distance(to: ideal) }
     }

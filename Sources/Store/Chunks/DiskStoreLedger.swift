@@ -147,7 +147,7 @@ extension DiskStore {
         }
         var bare = record
         bare.dropPayload()
-        let recent = ledgers[index].recent.firstIndex(notBelow: { $0.number < record.number })
+        let recent = ledgers[index].recent.sortedIndex(notBelow: { $0.number < record.number })
         if recent < ledgers[index].recent.count,
             ledgers[index].recent[recent].number == record.number
         {

@@ -166,7 +166,7 @@ extension DiskStore {
         if let entry = ledger.prepared(number) {
             return entry.place.map { item(entry.record.epoch, $0) }
         }
-        let recent = ledger.recent.firstIndex(notBelow: { $0.number < number })
+        let recent = ledger.recent.sortedIndex(notBelow: { $0.number < number })
         if recent < ledger.recent.count, ledger.recent[recent].number == number {
             return item(ledger.recent[recent].epoch, ledger.recent[recent].place)
         }

@@ -69,7 +69,7 @@ struct ReadScheduler: Sendable {
 
     mutating func add(_ part: Part, mayJoin: Bool = true) {
         let position = (part.segment, part.range.lowerBound)
-        let index = waiting.indices.firstIndex(notBelow: { self.position(of: $0) <= position })
+        let index = waiting.indices.sortedIndex(notBelow: { self.position(of: $0) <= position })
         waiting.insert(Waiting(part: part, sweep: sweep, mayJoin: mayJoin), at: index)
     }
 
@@ -99,7 +99,7 @@ struct ReadScheduler: Sendable {
     /// Returns the index of the part that is read next.
     private mutating func choose() -> Int {
         let cursor = (head.segment, head.start)
-        let first = waiting.indices.firstIndex(notBelow: { position(of: $0) < cursor })
+        let first = waiting.indices.sortedIndex(notBelow: { position(of: $0) < cursor })
         var reach = head.end
         for index in first..<waiting.count {
             let (segment, offset) = position(of: index)

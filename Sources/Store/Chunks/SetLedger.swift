@@ -125,7 +125,7 @@ struct SetLedger: Sendable {
     // Duplicates
 
     private func windowIndex(_ session: SessionID) -> Int {
-        windows.firstIndex(notBelow: { $0.session < session })
+        windows.sortedIndex(notBelow: { $0.session < session })
     }
 
     /// What is remembered of a session.
@@ -209,13 +209,13 @@ struct SetLedger: Sendable {
     // Drops
 
     mutating func add(_ gone: DroppedChunk) {
-        let place = dropped.firstIndex(notBelow: { $0.number <= gone.number })
+        let place = dropped.sortedIndex(notBelow: { $0.number <= gone.number })
         dropped.insert(gone, at: place)
     }
 
     /// What a record dropped, if that is not long past.
     func dropped(by number: RecordNumber) -> [ChunkID] {
-        let first = dropped.firstIndex(notBelow: { $0.number < number })
+        let first = dropped.sortedIndex(notBelow: { $0.number < number })
         return dropped[first...].prefix { $0.number == number }.map(\.chunk)
     }
 
@@ -230,6 +230,6 @@ struct SetLedger: Sendable {
 extension [SetLedger] {
     /// Where the ledger of a set is, or would be. No ledger is copied on the way.
     func place(of set: SetID) -> Int {
-        indices.firstIndex(notBelow: { self[$0].set < set })
+        indices.sortedIndex(notBelow: { self[$0].set < set })
     }
 }

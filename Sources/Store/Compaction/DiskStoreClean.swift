@@ -122,7 +122,7 @@ extension DiskStore {
             // Segments that were opened after it.
             let age = min(segments.count - index, 1 << 16)
             let score = isUrgent ? size - live : (size - live) * age * 1_024 / (size + live)
-            let place = best.firstIndex(notBelow: { $0.score >= score })
+            let place = best.sortedIndex(notBelow: { $0.score >= score })
             best.insert((segment, score), at: place)
             if best.count > Cleaner.victims { best.removeLast() }
         }

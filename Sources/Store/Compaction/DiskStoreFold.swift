@@ -162,7 +162,7 @@ extension DiskStore {
 
     /// Another member of the set has no space, or has it again.
     package mutating func press(_ set: SetID, _ isPressed: Bool) {
-        let place = folds.pressed.firstIndex(notBelow: { $0 < set })
+        let place = folds.pressed.sortedIndex(notBelow: { $0 < set })
         let isKnown = place < folds.pressed.count && folds.pressed[place] == set
         if isPressed == isKnown { return }
         if isPressed {

@@ -166,22 +166,3 @@ extension StoreUsage {
         logical -= UInt64(entry.visible)
     }
 }
-
-extension RandomAccessCollection {
-    /// The first place whose element is no longer below what is looked for; `isBelow` is true up
-    /// to there, and then false.
-    func firstIndex(notBelow isBelow: (Element) -> Bool) -> Index {
-        var low = startIndex
-        var count = self.count
-        while count > 0 {
-            let middle = index(low, offsetBy: count / 2)
-            if isBelow(self[middle]) {
-                low = index(after: middle)
-                count -= count / 2 + 1
-            } else {
-                count /= 2
-            }
-        }
-        return low
-    }
-}

@@ -194,7 +194,7 @@ struct ChunkState: Sendable {
     private mutating func note(_ trim: ChunkTrim) {
         truncation = max(truncation, trim.truncation)
         trims.removeAll { $0.number < trim.number && $0.from >= trim.from }
-        let place = trims.firstIndex(notBelow: { $0.number < trim.number })
+        let place = trims.sortedIndex(notBelow: { $0.number < trim.number })
         if trims[place...].contains(where: { $0.from <= trim.from }) { return }
         trims.insert(trim, at: place)
         guard trims.count > Self.trims else { return }

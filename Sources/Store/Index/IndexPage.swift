@@ -83,8 +83,8 @@ enum IndexPage: Sendable {
 extension [ExtentEntry] {
     /// Where the entries of one block are, or would be.
     func range(of block: Int) -> Range<Int> {
-        let first = firstIndex(notBelow: { Int($0.block) < block })
-        return first..<firstIndex(notBelow: { Int($0.block) <= block })
+        let first = sortedIndex(notBelow: { Int($0.block) < block })
+        return first..<sortedIndex(notBelow: { Int($0.block) <= block })
     }
 }
 

@@ -50,7 +50,7 @@ struct RecordFinder: Sendable {
     }
 
     func traces(_ number: RecordNumber) -> [Trace] {
-        let first = entries.firstIndex(notBelow: { $0.number < number })
+        let first = entries.sortedIndex(notBelow: { $0.number < number })
         return entries[first...].prefix { $0.number == number }.map(\.trace)
     }
 }

@@ -30,7 +30,7 @@ struct SegmentScan: Sendable {
     }
 
     private func place(within range: ClosedRange<UInt32>) -> Int? {
-        let index = targets.firstIndex(notBelow: { $0.segment < range.lowerBound })
+        let index = targets.sortedIndex(notBelow: { $0.segment < range.lowerBound })
         guard index < targets.count, targets[index].segment <= range.upperBound else { return nil }
         return targets[index].place
     }

@@ -57,12 +57,12 @@ struct SegmentTable: Sendable {
     }
     /// The live segments of this and later generations, ascending.
     func live(from generation: UInt64) -> ArraySlice<LogSegment> {
-        live[live.firstIndex(notBelow: { $0.generation < generation })...]
+        live[live.sortedIndex(notBelow: { $0.generation < generation })...]
     }
 
     private func index(of number: UInt32) -> Int? {
         if Int(number) < files.count, files[Int(number)].number == number { return Int(number) }
-        let index = files.firstIndex(notBelow: { $0.number < number })
+        let index = files.sortedIndex(notBelow: { $0.number < number })
         return index < files.count && files[index].number == number ? index : nil
     }
     private func existingIndex(of number: UInt32) -> Int {
@@ -127,7 +127,7 @@ struct SegmentTable: Sendable {
     private mutating func take(_ number: UInt32, as state: State) -> Int {
         let index = existingIndex(of: number)
         precondition(files[index].state == .free, "the segment is not free")
-        free.remove(at: free.firstIndex(notBelow: { $0 < number }))
+        free.remove(at: free.sortedIndex(notBelow: { $0 < number }))
         files[index].state = state
         return index
     }
@@ -136,7 +136,7 @@ struct SegmentTable: Sendable {
 
     /// Returns the number of the new file: the lowest that is not in use.
     mutating func beginCreating(size: Int) -> UInt32 {
-        let index = files.indices.firstIndex(notBelow: { Int(files[$0].number) == $0 })
+        let index = files.indices.sortedIndex(notBelow: { Int(files[$0].number) == $0 })
         files.insert(File(number: UInt32(index), state: .creating, size: size), at: index)
         isCreating = true
         return UInt32(index)
@@ -150,7 +150,7 @@ struct SegmentTable: Sendable {
         }
         files[index].state = .free
         files[index].isNew = true
-        free.insert(number, at: free.firstIndex(notBelow: { $0 < number }))
+        free.insert(number, at: free.sortedIndex(notBelow: { $0 < number }))
     }
     mutating func beginRemoving(_ number: UInt32) {
         _ = take(number, as: .removing)
