@@ -7,6 +7,7 @@
 //  3. No system call runs under `state`, so a hanging disk does not block other disks' lookups.
 
 import Glibc
+import Platform
 import Store
 import Synchronization
 
@@ -74,16 +75,6 @@ final class FileCache: Sendable {
                 }
             }
         }
-    }
-    /// Returns the limit in force, which stays as it is if the kernel refuses to raise it.
-    private static func raiseDescriptorLimit() -> Int {
-        let resource = __rlimit_resource_t(RLIMIT_NOFILE.rawValue)
-        var limit = rlimit()
-        if getrlimit(resource, &limit) == 0 {
-            limit.rlim_cur = limit.rlim_max
-            setrlimit(resource, &limit)
-        }
-        return Int(getdtablesize())
     }
     /// Closes the idle files of all disks, for a process that ran out of descriptors.
     static func closeIdleFiles() {

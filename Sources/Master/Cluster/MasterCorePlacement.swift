@@ -91,12 +91,9 @@ extension MasterCore {
         let draining = metadata.cluster.draining
         let presumed = time.now - since < Limits.serverSilence
         let servers = metadata.cluster.serverRecords.map { record in
-            let machine = record.address.machine
             let isUp = self.servers.read(record.id) { $0.isUp || presumed && $0.heard == nil }
             return ClusterView.Server(
-                id: record.id, host: machine.isEmpty ? "server \(record.id)" : machine,
-                rack: record.rack,
-                isUp: isUp ?? presumed,
+                record.id, at: record.address, rack: record.rack, isUp: isUp ?? presumed,
                 isDraining: draining.contains(record.id))
         }
         let disks = metadata.cluster.diskRecords.map { record in

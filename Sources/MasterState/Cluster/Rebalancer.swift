@@ -23,11 +23,6 @@ package struct Rebalancer: Sendable {
     /// Whether the running plan has no moves left and waits for the leader to extend it.
     package var awaitsMoves: Bool { threshold != nil && plan?.state == .running && waiting.isEmpty }
 
-    /// The move of a set that has not ended, if the plan is running.
-    package func runningMove(of set: SetID) -> ReplicaMove? {
-        plan?.state == .running ? waiting[set].flatMap { plan?.moves[$0] } : nil
-    }
-
     /// Starts a plan. It replaces an open plan only if that is `automatic`.
     mutating func start(
         _ new: Rebalance, threshold: UInt32? = nil, replacing automatic: UInt64?,

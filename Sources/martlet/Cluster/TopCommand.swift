@@ -37,7 +37,8 @@ struct TopCommand: ParsableCommand {
     mutating func run() throws {
         let admin = try cell.admin("top")
         defer { admin.close() }
-        let sampler = try TopSampler(admin, serverLimit: Self.connectionLimit())
+        // 32 descriptors remain for other uses.
+        let sampler = try TopSampler(admin, serverLimit: raiseDescriptorLimit() - 32)
         defer { sampler.close() }
         if sampler.omitsChunkServers {
             Warnings.report(
@@ -74,16 +75,6 @@ struct TopCommand: ParsableCommand {
                 if let screen { screen.show(text) } else { print(text.joined(separator: "\n")) }
             }
         }
-    }
-
-    /// Raises the limit of open files as far as permitted, and keeps some for other uses.
-    private static func connectionLimit() -> Int {
-        let resource = __rlimit_resource_t(RLIMIT_NOFILE.rawValue)
-        var limit = rlimit()
-        guard getrlimit(resource, &limit) == 0 else { return .max }
-        var raised = rlimit(rlim_cur: limit.rlim_max, rlim_max: limit.rlim_max)
-        if setrlimit(resource, &raised) == 0 { limit = raised }
-        return Int(clamping: limit.rlim_cur) - 32
     }
 }
 
