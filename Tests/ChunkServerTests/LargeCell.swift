@@ -8,7 +8,7 @@ import Node
 import Store
 import Wire
 
-/// See the head of this file.
+/// Three real chunk server cores and a scripted leader, in virtual time.
 struct LargeCell {
     struct Server {
         var core: ChunkServerCore?

@@ -5,7 +5,7 @@ import Replication
 import Testing
 
 @Suite struct TimeoutTests {
-    private var latency = DiskLatency()
+    private var latency = SyncLatency()
     private var now = Instant.zero
 
     private mutating func measure(_ milliseconds: Int64, times: Int = 30) -> MemberTimeouts {

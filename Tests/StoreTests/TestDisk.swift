@@ -200,7 +200,7 @@ struct LogRun {
             case .failed(let why): failure = why
             case .identified(let block): superblock = block
             case .placed(let places, _): placed += places
-            case .ready, .renamed: break
+            case .ready, .superblockWritten: break
             }
         }
     }

@@ -7,7 +7,7 @@
 import Base
 import DequeModule
 
-/// See the head of this file.
+/// Decides which set reads the next backfill batch, and when.
 struct BackfillScheduler: Sendable {
     private static let longestPause = Interval.milliseconds(100)
 

@@ -5,7 +5,7 @@
 import Base
 import Replication
 
-/// See the head of this file.
+/// The location, credit and latency of each peer disk.
 struct PeerTable: Sendable {
     /// Backfills may use this part of a peer's credit. The rest remains for writes.
     private static let backfillCredit = Limits.prepareCredit / 2
@@ -21,7 +21,7 @@ struct PeerTable: Sendable {
         var server: ServerID?
         var inFlight = 0
         var backfill = 0
-        var latency = DiskLatency()
+        var latency = SyncLatency()
         var probe: Probe?
         /// When the disk last took a step into a new epoch of any set.
         var joinedAt: Instant?

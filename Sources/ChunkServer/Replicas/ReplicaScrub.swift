@@ -28,7 +28,7 @@ struct Rewrite: Sendable {
     let content: Checksum
 }
 
-/// See the head of this file.
+/// The progress of the comparison of replicas on one disk.
 struct ReplicaScrub: Sendable {
     /// A primary's request that waits until its record is committed on this disk.
     struct HeldRequest: Sendable {

@@ -9,7 +9,7 @@ import Base
 import DequeModule
 import Replication
 
-/// See the head of this file.
+/// The replicas of one disk, with their timers and unsynced appends.
 struct ReplicaTable: Sendable {
     private var sets: [HostedSet] = []
     private var positions: [SetID: Int] = [:]

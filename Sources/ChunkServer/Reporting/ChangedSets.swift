@@ -8,7 +8,7 @@
 import Base
 import Wire
 
-/// See the head of this file.
+/// The sets that a disk has yet to report to the leader.
 struct ChangedSets: Sendable {
     /// Each report also checks this many sets in turn, in case the store changed one by itself.
     private static let checkedPerReport = 4

@@ -3,7 +3,7 @@
 
 import Base
 
-/// See the head of this file.
+/// The completed orders that the leader has not acknowledged.
 struct OrderConfirmations: Sendable {
     /// The most orders of each kind in one report.
     private static let limit = 4_096

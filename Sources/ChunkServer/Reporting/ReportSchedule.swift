@@ -12,7 +12,7 @@
 
 import Base
 
-/// See the head of this file.
+/// The time of a disk's next report.
 struct ReportSchedule: Sendable {
     private static let pause = Interval.milliseconds(5)
     private static let idleAfter = Interval.seconds(5)

@@ -11,7 +11,7 @@
 package import Base
 package import Wire
 
-/// See the head of this file.
+/// A disk's side of the report protocol.
 package struct Reporter: Sendable {
     /// A report that was sent and not answered.
     private struct Unanswered: Sendable {

@@ -8,7 +8,7 @@ import Base
 import Replication
 import Wire
 
-/// See the head of this file.
+/// The fenced sessions, and the sets that have yet to log their end.
 struct Fences: Sendable {
     /// The most pairs of session and set in the index.
     private static let indexLimit = 1 << 17

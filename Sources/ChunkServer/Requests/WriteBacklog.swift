@@ -2,7 +2,7 @@
 
 import Base
 
-/// See the head of this file.
+/// The sets whose writes are ready, or wait for credit or space.
 struct WriteBacklog: Sendable {
     private var ready = SetQueue()
     private var awaitingCredit = SetQueue()

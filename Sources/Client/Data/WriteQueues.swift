@@ -82,8 +82,8 @@ final class WriteQueues: Sendable {
         var retry = RetryPolicy(deadline: nil)
         /// The number of failed attempts.
         var failures = 0
-        /// The timeouts of the next attempt. The second gets no longer than the first, because the
-        /// set may be about to move.
+        /// The timeouts of the next attempt. They double only from the third attempt on, because
+        /// the set may be about to move.
         var timeouts: RequestTimeouts {
             let doublings = Int64(min(max(failures, 1) - 1, 4))
             let timeout = min(Limits.requestTimeout * (1 << doublings), RequestWatch.longestTimeout)

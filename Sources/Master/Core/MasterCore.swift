@@ -362,7 +362,7 @@ package struct MasterCore: NodeCore, Sendable {
                     .persisted(through: PaxosTicket(rawValue: number.rawValue - ticketBase)))
             case .failed(let failure): halt("the log failed: \(failure)")
             case .identified: startSnapshots()
-            case .renamed: beginAgain()
+            case .superblockWritten: beginAgain()
             case .placed: break
             }
         }

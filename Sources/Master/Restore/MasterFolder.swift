@@ -69,7 +69,7 @@ package struct MasterFolder: Sendable {
             case .ready: effects += take(files.begin(&log))
             case .failed(let why): failure = "\(why)"
             case .replayed, .damaged: failure = "the folder was in use"
-            case .placed, .durable, .renamed: break
+            case .placed, .durable, .superblockWritten: break
             }
         }
         return effects

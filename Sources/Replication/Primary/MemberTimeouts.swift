@@ -39,7 +39,7 @@ package struct MemberTimeouts: Hashable, Sendable {
 }
 
 /// Estimates how long one disk takes to make a record durable.
-package struct DiskLatency: Sendable {
+package struct SyncLatency: Sendable {
     /// The estimate of the load expires after this time without a sample.
     private static let lifetime = Interval.seconds(60)
 

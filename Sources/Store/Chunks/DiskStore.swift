@@ -320,7 +320,7 @@ package struct DiskStore: Sendable {
                 taken += loadCheckpoint()
             case .replayed(let record): replay(record, isIntact: true)
             case .damaged(let damage): replay(damage)
-            case .renamed: taken += confirmationWritten()
+            case .superblockWritten: taken += confirmationWritten()
             case .ready:
                 endReplay()
                 taken.append(.ready)

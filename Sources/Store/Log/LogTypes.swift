@@ -200,7 +200,7 @@ package enum LogOutput: Hashable, Sendable {
     /// Every record up to this one survives the loss of power (S2).
     case durable(through: LogNumber)
     /// The superblock update of `rename` (M18) or `confirm` is durable.
-    case renamed
+    case superblockWritten
     /// Nothing will be written any more.
     case failed(LogFailure)
 }

@@ -88,7 +88,7 @@ extension SegmentLog {
             return [writeSuperblock()]
         case (.createSuperblock, _): return [writeSuperblock()]
         case (.writeSuperblock(copy: 0), _): return [writeCopies(from: Superblock.copies / 2)]
-        case (.writeSuperblock, _) where phase != .writingSuperblock: return [.renamed]
+        case (.writeSuperblock, _) where phase != .writingSuperblock: return [.superblockWritten]
         case (.writeSuperblock, _):
             guard let superblock else { preconditionFailure("no superblock") }
             phase = .identified
@@ -113,7 +113,7 @@ extension SegmentLog {
         return writeCopies(from: 0)
     }
 
-    /// Gives the log another name for votes (M18): `.renamed` follows when it is durable.
+    /// Gives the log another name for votes (M18). `.superblockWritten` follows.
     package mutating func rename(_ vote: DiskID) -> LogOutput {
         precondition(phase == .ready && superblock != nil, "a name for a log that is not known")
         superblock?.vote = vote
@@ -121,8 +121,8 @@ extension SegmentLog {
         return writeCopies(from: 0)
     }
 
-    /// Names the confirmed checkpoint in the superblock, or none for 0. `.renamed` follows when
-    /// this is durable.
+    /// Names the confirmed checkpoint in the superblock, or none for 0.
+    /// `.superblockWritten` follows.
     mutating func confirm(checkpoint sequence: UInt64) -> LogOutput {
         superblock?.checkpoint = sequence
         superblock?.sequence += 1

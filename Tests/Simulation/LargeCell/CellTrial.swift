@@ -1,4 +1,4 @@
-// The events that `bench cell` measures, and whose work `LargeCellTests` counts.
+// The events that `bench cell` measures, and whose work `CellModelTests` counts.
 
 package import Base
 
