@@ -2,7 +2,7 @@
 // review looks at one replica set, and `ReviewQueue` says which sets need one.
 //
 // Invariants:
-//  1. No turn visits more than a fixed number of sets. The rest is continued in the next turn.
+//  1. No turn reviews more than a fixed number of sets. The rest is continued in the next turn.
 //  2. Whatever a review depends on either queues the set when it changes, or keeps it watched.
 
 import Base
