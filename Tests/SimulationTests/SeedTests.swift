@@ -24,10 +24,11 @@ private func simulate(_ arguments: [String]) async throws -> (output: String, st
     return (String(decoding: data, as: UTF8.self), process.terminationStatus)
 }
 
-/// Runs seeds on two cores. All must pass, and together they must reach every probe. A twentieth of
-/// them run again in another process, which has other hash seeds, and must give the same events.
+/// Runs seeds on two cores. All must pass, and together they must reach every probe. The first
+/// `replayed` seeds, by default a twentieth, run again in another process, which has other hash
+/// seeds. They must give the same events.
 private func expectNoFailure(
-    _ scenario: String, from first: Int, count: Int, probes: [String]
+    _ scenario: String, from first: Int, count: Int, replayed: Int? = nil, probes: [String]
 ) async throws {
     @Sendable func run(from seed: Int, count: Int) async throws -> [Substring] {
         let result = try await simulate([
@@ -45,7 +46,7 @@ private func expectNoFailure(
     let reached = lines.filter { $0.contains("reached: ") }.joined(separator: " ")
     for probe in probes { #expect(reached.contains(probe), "no seed reached \(probe)") }
 
-    let repeated = (count + 19) / 20
+    let repeated = replayed ?? (count + 19) / 20
     let digests = try await run(from: first, count: repeated).filter { $0.contains("digest=") }
     #expect(digests.count == repeated && lines.starts(with: digests), "a seed is not repeatable")
 }
@@ -53,13 +54,14 @@ private func expectNoFailure(
 @Suite(.serialized) struct SeedTests {
     @Test("The log of a disk loses nothing that was durable, whatever is cut or damaged")
     func log() async throws {
-        try await expectNoFailure("log", from: 1, count: 300, probes: ["log-restarted"])
+        try await expectNoFailure(
+            "log", from: 1, count: 300, replayed: 20, probes: ["log-restarted"])
     }
 
     @Test("Masters keep one log and answer from it, once, under any faults")
     func masters() async throws {
         try await expectNoFailure(
-            "masters", from: 100_000, count: 240,
+            "masters", from: 100_000, count: 240, replayed: 20,
             probes: [
                 "leader-changed", "master-restarted", "master-disk-broke", "master-rotten",
                 "snapshot-taken", "snapshot-loaded", "snapshot-came", "master-added",
@@ -73,7 +75,7 @@ private func expectNoFailure(
     @Test("Replica sets lose nothing they acknowledged and show nothing older, under any faults")
     func replicas() async throws {
         try await expectNoFailure(
-            "replicas", from: 200_000, count: 160,
+            "replicas", from: 200_000, count: 160, replayed: 20,
             probes: [
                 "write-acknowledged", "second-epoch", "restarted", "disk-broke", "scrub-passed",
                 "scrub-found", "scrub-repaired", "copies-compared", "members-lost",
@@ -126,7 +128,7 @@ private func expectNoFailure(
     @Test("Clients that have directories for themselves agree with the masters, under any faults")
     func rights() async throws {
         try await expectNoFailure(
-            "rights", from: 400_000, count: 120,
+            "rights", from: 400_000, count: 120, replayed: 20,
             probes: [
                 "asked-here", "changed-here", "recalled", "compared", "process-buried", "believed",
                 "taken-over", "copy-recalled", "leaders-killed",
@@ -137,7 +139,7 @@ private func expectNoFailure(
         "Files are as the real client promises, whatever becomes of servers, network and processes")
     func files() async throws {
         try await expectNoFailure(
-            "files", from: 500_000, count: 100,
+            "files", from: 500_000, count: 100, replayed: 20,
             probes: [
                 "synced", "replaced", "many-reads", "process-killed", "process-cut-off",
                 "loss-told",
