@@ -76,7 +76,7 @@ extension ModelledStore {
     }
 
     @Test(
-        "A foreign or lost segment is found after the start (S5)", arguments: [false, true])
+        "A start finds a lost segment, and the scrub a foreign one (S5)", arguments: [false, true])
     func findsDamageLater(isLost: Bool) throws {
         var (model, writer) = try filled()
         guard
@@ -86,6 +86,8 @@ extension ModelledStore {
         model.perform(.write(none, .segment(20), offset: 0, pieces: [other], durable: true))
         if isLost { model.perform(.remove(none, .segment(30))) }
         model.start()
+        let lost = model.store.damaged
+        #expect((lost > 0) == isLost)
         model.store.scrub(ScrubOrder(run: 1, isPaused: false), now: model.now)
         while !model.store.isComparing {
             model.take(model.store.scrub(now: model.now, wall: .zero))
@@ -93,10 +95,8 @@ extension ModelledStore {
             model.wait(.seconds(1))
         }
         let found = model.store.damaged
-        #expect(found > 0)
-        let unreadable = model.unreadable(0..<2_990, writer).count
-        #expect((unreadable > found) == isLost)
-        #expect(unreadable < 20 && model.store.damaged == unreadable)
+        #expect(found > lost && found < 20)
+        #expect(model.unreadable(0..<2_990, writer).count == found)
     }
 
     @Test("A disk of an earlier release is visited in full once")

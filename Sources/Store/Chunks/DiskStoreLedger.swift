@@ -281,9 +281,10 @@ extension DiskStore {
 
     mutating func endReplay() {
         phase = .ready
+        requestCheckpointAfterSlowStart()
+        markLostSegments()
         damagedSets = Set(ledgers.filter { $0.damagedRecords > 0 }.map(\.set))
         locateDamage()
-        requestCheckpointAfterSlowStart()
         beginLook()
         if hasUnknownDamage {
             for index in ledgers.indices { ledgers[index].isTailUnknown = true }

@@ -193,7 +193,7 @@ struct SetLedger: Sendable {
     }
 
     mutating func addRotten(_ number: RecordNumber) {
-        let index = rotten.firstIndex { $0 >= number } ?? rotten.count
+        let index = rotten.sortedIndex(notBelow: { $0 < number })
         if index < rotten.count, rotten[index] == number { return }
         rotten.insert(number, at: index)
     }

@@ -133,6 +133,8 @@ struct SegmentBook: Sendable {
         precondition(
             things[segment] >= 0 && bytes[segment] >= 0, "a segment lost more than it had")
     }
+    /// The segments with living things, in ascending order.
+    var used: [UInt32] { things.indices.filter { things[$0] > 0 }.map { UInt32($0) } }
     func isIdle(_ segment: UInt32) -> Bool { records(segment) == 0 }
     /// The number of things that live in a segment.
     func records(_ segment: UInt32) -> Int {

@@ -187,6 +187,22 @@ extension DiskStore {
         return .damaged(set, item.epoch, item.number)
     }
 
+    /// Marks the records of missing segment files as damaged. A pass reads only the files that
+    /// exist, so the start does this.
+    mutating func markLostSegments() {
+        var lost = book.used.filter { log.files.generation(of: $0) == nil }[...]
+        while !lost.isEmpty {
+            var scan = scan(Array(lost.prefix(Scrubber.scannedSegments)))
+            lost = lost.dropFirst(Scrubber.scannedSegments)
+            while !advance(&scan) {}
+            for found in scan.found.joined() {
+                guard let index = ledgerIndex(found.set) else { continue }
+                ledgers[index].addRotten(found.item.number)
+            }
+            checkpoints.isNews = true
+        }
+    }
+
     /// Where the damage is that a start found, or a checkpoint told of.
     mutating func locateDamage() {
         for ledger in ledgers {
