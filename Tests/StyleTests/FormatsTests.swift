@@ -14,6 +14,7 @@ func formatRows() throws {
         PermitSecret.fields.shape, CellDiagnostics.fields.shape, ClientReport.fields.shape,
         LinkProbe.fields.shape, AuditRequest.fields.shape, AuditReply.fields.shape,
         RestoreLosses.fields.shape, SetSummary.fields.shape, SetFault.fields.shape,
+        LearnerProgress.fields.shape, SlowMember.fields.shape,
     ]
     while let shape = waiting.popLast() {
         switch shape {

@@ -93,6 +93,13 @@ struct Samples {
         case "rebalance": rebalance()
         case "scrub progress": progress()
         case "scrub order": ScrubOrder(run: number(), isPaused: flag())
+        case "set report":
+            SetReport(
+                set: self.name(), disk: self.name(), epoch: self.name(),
+                members: list { $0.name() }, prepared: self.name(), hasRot: flag(),
+                isServing: flag(), stored: number(), chunks: number(),
+                learner: flag() ? listed(LearnerProgress.self) : nil, silent: list { $0.name() },
+                slow: list { $0.listed(SlowMember.self) }, lacksRecords: flag())
         case "set view": view()
         case "time": time()
         default: preconditionFailure("no sample of \(name)")

@@ -49,16 +49,3 @@ struct ReportBacklog: Sendable {
         return true
     }
 }
-
-extension ServerReport {
-    /// Decodes only the fields before the list of sets.
-    init(headingOf frame: Frame) throws(DecodeError) {
-        var reader = ByteReader(frame.head)
-        self.init(
-            server: try reader.read(), name: try reader.readString(bound: 300),
-            rack: try reader.readString(bound: 300), address: try PeerAddress(from: &reader),
-            disks: try reader.readList(bound: 64) { (reader) throws(DecodeError) in
-                try DiskReport(from: &reader)
-            }, sets: [], dropped: [], cut: [])
-    }
-}

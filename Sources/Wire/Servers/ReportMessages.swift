@@ -4,7 +4,7 @@
 package import Base
 
 /// One replica of a set, as its disk reports it.
-package struct SetReport: Hashable, Listed {
+package struct SetReport: Hashable, Coded {
     package var set: SetID
     package var disk: DiskID
     /// The highest epoch whose start is durable there.
@@ -50,20 +50,63 @@ package struct SetReport: Hashable, Listed {
         self.silent = silent
         self.slow = slow
     }
-    package static let fields = Fields(
-        "set report",
-        Self.init(
-            set:disk:epoch:members:prepared:hasRot:isServing:stored:chunks:learner:silent:slow:
-            lacksRecords:),
-        Field("set", \.set, .id), Field("disk", \.disk, .id), Field("epoch", \.epoch, .id),
-        Field("disks of its members", \.members, .list(.id, atMost: Limits.members)),
-        Field("last durable record", \.prepared, .id),
-        Field("damaged records", \.hasRot, .flag), Field("it serves", \.isServing, .flag),
-        Field("stored bytes", \.stored, .integer), Field("chunks", \.chunks, .integer),
-        Field("learner", \.learner, .optional(.row)),
-        Field("disks that owe an answer", \.silent, .list(.id, atMost: Limits.members)),
-        Field("that delay writes", \.slow, .list(.row, atMost: Limits.members + 1)),
-        Field("records of which nothing is known", \.lacksRecords, .flag))
+
+    // Coded by hand, because a new leader decodes one for every replica in the cell.
+
+    package func encode(into writer: inout ByteWriter) {
+        writer.write(set.rawValue)
+        writer.write(disk.rawValue)
+        writer.write(epoch.rawValue)
+        writer.write(disks: members)
+        writer.write(prepared.rawValue)
+        writer.write(hasRot)
+        writer.write(isServing)
+        writer.write(stored)
+        writer.write(chunks)
+        writer.write(learner != nil)
+        learner?.encode(into: &writer)
+        writer.write(disks: silent)
+        writer.write(UInt32(slow.count))
+        for member in slow { member.encode(into: &writer) }
+        writer.write(lacksRecords)
+    }
+
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        set = SetID(rawValue: try reader.read())
+        disk = DiskID(rawValue: try reader.read())
+        epoch = Epoch(rawValue: try reader.read())
+        members = try reader.readDisks()
+        prepared = RecordNumber(rawValue: try reader.read())
+        hasRot = try reader.readBool()
+        isServing = try reader.readBool()
+        stored = try reader.read()
+        chunks = try reader.read()
+        learner = try reader.readBool() ? try LearnerProgress(from: &reader) : nil
+        silent = try reader.readDisks()
+        slow = []
+        for _ in 0..<(try reader.readCount(bound: Limits.members + 1)) {
+            slow.append(try SlowMember(from: &reader))
+        }
+        lacksRecords = try reader.readBool()
+    }
+}
+
+// `writeList` and `readList` are not specialized outside Base.
+extension ByteWriter {
+    fileprivate mutating func write(disks: [DiskID]) {
+        write(UInt32(disks.count))
+        for disk in disks { write(disk.rawValue) }
+    }
+}
+extension ByteReader {
+    fileprivate mutating func readDisks() throws(DecodeError) -> [DiskID] {
+        let count = try readCount(bound: Limits.members)
+        guard count > 0 else { return [] }
+        var disks: [DiskID] = []
+        disks.reserveCapacity(count)
+        for _ in 0..<count { disks.append(DiskID(rawValue: try read())) }
+        return disks
+    }
 }
 
 /// Expired sessions whose writes are refused (C16). `version` counts the sessions that ever
@@ -147,12 +190,22 @@ package struct ServerReport: Message, Listed {
         Field("server", \.server, .id), Field("name", \.name, .text(atMost: 300)),
         Field("rack", \.rack, .text(atMost: 300)), Field("address", \.address, .other("address")),
         Field("disks", \.disks, .list(.row, atMost: 64)),
-        Field("sets", \.sets, .list(.row, atMost: Limits.reportedSets)),
+        Field("sets", \.sets, .list(.other("set report"), atMost: Limits.reportedSets)),
         Field("drops carried out", \.dropped, .list(.integer, atMost: 4_096)),
         Field("cuts carried out", \.cut, .list(.other("cut order"), atMost: 4_096)),
         Field("connection counts", \.connections, .row),
         Field("version of its fences", \.fences, .integer),
         Field("ends of files that it found", \.ends, .list(.other("cut order"), atMost: 4_096)))
+
+    /// Decodes only the fields before the list of sets.
+    package init(headingOf frame: Frame) throws(DecodeError) {
+        var reader = ByteReader(frame.head)
+        self.init(
+            server: try reader.read(), name: try reader.readString(bound: 300),
+            rack: try reader.readString(bound: 300), address: try PeerAddress(from: &reader),
+            disks: try reader.readList(bound: 64, DiskReport.init(from:)), sets: [], dropped: [],
+            cut: [])
+    }
 }
 
 /// The leader's answer. Sent in reply to a report, or by itself when there is something to do.
