@@ -133,6 +133,11 @@ package struct Admin: SetSource, Sendable {
         return try overview(status, .all(sets))
     }
 
+    /// The number of sets that do not serve, except for restored ones that await an operator.
+    package func offlineSets() throws(MartletError) -> Int {
+        try overview(with: [.irregular]).sets.count { !$0.isServing && $0.held == nil }
+    }
+
     private func overview(
         _ status: CellStatus, _ sets: CellOverview.Sets
     ) throws(MartletError) -> CellOverview {

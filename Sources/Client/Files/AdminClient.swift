@@ -58,17 +58,6 @@ package struct AdminClient: Sendable {
         try data.routes.fetch(ids, deadline(cancellation))
     }
 
-    /// All replica sets with their replicas, as the leader sees them. The list is read in pages, so
-    /// it is not an atomic view.
-    package func map(_ cancellation: Cancellation? = nil) throws(FileError) -> [SetStatus] {
-        var sets: [SetStatus] = []
-        while true {
-            let page = try map(after: sets.last?.id ?? SetID(rawValue: 0), cancellation)
-            sets += page.sets
-            if page.isLast || page.sets.isEmpty { return sets }
-        }
-    }
-
     /// One page of the map.
     package func map(after last: SetID, _ cancellation: Cancellation?) throws(FileError) -> SetMap {
         guard case .map(let page) = try metadata.query(.map(after: last), deadline(cancellation))

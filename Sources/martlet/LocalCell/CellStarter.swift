@@ -3,6 +3,7 @@
 import Base
 import Client
 import Glibc
+import MartletAdmin
 import MartletKit
 import Mount
 import Platform
@@ -131,13 +132,14 @@ struct CellStarter {
                 }
             }
             if isConnected {
-                do throws(FileError) {
-                    let status = try fileSystem.admin.status()
+                do throws(MartletError) {
+                    let admin = Admin(fileSystem, of: target)
+                    let status = try admin.status()
                     description.goal = Int(status.goal)
                     // Until the disks of all masters are in their configuration, none may be
                     // missing (M18).
                     if status.configuration > 1 {
-                        let (waits, lost) = try look(at: status, fileSystem)
+                        let (waits, lost) = try look(at: status, admin)
                         if waits.isEmpty && lost.isEmpty || !isNew && (waits.isEmpty || isLate) {
                             return lost + waits
                         }
@@ -156,8 +158,8 @@ struct CellStarter {
 
     /// What is still to come, and what will not.
     private mutating func look(
-        at status: CellStatus, _ fileSystem: FileSystem
-    ) throws(FileError) -> (waits: [String], lost: [String]) {
+        at status: CellStatus, _ admin: Admin
+    ) throws(MartletError) -> (waits: [String], lost: [String]) {
         answering = answering ?? BootClock.now()
         for index in started.indices { started[index].look() }
         var (waits, lost): ([String], [String]) = ([], [])
@@ -180,8 +182,7 @@ struct CellStarter {
             started.status != nil && description.masters.contains { $0.name == started.daemon.name }
         }.map(\.reason)
         if waits.isEmpty, status.sets.waiting > 0 {
-            // Those of a loaded state wait for an operator.
-            let waiting = try fileSystem.admin.map().count { !$0.isServing && $0.held == nil }
+            let waiting = try admin.offlineSets()
             if waiting > 0 { waits.append("\(waiting) of \(status.sets.total) sets are offline") }
         }
         return (waits, lost)
