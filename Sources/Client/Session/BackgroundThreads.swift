@@ -15,12 +15,16 @@ final class BackgroundThreads: Sendable {
     /// Set once a thread could not be started. The client is then unusable and must be closed.
     var failure: ThreadError? { state.withLock { $0.failure } }
 
-    func start(_ name: String, _ body: @escaping @Sendable () -> Void) {
+    /// Returns false, and sets `failure`, if the thread could not be started.
+    @discardableResult
+    func start(_ name: String, _ body: @escaping @Sendable () -> Void) -> Bool {
         do throws(ThreadError) {
             let thread = try NamedThread(starting: name, body)
             state.withLock { $0.threads.append(thread) }
+            return true
         } catch {
             state.withLock { $0.failure = error }
+            return false
         }
     }
     /// Sleeps for `interval`. Returns false if the client is closing.

@@ -100,10 +100,10 @@ final class ConnectionPool: Sendable {
             }
             receive(result)
         }
-        var isFirst = false
+        var needsTimer = false
         change(at: now) { state in
             if state.isClosed { return [.deliver(.failure(.closed("by this side")), to: receive)] }
-            isFirst = !exchange(&state.isTimerStarted, with: true)
+            needsTimer = !exchange(&state.isTimerStarted, with: true)
             state.lastID += 1
             let request = Request(
                 id: state.lastID, frame: frame, timeouts: timeouts, isMeasured: isMeasured)
@@ -111,8 +111,12 @@ final class ConnectionPool: Sendable {
             channel.receivers[request.id] = receive
             return Self.submit(request, to: channel, &state, now)
         }
-        guard isFirst else { return }
-        timer.start("timeouts") { [self] in while timer.pause(Deadline.poll) { checkTimeouts() } }
+        guard needsTimer else { return }
+        let isStarted = timer.start("timeouts") { [self] in
+            while timer.pause(Deadline.poll) { checkTimeouts() }
+        }
+        // The next request tries again. Until then, only the transport's own timeout applies.
+        if !isStarted { state.withLock { $0.isTimerStarted = false } }
     }
 
     /// The recent latency of reads from a disk; zero if it is not known.
