@@ -126,9 +126,21 @@ final class FakeCell: Sendable {
     private let listeners: [Listener]
     private let views: @Sendable (Epoch, SetID) -> SetView
 
+    /// Holds the sockets of all cells. They listen until the process ends.
+    private static let folder: String = {
+        let path = "/tmp/martlet-test-\(getpid())-\(UInt32.random(in: 0 ... .max))"
+        mkdir(path, 0o700)
+        atexit {
+            var found = glob_t()
+            glob(FakeCell.folder + "/*", 0, nil, &found)
+            for index in 0..<Int(found.gl_pathc) { unlink(found.gl_pathv[index]!) }
+            rmdir(FakeCell.folder)
+        }
+        return path
+    }()
+
     init() throws {
-        let folder = "/tmp/martlet-test-\(getpid())-\(UInt32.random(in: 0 ... .max))"
-        mkdir(folder, 0o700)
+        let prefix = "\(Self.folder)/\(UInt64.random(in: 0 ... .max))"
         let cell = CellID(high: 1, low: 2)
         let key = CellKey(bytes: [UInt8](repeating: 7, count: 32))!
         let loop = group.next()
@@ -142,7 +154,7 @@ final class FakeCell: Sendable {
                 on: loop, delay: { shared.cell?.delay(of: $0) },
                 { frame in shared.cell.map { handle($0, frame) } ?? [] })
             return try Listener.open(
-                network: "", socket: "\(folder)/\(name)",
+                network: "", socket: "\(prefix)-\(name)",
                 credentials: Credentials(identity: identity, keys: KeyRing(key)), owner: server,
                 counters: TransportCounters(), on: loop)
         }
