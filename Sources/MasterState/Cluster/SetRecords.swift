@@ -23,8 +23,9 @@ extension OrderedTable {
     /// The items of one owner, in ascending order.
     func items<Owner, Item>(of owner: Owner) -> some Sequence<Item>
     where Element == IndexEntry<Owner, Item> {
+        // A key path of a generic type would be instantiated at run time, on every call.
         elements(from: IndexEntry(owner: owner, item: Item(rawValue: 0))).lazy
-            .prefix { $0.owner == owner }.map(\.item)
+            .prefix { $0.owner == owner }.map { $0.item }
     }
 }
 
