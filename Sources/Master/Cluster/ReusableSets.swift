@@ -4,33 +4,23 @@
 // Invariant: an entry may be obsolete, so the caller checks a set before it reopens it.
 
 import Base
-import FileTree
 
 struct ReusableSets: Sendable {
-    private struct Entry: Keyed, Sendable {
-        let key: SetID
-    }
-    private var byDisk: [DiskID: OrderedTable<Entry>] = [:]
-    /// Where the next search on each disk begins, so that unsuitable sets do not hide the others.
+    private var byDisk: [DiskID: SetIndex] = [:]
+    /// Where the last search on each disk ended, so that unsuitable sets do not hide the others.
     private var cursors: [DiskID: SetID] = [:]
 
     mutating func note(_ set: SetID, on disks: [DiskID], isReusable: Bool) {
         guard isReusable || !byDisk.isEmpty else { return }
-        for disk in disks {
-            if isReusable {
-                byDisk[disk, default: OrderedTable()].insert(Entry(key: set))
-            } else if byDisk[disk]?.remove(set) != nil, byDisk[disk]?.isEmpty == true {
-                (byDisk[disk], cursors[disk]) = (nil, nil)
-            }
+        for disk in disks where isReusable || byDisk[disk] != nil {
+            byDisk[disk, default: SetIndex()].include(set, if: isReusable)
+            if byDisk[disk]?.isEmpty == true { (byDisk[disk], cursors[disk]) = (nil, nil) }
         }
     }
 
     /// At most `limit` sets of a disk. Successive calls rotate through all of them.
     mutating func next(on disk: DiskID, limit: Int) -> [SetID] {
-        guard let sets = byDisk[disk] else { return [] }
-        let start = cursors[disk] ?? SetID.none
-        var found = sets.elements(from: start).prefix(limit).map(\.key)
-        found += sets.prefix(limit - found.count).map(\.key).filter { $0 < start }
+        let found = byDisk[disk]?.rotation(after: cursors[disk] ?? .none, limit: limit) ?? []
         cursors[disk] = found.last
         return found
     }
