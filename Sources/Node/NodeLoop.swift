@@ -246,6 +246,8 @@ extension NodeLoop {
             free: space.free)
         surroundings.connections = ConnectionCounts(
             badFrames: counts.badFrames, refused: counts.refusedHandshakes)
+        surroundings.memoryPercent = UInt8(
+            clamping: Measure.residentBytes * 100 / max(1, Hardware.memory))
         surroundings.keys = dialer.credentials.keys.fingerprints
         if surroundings != previous { hasNewSurroundings = true }
         if surroundings.keys != previous.keys {

@@ -3,7 +3,7 @@
 import Glibc
 import Store
 
-enum Hardware {
+package enum Hardware {
     /// The kind of the block device with this number. File systems without a device of their own,
     /// such as btrfs and ZFS, count as solid state. So do virtual disks, which claim to rotate
     /// whatever is behind them.
@@ -25,7 +25,7 @@ enum Hardware {
     }
 
     /// Bytes of physical memory, or the limit of the process's cgroup (version 2) if that is lower.
-    static var memory: UInt64 {
+    package static let memory: UInt64 = {
         let pages = UInt64(max(0, sysconf(Int32(_SC_PHYS_PAGES))))
         var bytes = pages * UInt64(getpagesize())
         let entry = lines(of: "/proc/self/cgroup").first { $0.hasPrefix("0::") } ?? ""
@@ -35,7 +35,7 @@ enum Hardware {
             bytes = min(bytes, number(in: path + "/memory.max") ?? .max)
         }
         return bytes
-    }
+    }()
 
     private static func number(in path: String) -> UInt64? {
         lines(of: path).first.flatMap { UInt64($0) }

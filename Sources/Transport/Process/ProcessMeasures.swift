@@ -13,12 +13,12 @@ extension Measure {
             UInt64(time.tv_sec) * 1_000_000_000 + UInt64(time.tv_usec) * 1_000
         }
         return [
-            Measure(.processTime, times.reduce(0, +)), Measure(.memory, resident),
+            Measure(.processTime, times.reduce(0, +)), Measure(.memory, residentBytes),
             Measure(.startTime, start),
         ]
     }
 
-    private static var resident: UInt64 {
+    package static var residentBytes: UInt64 {
         // Pages: all, and those in memory.
         let pages = read("/proc/self/statm").split(separator: " ").dropFirst().first
         return (pages.flatMap { UInt64($0) } ?? 0) * UInt64(sysconf(Int32(_SC_PAGESIZE)))
