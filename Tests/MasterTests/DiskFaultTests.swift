@@ -3,6 +3,7 @@
 import Base
 import Consensus
 import Master
+import Node
 import Testing
 import Wire
 
@@ -46,6 +47,32 @@ func hungDisk() throws {
     group.hang(first, false)
     _ = try #require(group.create(session, 3, "three"))
     #expect(group.halts.isEmpty)
+}
+
+@Test("A leader that is short of memory refuses new files, and deleting files makes room")
+func fullMemory() throws {
+    let group = MasterGroup(masters: 1, servers: 3)
+    group.run(milliseconds: 5_000)
+    let session = try #require(group.openSession(1))
+    func use(percent: UInt8) {
+        var seen = NodeSurroundings(space: DiskSpace(free: 1 << 40), connections: .init())
+        seen.memoryPercent = percent
+        group.deliver(.surroundings(seen), to: 0)
+        group.run(milliseconds: 10)
+    }
+    use(percent: 79)
+    _ = try #require(group.create(session, 1, "first"))
+    use(percent: 80)
+    #expect(group.alarms.contains { $0.contains("80 % of its memory") })
+    let second = Creation(parent: .root, name: Array("second".utf8), kind: .file, mode: 0o644)
+    #expect(group.change(session, 2, .create(second)) == .failed(.noSpace))
+    #expect(group.change(session, 3, .reserve(64)) == .failed(.noSpace))
+
+    _ = group.change(session, 4, .unlink(parent: .root, name: Array("first".utf8)))
+    #expect(group.create(session, 5, "third") != nil)
+    #expect(group.create(session, 6, "fourth") == nil)
+    use(percent: 69)
+    #expect(group.create(session, 7, "fifth") != nil)
 }
 
 @Test("On a full disk a leader refuses changes and answers questions, until there is space (C20)")

@@ -121,7 +121,7 @@ final class MasterGroup {
     private(set) var alarms: [String] = []
     private(set) var logLines: [String] = []
     /// Changes the options of the masters that start from now on.
-    var adjust: (inout MasterConfiguration) -> Void = { _ in }
+    var adjust: (inout MasterConfiguration) -> Void
     private(set) var halts: [String] = []
     var servers: [FakeServer] = []
     /// Compares the leader's indexes with a full recomputation.
@@ -150,8 +150,10 @@ final class MasterGroup {
         masters: Int, servers: Int = 0, goal: Int = 3, segmentSize: Int = 4 << 20,
         repairDelay: Interval = Limits.repairDelay, trashTime: Interval = Limits.trashTime,
         snapshotEntries: UInt64 = Limits.snapshotEntries, rootModes: [UInt16]? = nil,
-        versions: [UInt16]? = nil, balanceBytes: UInt64 = .max
+        versions: [UInt16]? = nil, balanceBytes: UInt64 = .max,
+        adjust: @escaping (inout MasterConfiguration) -> Void = { _ in }
     ) {
+        self.adjust = adjust
         self.balanceBytes = balanceBytes
         self.versions =
             versions ?? Array(repeating: Hello.versions.upperBound, count: masters)

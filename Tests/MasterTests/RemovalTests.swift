@@ -3,6 +3,7 @@
 
 import Base
 import Master
+import Node
 import Testing
 import Wire
 
@@ -31,9 +32,11 @@ extension MasterGroup {
     }
     /// Files in every set, and their bytes on every member.
     fileprivate static func withFiles(
-        servers: Int, masters: Int = 1, repairDelay: Interval = .seconds(20)
+        servers: Int, masters: Int = 1, repairDelay: Interval = .seconds(20),
+        adjust: @escaping (inout MasterConfiguration) -> Void = { _ in }
     ) throws -> (MasterGroup, SessionID) {
-        let group = MasterGroup(masters: masters, servers: servers, repairDelay: repairDelay)
+        let group = MasterGroup(
+            masters: masters, servers: servers, repairDelay: repairDelay, adjust: adjust)
         group.run(milliseconds: 12_000)
         let session = try #require(group.openSession(1))
         for number in 1...60 as ClosedRange<UInt64> {
@@ -93,6 +96,20 @@ extension MasterGroup {
         let status = try #require(group.server(1))
         // It knows since when all the same: the log says when the server's disk left its sets.
         #expect(!status.isSilentLonger && (8...14).contains(status.silence))
+    }
+
+    @Test("A stray replica is needed as soon as a member is down, even before the set's review")
+    func beforeReview() throws {
+        let (group, _) = try MasterGroup.withFiles(servers: 4, repairDelay: .seconds(2)) {
+            $0.smallCellDisks = 0
+        }
+        group.servers[1].isUp = false
+        group.run(milliseconds: 20_000)
+        try #require(group.server(1)?.neededBy == nil)
+        let session = try #require(group.openSession(2))
+        group.servers[2].isUp = false
+        group.deliver(.disconnected(.server(group.servers[2].id)), to: 0)
+        #expect(group.operate(session, 1, .removeServer(group.servers[1].id)) == .mayBeNeeded)
     }
 
     @Test("Two servers that hold the last copies of something go neither together nor alone")

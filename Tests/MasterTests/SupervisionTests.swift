@@ -96,6 +96,49 @@ extension MasterGroup {
         #expect(group.isHealthy)
     }
 
+    @Test(
+        "Unreported sets are requested again, unless the leader is behind with other reports",
+        arguments: [false, true])
+    func repeatedRequests(isBehind: Bool) {
+        let group = MasterGroup(masters: 1, servers: 3)
+        group.run(milliseconds: 2_500)
+        for index in group.servers.indices { group.servers[index].isUp = false }
+        group.servers[0].incarnation += 1
+        group.servers[0].sets[group.servers[0].sets.keys.min()!] = nil
+        let restarted = group.servers[0].id
+        var requests = 0
+        group.observeOrders = { if $0 == restarted, $1.wantsAllSets { requests += 1 } }
+        for _ in 0..<30 {
+            for index in 1...2 { group.report(from: index, padding: isBehind ? 2_000 : 0) }
+            group.report(from: 0)
+            group.run(milliseconds: 500)
+        }
+        #expect((requests > 1) != isBehind, "\(requests) requests")
+    }
+
+    @Test("A burst of reports takes several turns, and none overtakes a disconnection")
+    func burst() throws {
+        let group = MasterGroup(masters: 1, servers: 3)
+        group.run(milliseconds: 2_500)
+        group.servers[0].isUp = false
+        let peer = Peer.server(group.servers[0].id)
+        let events = (1...1_000).map { (number: UInt64) in
+            NodeEvent.frame(
+                from: peer,
+                group.servers[0].report.frame(request: group.servers[0].reports + number))
+        }
+        var core = try #require(group.cores[0])
+        let before = core.work.servers
+        _ = core.step(events, at: NodeTime(now: group.now, wall: .zero))
+        #expect(core.work.servers - before < 500 && core.wakeTime <= group.now)
+
+        group.run(milliseconds: 2)
+        for _ in 0..<1_000 { group.report(from: 0) }
+        group.deliver(.disconnected(peer), to: 0)
+        group.run(milliseconds: 5)
+        #expect(group.status()?.servers[0].isUp == false)
+    }
+
     @Test("A cell with paced rounds does little at rest, and repairs the loss of a server")
     func pacedRounds() throws {
         let group = MasterGroup(masters: 1, servers: 20, repairDelay: .seconds(1))

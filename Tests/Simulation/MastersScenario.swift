@@ -82,7 +82,8 @@ final class MastersScenario: Scenario, WorldObserver {
                             cell: Self.cell, id: id, masters: addresses,
                             isJoining: place >= count, goal: 3, disk: watch.disk(of: place),
                             seed: UInt64(node.run) << 8 | UInt64(place), segmentSize: segment,
-                            snapshotEntries: snapshots))
+                            snapshotEntries: snapshots
+                        ).alternatingRounds(run: Int(node.run) + place))
                 })
         }
         if random.chance(1, of: 3) { Self.age(nodes.prefix(count), &random) }

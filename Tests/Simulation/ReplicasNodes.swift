@@ -75,7 +75,8 @@ extension ReplicasScenario {
                         seed: UInt64(node.run) << 8 | UInt64(place), segmentSize: masterSegment,
                         repairDelay: sizes.repairDelay, trashTime: sizes.trashTime,
                         grayPause: sizes.grayPause, aloneTime: sizes.aloneTime,
-                        snapshotEntries: sizes.snapshotEntries, spaceHeadroom: sizes.spaceHeadroom))
+                        snapshotEntries: sizes.snapshotEntries, spaceHeadroom: sizes.spaceHeadroom
+                    ).alternatingRounds(run: Int(node.run) + place))
             }
         }
     }
@@ -99,5 +100,14 @@ extension ReplicasScenario {
         let log = LogConfiguration(
             cell: cell, owner: .server(id), disk: disk, segmentSize: sizes.segment)
         return (node, StoreConfiguration(log: log, checkpointInterval: sizes.checkpoint))
+    }
+}
+
+extension MasterConfiguration {
+    /// Every other run of a master spreads its rounds over several turns, as in a large cell.
+    func alternatingRounds(run: Int) -> MasterConfiguration {
+        var configuration = self
+        if run % 2 == 1 { configuration.smallCellDisks = 0 }
+        return configuration
     }
 }

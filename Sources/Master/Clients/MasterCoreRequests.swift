@@ -158,7 +158,7 @@ extension MasterCore {
         let unreachable = Set(report.unreachable)
         for set in report.blockedSets { movePrimary(of: set, awayFrom: unreachable) }
         var grant = SpaceGrant()
-        if knowsSpace, !space.isShort {
+        if knowsSpace, !space.isShort, !memory.isFull {
             grant =
                 lead?.reports.grant(
                     to: session, on: disks, headroom: configuration.spaceHeadroom, now: time.now)

@@ -79,15 +79,22 @@ extension MasterCore {
     private static let registrationTime = Interval.seconds(2)
     /// The sets that one round opens, and the disks that their draws may examine together.
     private static let setsPerRound = 64
-    private static let drawnDisks = 65_536
+    private static let drawnDisks = 32_768
     /// The closed sets that are examined before a set is created.
     private static let reuseCandidates = 64
 
     /// Looks at the cell: once a round, for all choices until the next.
     mutating func refreshView() {
         guard let since = lead?.since, let links = lead?.links.map else { return }
-        lead?.shares = FileSystemShares(self.servers.states)
-        work.sets += UInt64(self.sets.open.count)
+        lead?.shares = FileSystemShares(servers.states)
+        work.sets += UInt64(sets.open.count)
+        let view = makeView(since: since, links: links)
+        lead?.view = view
+    }
+
+    /// Not inlined: in a mutating method, each call of a closure would copy the whole core.
+    @inline(never)
+    private func makeView(since: Instant, links: LinkMap) -> ClusterView {
         let draining = metadata.cluster.draining
         let presumed = time.now - since < Limits.serverSilence
         let servers = metadata.cluster.serverRecords.map { record in
@@ -113,7 +120,7 @@ extension MasterCore {
         view.takesFull = places < PlacementPolicy.minimum(goal: goal)
         view.setSize = configuration.setSize
         view.replaceSets(self.sets.choices(in: view).map { openSet($0, in: view) })
-        lead?.view = view
+        return view
     }
 
     private func openSet(_ state: SetState, in view: ClusterView) -> ClusterView.OpenSet {
@@ -127,10 +134,10 @@ extension MasterCore {
 
     /// The last report of a disk, with its share of the file system.
     private func diskReport(_ disk: DiskRecord) -> DiskReport? {
-        guard let state = servers[disk.server],
-            let report = state.disks.first(where: { $0.disk == disk.id })
-        else { return nil }
-        return counted(report, state)
+        let report = servers.read(disk.server) { state in
+            state.disks.first { $0.disk == disk.id }.map { counted($0, state) }
+        }
+        return report ?? nil
     }
 
     /// Closes a set whose members report that it has reached its size. Returns true if it does.
@@ -227,12 +234,7 @@ extension MasterCore {
         guard hasLoadedSets, !proposals.isPending(.createSet), var view = lead?.view,
             let since = lead.map({ max($0.since, $0.lastRegistration) })
         else { return }
-        // Reading the property in the closures below would copy the whole core for each disk.
-        let wanted = openSetsPerDisk
-        // Disks of servers that were not heard yet are not counted on.
-        let disks = view.disks.filter { disk in
-            view.obstacle(disk.id) == nil && servers.read(disk.server) { $0.heard != nil } == true
-        }.preferring { !view.isIsolated($0.server) }.preferring { !awaitsProbe($0.server) }
+        let (wanted, disks) = (openSetsPerDisk, disksForNewSets(in: view))
         guard
             !view.links.isIntact || disks.count < view.disks.count
                 || disks.contains(where: { sets.openCount(on: $0.id) < wanted })
@@ -245,7 +247,10 @@ extension MasterCore {
         for _ in 0..<min(Self.setsPerRound, Self.drawnDisks / max(1, view.disks.count) + 1) {
             lacking.removeAll { counts[$0] ?? 0 >= wanted }
             guard let disk = lacking.min(by: { counts[$0] ?? 0 < counts[$1] ?? 0 }) else { return }
-            guard let choice = drawMembers(including: disk, among: allowed, view),
+            var random = random
+            let choice = drawMembers(including: disk, among: allowed, view, &random)
+            self.random = random
+            guard let choice,
                 units(choice.members, view) == goal || now - since >= Self.registrationTime
             else {
                 lacking.removeAll { $0 == disk }
@@ -256,6 +261,14 @@ extension MasterCore {
             for member in reopened?.members ?? choice.members { counts[member, default: 0] += 1 }
             view.countPrimary(reopened?.primary ?? choice.primary)
         }
+    }
+
+    /// Disks of servers that were not heard yet are not counted on.
+    @inline(never)
+    private func disksForNewSets(in view: ClusterView) -> [ClusterView.Disk] {
+        view.disks.filter { disk in
+            view.obstacle(disk.id) == nil && servers.read(disk.server) { $0.heard != nil } == true
+        }.preferring { !view.isIsolated($0.server) }.preferring { !awaitsProbe($0.server) }
     }
 
     /// For each disk, the open sets that have no member outside `allowed`.
@@ -269,12 +282,12 @@ extension MasterCore {
         return counts
     }
 
-    private mutating func drawMembers(
-        including disk: DiskID, among allowed: Set<DiskID>, _ view: ClusterView
+    @inline(never)
+    private func drawMembers(
+        including disk: DiskID, among allowed: Set<DiskID>, _ view: ClusterView,
+        _ random: inout SeededRandom
     ) -> MemberChoice? {
-        var random = random
-        defer { self.random = random }
-        return PlacementPolicy.chooseMembers(
+        PlacementPolicy.chooseMembers(
             goal: goal, including: disk, in: view, random: &random, isAllowed: allowed.contains,
             copysets: { copysets(of: $0) })
     }

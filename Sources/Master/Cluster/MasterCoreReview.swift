@@ -47,18 +47,18 @@ extension MasterCore {
         changed: Interval.microseconds(200), rest: Interval.microseconds(400)
     )
     /// Sets per turn: those that need a review, those that are watched, and those of the patrol.
-    private static let reviewsPerTurn = 1_024
-    private static let watchedPerRound = 256
+    private static let reviewsPerTurn = 512
+    private static let watchedPerRound = 128
     private static let patrolledPerRound = 128
     /// More watched sets than this are polled in periodic rounds only.
     private static let fewWatched = 32
     /// Reviews pause while this many changes of sets are pending, which bounds the work of apply.
-    private static let pendingChangeLimit = 1_024
+    private static let pendingChangeLimit = 512
     /// Disks that the searches for repair targets may examine in one turn.
     private static let drawnDisksPerTurn = 32_768
 
     /// A round is so cheap that every report starts one.
-    var isSmallCell: Bool { metadata.cluster.diskCount <= 16 }
+    var isSmallCell: Bool { metadata.cluster.diskCount <= configuration.smallCellDisks }
     /// Whether the table has every set of the log. A new leader fills it over several turns.
     var hasLoadedSets: Bool { sets.count == metadata.cluster.setCount }
     private var mayReview: Bool { proposals.setChanges < Self.pendingChangeLimit }
@@ -71,13 +71,19 @@ extension MasterCore {
 
     /// The leader's share of one turn.
     mutating func supervise() {
+        repeat { takeStep() } while isSmallCell && lead?.roundStep != nil
+        if sets.takeOpenChange() { lead?.isDirty = true }
+    }
+
+    private mutating func takeStep() {
         guard let nextRound = lead?.nextRound, let earliest = lead?.earliestRound else { return }
         let isPeriodic = time.now >= nextRound
         let isDue = isPeriodic || lead?.isDirty == true && time.now >= earliest
         // No set is reviewed between the steps, while the view lags behind the disks.
         switch lead?.roundStep {
         case .view(let isPeriodic):
-            updateView()
+            refreshView()
+            _ = sets.takeOpenChange()
             lead?.roundStep = .finish(isPeriodic: isPeriodic)
         case .finish(let isPeriodic):
             endRound(isPeriodic: isPeriodic)
@@ -86,22 +92,15 @@ extension MasterCore {
             lead?.roundStep = .poll(isPeriodic: isPeriodic)
         case .poll(let isPeriodic):
             lead?.roundStep = nil
-            review(dueSets() + polledSets(isPeriodic: isPeriodic), updatingView: false)
-        case nil where isDue && isSmallCell:
-            drainBacklog()
-            beginRound()
-            review(dueSets() + polledSets(isPeriodic: isPeriodic), updatingView: true)
-            endRound(isPeriodic: isPeriodic)
-            freeOwedLocks()
+            review(dueSets() + polledSets(isPeriodic: isPeriodic))
         case nil where isDue:
             beginRound()
             freeOwedLocks()
             lead?.roundStep = .view(isPeriodic: isPeriodic)
         case nil:
             drainBacklog()
-            review(dueSets(), updatingView: false)
+            review(dueSets())
         }
-        if sets.takeOpenChange() { lead?.isDirty = true }
     }
 
     private mutating func dueSets() -> [SetID] {
@@ -121,11 +120,6 @@ extension MasterCore {
     }
 
     // MARK: Rounds
-
-    private mutating func updateView() {
-        refreshView()
-        _ = sets.takeOpenChange()
-    }
 
     private mutating func beginRound() {
         let now = time.now
@@ -219,8 +213,8 @@ extension MasterCore {
     // MARK: Reviews
 
     /// Judges the sets first, and then starts their tasks in order of urgency.
-    private mutating func review(_ batch: [SetID], updatingView: Bool) {
-        guard updatingView || !batch.isEmpty || repairs.hasWork else { return }
+    private mutating func review(_ batch: [SetID]) {
+        guard !batch.isEmpty || repairs.hasWork else { return }
         let missing = unreportedDisk
         var due: [RepairRank] = []
         var seen = Set<SetID>(minimumCapacity: batch.count)
@@ -235,7 +229,6 @@ extension MasterCore {
                 review(set, missing, &due)
             }
         }
-        if updatingView { updateView() }
         for rank in due.sorted() {
             resize(rank.set)
             performTask(of: rank.set)

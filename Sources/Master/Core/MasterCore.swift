@@ -68,6 +68,8 @@ package struct MasterConfiguration: Sendable {
     package var spaceHeadroom: UInt64
     /// As a leader it closes a replica set that stores this many bytes.
     package var setSize = Limits.setStored
+    /// Up to this many disks, a round takes one turn. Simulations lower it to interleave the steps.
+    package var smallCellDisks = 16
     /// Options that the operator gave explicitly. The master warns if the policy overrides them.
     package var explicitOptions: [SeedOption] = []
 
@@ -115,7 +117,9 @@ package struct MasterCore: NodeCore, Sendable {
     /// The sets of an ended leadership that one turn frees.
     private static let releasedPerTurn = 8_192
 
-    let configuration: MasterConfiguration
+    // `configuration` and `time` are plain variables, because other files would otherwise read them
+    // through a getter, which copies the whole core.
+    var configuration: MasterConfiguration
     var log: SegmentLog
     /// The files of the disk, until they were looked at.
     var inventory: DiskInventory?
@@ -136,6 +140,7 @@ package struct MasterCore: NodeCore, Sendable {
     var uncheckedOptions: [SeedOption]
     var flush = FlushWatch()
     var space = SpaceWatch()
+    var memory = MemoryWatch()
     /// Of disks that are down, as far as this master saw it in the log.
     var departures = Departures()
     /// Of the protocol, that peers spoke when they were last connected.
@@ -170,7 +175,8 @@ package struct MasterCore: NodeCore, Sendable {
     private var retired: [SetTable] = []
     package internal(set) var work = MasterWork()
     var random: SeededRandom
-    private(set) var time = NodeTime(now: .zero, wall: .zero)
+    var time = NodeTime(now: .zero, wall: .zero)
+    private var inbox = ServerInbox()
     private var effects: [NodeEffect] = []
     private var lastTag: UInt64 = 0
     private(set) var isHalted = false
@@ -218,7 +224,7 @@ package struct MasterCore: NodeCore, Sendable {
         precondition(!isHalted, "a halted core was stepped")
         self.time = time
         lead?.clock.advance(to: time)
-        for event in events where !isHalted { take(event) }
+        for event in inbox.admit(events) where !isHalted { take(event) }
         if paxos != nil, !isHalted { endTurn() }
         if !isHalted { carryOut(log.flush(now: time.now)) }
         defer { effects = [] }
@@ -226,7 +232,9 @@ package struct MasterCore: NodeCore, Sendable {
     }
 
     package var wakeTime: Instant {
-        if wantsSnapshotTurn || hasQueuedWork || !retired.isEmpty { return time.now }
+        if wantsSnapshotTurn || hasQueuedWork || !retired.isEmpty || !inbox.isEmpty {
+            return time.now
+        }
         var wake = log.wakeTime
         if let paxos, !isFrozen { wake = min(wake, paxos.wakeTime) }
         if let leader = lead?.wakeTime { wake = min(wake, leader) }
@@ -275,6 +283,7 @@ package struct MasterCore: NodeCore, Sendable {
     private mutating func endTurn() {
         watchDisk()
         watchSpace()
+        watchMemory()
         leaveDamageBehind()
         carryOut(.tick(time.wall))
         notePlace()

@@ -231,10 +231,22 @@ extension MasterCore {
         if space.isShort, isLeading { carryOut(.order(newTag(), .transfer(nil))) }
     }
 
-    /// Why a change is not taken up on a full disk; nil: it is. What was executed before is
-    /// answered all the same, and so is what may be on its way (M12).
+    mutating func watchMemory() {
+        let (counts, percent) = (metadata.counts, surroundings.memoryPercent)
+        guard memory.observe(percent: percent, inodes: counts.files + counts.directories) else {
+            return
+        }
+        report(
+            memory.isFull
+                ? "this master uses \(percent) % of its memory, and refuses new files while it "
+                    + "leads; delete files, or restart it with more memory"
+                : "this master has memory for new files again", isAlarm: memory.isFull)
+    }
+
+    /// The answer to a change for which the disk or the memory has no room; nil if there is room.
+    /// A change that was executed before, or that may be pending, is never refused (M12).
     func refusal(of request: MetadataRequest, _ change: Change) -> Outcome? {
-        guard space.isShort, !change.isUpkeep,
+        guard space.isShort && !change.isUpkeep || memory.isFull && change.addsMetadata,
             !metadata.sessions.isSettled(request.session, request.number)
         else { return nil }
         // While it hands over, clients wait for the one that leads then.

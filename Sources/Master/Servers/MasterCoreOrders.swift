@@ -14,7 +14,7 @@ import Wire
 
 extension MasterCore {
     /// Bytes of orders in one turn. Beyond `listBytes`, answers omit the sets, which follow later.
-    private static let listBytes = 256 << 10
+    private static let listBytes = 128 << 10
     private static let answerBytes = 2 << 20
     private static let configurationsPerPage = 1_024
     private static let discardsPerPage = 256
@@ -85,9 +85,13 @@ extension MasterCore {
         }
         next.fills = next.fills.prefix(fitting: ServerOrders.bytesPerList)
         next.discards = next.discards.prefix(fitting: ServerOrders.bytesPerList)
+        // While reports wait, sets are unreported only because the leader is behind. Requesting
+        // them again would keep it behind.
+        let isBehind = reviews.changedCount > 0 || !backlog.isEmpty
+        let isKnown = withSets && isCurrent && !(hasUnreported && isBehind)
         next.wantsAllSets = requestsAllSets(
             of: server, inventory, answering: history.report,
-            hasUnreported: withSets && isCurrent && reviews.changedCount == 0 ? hasUnreported : nil)
+            hasUnreported: isKnown ? hasUnreported : nil)
         if isSmallCell || orders.admitSecret(to: server, keys: keys, now: time.now) {
             tellSecret(to: server, keys: keys)
         }
@@ -133,17 +137,18 @@ extension MasterCore {
         guard !own.unconfigured.isEmpty else { return }
         let due = own.unconfigured.rotation(
             after: history.lastConfigured, limit: Self.configurationsPerPage)
-        // The index lags behind reports that await their review.
-        let unadopted = due.filter { set in
-            sets[set].map { replica($0, disk)?.epoch != $0.record.configuration.epoch } ?? false
-        }
-        let page = views(of: unadopted)
+        let page = views(of: due, unlessAdoptedBy: disk)
         work.sets += UInt64(page.count)
         next.configurations += page
     }
 
-    private func views(of sets: [SetID]) -> [SetView] {
-        sets.lazy.compactMap { metadata.cluster.setView($0) { isUp($0) } }
+    /// The index of unconfigured sets lags behind the reports that await their review.
+    @inline(never)
+    private func views(of due: [SetID], unlessAdoptedBy disk: DiskID) -> [SetView] {
+        let unadopted = due.filter { set in
+            sets[set].map { replica($0, disk)?.epoch != $0.record.configuration.epoch } ?? false
+        }
+        return unadopted.lazy.compactMap { metadata.cluster.setView($0) { isUp($0) } }
             .prefix(fitting: ServerOrders.bytesPerList)
     }
 

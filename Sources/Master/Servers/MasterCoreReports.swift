@@ -32,7 +32,7 @@ struct CutKey: Hashable, Sendable {
 extension MasterCore {
     /// Reports up to this size are processed on arrival. Larger ones go through the backlog.
     private static let smallReport = 1 << 10
-    private static let reportBytesPerTurn = 128 << 10
+    private static let reportBytesPerTurn = 64 << 10
     /// The sets of reports wait while this many sets await a review.
     private static let changedSetLimit = 2_048
 

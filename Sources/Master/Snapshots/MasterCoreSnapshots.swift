@@ -35,15 +35,15 @@ struct SnapshotState: Sendable {
     }
     var files = SnapshotFiles()
     /// At the start: what the blocks gave so far, and what the acceptor begins with.
-    var decoder = SnapshotDecoder()
+    @Indirect var decoder = SnapshotDecoder()
     var base = PaxosBase.none
     /// Of the log, applied since the last `snapshot` command.
     var entries: UInt64 = 0
     var bytes: UInt64 = 0
     /// The state after a `snapshot` command that was applied in this turn.
-    var due: (slot: Slot, state: MasterState, masters: KnownMasters)?
-    var making: Making?
-    var fetch: SnapshotFetch?
+    @Indirect var due: (slot: Slot, state: MasterState, masters: KnownMasters)?
+    @Indirect var making: Making?
+    @Indirect var fetch: SnapshotFetch?
     /// Since when others have let go of log that this master lacks.
     var behindSince: Instant?
     /// Pages that are being read for others.

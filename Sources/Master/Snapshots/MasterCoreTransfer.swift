@@ -106,8 +106,9 @@ extension MasterCore {
 
     private mutating func askForPart() {
         guard let fetch = snapshot.fetch, let paxos else { return }
-        snapshot.fetch?.waitsForDisk = !snapshot.files.hasRoom
-        guard snapshot.files.hasRoom else { return }
+        let hasRoom = snapshot.files.hasRoom
+        snapshot.fetch?.waitsForDisk = !hasRoom
+        guard hasRoom else { return }
         let sources = paxos.peers(now: time.now).filter {
             $0.isUp && $0.snapshots.contains(fetch.mark)
         }
