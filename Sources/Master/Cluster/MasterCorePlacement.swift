@@ -16,19 +16,22 @@ import Wire
 
 extension SetTable {
     /// Usable sets with room, all of whose members take chunks.
-    func open(in view: ClusterView) -> [SetState] {
-        open.compactMap { self[$0] }.filter { state in
+    func forEachOpen(in view: ClusterView, _ body: (SetState) -> Void) {
+        for id in open {
+            guard let state = self[id] else { continue }
             let members = state.record.configuration.members
-            return members.allSatisfy(view.takesChunks) && view.hasHub(members)
+            if members.allSatisfy(view.takesChunks), view.hasHub(members) { body(state) }
         }
     }
-    /// Where chunks may go.
-    func choices(in view: ClusterView) -> [SetState] {
-        let open = open(in: view)
-        let most = open.map(\.record.configuration.members.count).max() ?? 0
-        let best = open.filter { $0.record.configuration.members.count == most }
-        let serving = best.filter(\.isServing)
-        return serving.isEmpty ? best : serving
+    /// Where chunks may go (invariant 1).
+    func choices<Choice>(in view: ClusterView, as choice: (SetState) -> Choice) -> [Choice] {
+        var (best, highest): ([Choice], Int) = ([], 0)
+        forEachOpen(in: view) { state in
+            let rank = state.record.configuration.members.count * 2 + (state.isServing ? 1 : 0)
+            if rank > highest { (best, highest) = ([], rank) }
+            if rank == highest { best.append(choice(state)) }
+        }
+        return best
     }
 }
 
@@ -83,18 +86,13 @@ extension MasterCore {
     /// The closed sets that are examined before a set is created.
     private static let reuseCandidates = 64
 
-    /// Looks at the cell: once a round, for all choices until the next.
-    mutating func refreshView() {
-        guard let since = lead?.since, let links = lead?.links.map else { return }
-        lead?.shares = FileSystemShares(servers.states)
-        work.sets += UInt64(sets.open.count)
-        let view = makeView(since: since, links: links)
-        lead?.view = view
-    }
+    // The methods that are not inlined have closures. In a mutating method, each call of these would
+    // copy the whole core.
 
-    /// Not inlined: in a mutating method, each call of a closure would copy the whole core.
+    /// The servers and disks of the next view.
     @inline(never)
-    private func makeView(since: Instant, links: LinkMap) -> ClusterView {
+    func viewOfDisks() -> ClusterView? {
+        guard let since = lead?.since, let links = lead?.links.map else { return nil }
         let draining = metadata.cluster.draining
         let presumed = time.now - since < Limits.serverSilence
         let servers = metadata.cluster.serverRecords.map { record in
@@ -119,7 +117,14 @@ extension MasterCore {
         let places = disks.count { view.obstacle($0.id) == nil }
         view.takesFull = places < PlacementPolicy.minimum(goal: goal)
         view.setSize = configuration.setSize
-        view.replaceSets(self.sets.choices(in: view).map { openSet($0, in: view) })
+        return view
+    }
+
+    /// Completes a view with the sets to which chunks may go.
+    @inline(never)
+    func addingOpenSets(to disks: ClusterView) -> ClusterView {
+        var view = disks
+        view.replaceSets(sets.choices(in: disks) { openSet($0, in: disks) })
         return view
     }
 
@@ -274,9 +279,9 @@ extension MasterCore {
     /// For each disk, the open sets that have no member outside `allowed`.
     private func openCounts(among allowed: Set<DiskID>, _ view: ClusterView) -> [DiskID: Int] {
         var counts: [DiskID: Int] = [:]
-        for state in sets.open(in: view) {
+        sets.forEachOpen(in: view) { state in
             let members = state.record.configuration.members
-            guard members.allSatisfy(allowed.contains) else { continue }
+            guard members.allSatisfy(allowed.contains) else { return }
             for member in members { counts[member, default: 0] += 1 }
         }
         return counts

@@ -32,7 +32,8 @@ struct CellConditions: Equatable, Sendable {
 
 /// The next step of a round. A small cell takes all steps in one turn.
 enum RoundStep: Sendable {
-    case view(isPeriodic: Bool)
+    case disks(isPeriodic: Bool)
+    indirect case openSets(ClusterView, isPeriodic: Bool)
     case finish(isPeriodic: Bool)
     case poll(isPeriodic: Bool)
 }
@@ -81,8 +82,14 @@ extension MasterCore {
         let isDue = isPeriodic || lead?.isDirty == true && time.now >= earliest
         // No set is reviewed between the steps, while the view lags behind the disks.
         switch lead?.roundStep {
-        case .view(let isPeriodic):
-            refreshView()
+        case .disks(let isPeriodic):
+            lead?.shares = FileSystemShares(servers.states)
+            let view = viewOfDisks()
+            lead?.roundStep = view.map { .openSets($0, isPeriodic: isPeriodic) }
+        case .openSets(let disks, let isPeriodic):
+            let view = addingOpenSets(to: disks)
+            lead?.view = view
+            work.sets += UInt64(sets.open.count)
             _ = sets.takeOpenChange()
             lead?.roundStep = .finish(isPeriodic: isPeriodic)
         case .finish(let isPeriodic):
@@ -96,7 +103,7 @@ extension MasterCore {
         case nil where isDue:
             beginRound()
             freeOwedLocks()
-            lead?.roundStep = .view(isPeriodic: isPeriodic)
+            lead?.roundStep = .disks(isPeriodic: isPeriodic)
         case nil:
             drainBacklog()
             review(dueSets())

@@ -150,8 +150,10 @@ struct ServerTable: Sendable {
     subscript(id: ServerID) -> ServerState? { index(of: id).map { states[$0] } }
 
     /// Reads a server's state without copying it.
+    @inline(__always)
     func read<Result>(_ id: ServerID, _ body: (borrowing ServerState) -> Result) -> Result? {
-        index(of: id).map { body(states[$0]) }
+        guard let index = index(of: id) else { return nil }
+        return body(states[index])
     }
     @discardableResult
     mutating func update<Result>(_ id: ServerID, _ change: (inout ServerState) -> Result) -> Result?
