@@ -120,8 +120,10 @@ import Testing
             print(told.joined(separator: "\n"))
             // The device takes everything now, and says so; what it lost, it lost.
             try cell.fill(victim + "/device", false)
-            // The server may remove some meanwhile.
-            let sync = "for f in \"$0\"/*; do sync \"$f\" || test ! -e \"$f\" || exit 1; done"
+            // Linux reports a failed background write to the next sync of the file, so that one may
+            // fail. The server may remove files meanwhile.
+            let sync =
+                #"for f in "$0"/*; do sync "$f" || sync "$f" || test ! -e "$f" || exit 1; done"#
             try run(["sh", "-c", sync, "\(cell.path)/\(victim)/disk/segments"])
             try run(["sh", "-c", "echo 1 >/proc/sys/vm/drop_caches"])
         }
