@@ -146,7 +146,8 @@ private final class Gate: Sendable {
         gate.open()
         flushes.join()
         for file in files[2...] { #expect(flushes.ended[file.inode] == .some(nil)) }
-        #expect(Set(cell.extends.joined()) == Set(files[2...].map(\.inode)))
+        // A cancelled flush may take effect as well (S7).
+        #expect(Set(cell.extends.joined()).isSuperset(of: files[2...].map(\.inode)))
         // What was given up is still there, and safe with the next flush.
         for file in files { try client.flush(file) }
         let told = Set(cell.extends.joined())
