@@ -86,8 +86,8 @@ extension MasterCore {
     /// The closed sets that are examined before a set is created.
     private static let reuseCandidates = 64
 
-    // The methods that are not inlined have closures. In a mutating method, each call of these would
-    // copy the whole core.
+    // The methods that are not inlined have closures. In a mutating method, each call of these
+    // would copy the whole core.
 
     /// The servers and disks of the next view.
     @inline(never)
