@@ -61,7 +61,7 @@ extension ReplicasScenario {
         if isFormer {
             // It has left its sets when the others are lost.
             world.crash(node, power: true)
-            world.run(until: world.now + .seconds(2))
+            world.run(until: world.now + Limits.serverSilence + Limits.eviction + .seconds(1))
         }
         loseForGood(victims)
         let damaged = damage(node, of: set)
