@@ -55,7 +55,7 @@ import Testing
     @Test(
         "A22: a write or flush of a chunk server fails once: its disk stops, copies are made",
         .enabled(if: Scenario.isChosen("A22")),
-        arguments: Scenario.isFull ? ["sync 2 5", "write 2 5", "write 2 28"] : ["sync 2 5"])
+        arguments: Scenario.isFull ? ["sync 2 5", "write 2 5"] : ["sync 2 5"])
     func failedFlush(failure: String) throws {
         try Scenario.run("A22") { scenario in
             let cell = scenario.cell
@@ -72,6 +72,23 @@ import Testing
             try scenario.copies(3, without: [victim], limit: 60 * Scenario.slowness)
             let log = readText("\(cell.path)/\(victim)/log")
             #expect(log.contains("the disk stops"))
+        }
+    }
+
+    @Test(
+        "A22: a write finds no space once: it is repeated, and the disk goes on (C20)",
+        .enabled(if: Scenario.isChosen("A22") && Scenario.isFull))
+    func refusedWrite() throws {
+        try Scenario.run("A22") { scenario in
+            let cell = scenario.cell
+            let victim = try scenario.place().primary
+            try cell.makeLossy([victim])
+            try cell.settled()
+            try cell.tellDisk(of: victim, "fail write 2 \(ENOSPC)")
+            try eventually("\(victim) found no space") {
+                readText("\(cell.path)/\(victim)/log").contains("the file system is full")
+            }
+            try scenario.workload.progress(limit: 30)
         }
     }
 
