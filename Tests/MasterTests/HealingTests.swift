@@ -129,6 +129,28 @@ extension MasterGroup {
         #expect((now.epoch > set.epoch) == !lacksRecords)
         #expect(now.members == set.members && !now.acceptsLoss)
     }
+
+    @Test(
+        "A last survivor with damaged payloads readmits a replica that has them (C17)",
+        arguments: [false, true])
+    func survivor(lacksRecords: Bool) throws {
+        let (group, set) = try MasterGroup.withSet(servers: 3, goal: 2)
+        let (survivor, away) = (group.place(set.primary), group.place(set.backups[0]))
+        group.servers[away].isUp = false
+        try #require(group.run { $0.servers[survivor].views[set.set]?.members == [set.primary] })
+        group.servers[survivor].sets[set.set]?.hasRot = true
+        group.servers[survivor].sets[set.set]?.lacksRecords = lacksRecords
+        group.servers[away].isUp = true
+        group.run(milliseconds: 200)
+        for index in group.servers.indices where index != survivor {
+            group.servers[index].sets[set.set]?.hasRot = false
+            group.servers[index].sets[set.set]?.lacksRecords = false
+        }
+        group.run(milliseconds: 3_000)
+        let now = try #require(group.map(set.set)?.configuration)
+        #expect(now.members.count == (lacksRecords ? 1 : 2))
+        #expect(now.primary == set.primary && !now.acceptsLoss)
+    }
 }
 
 @Suite struct GrayTests {

@@ -179,12 +179,14 @@ extension MasterCore {
         // An operator spoke of what is damaged on these members, and of no others.
         let acceptsLoss =
             old.acceptsLoss && members == old.members && !isLossOver(of: old, present)
-        // Where all are here and know of every record, what one has lost another has, or nobody.
-        let isComplete = members == old.members && present.allSatisfy { !$0.lacksRecords }
-        let sound = present.filter { !$0.hasRot }
-        let fit = acceptsLoss || isComplete && sound.isEmpty ? present : sound
-        let stays = fit.contains { $0.disk == old.primary } && isSameRun
-        let candidates = fit.filter { old.members.contains($0.disk) }
+        // A damaged member may lead if no sound one can, and if all members stay and know of every
+        // record. It then repairs itself from the others, or from the learner that joins.
+        let isComplete =
+            old.members.allSatisfy(members.contains) && present.allSatisfy { !$0.lacksRecords }
+        let eligible = present.filter { old.members.contains($0.disk) }
+        let sound = eligible.filter { !$0.hasRot }
+        let candidates = acceptsLoss || isComplete && sound.isEmpty ? eligible : sound
+        let stays = candidates.contains { $0.disk == old.primary } && isSameRun
         let usual = stays ? old.primary : choosePrimary(candidates, old: old.primary)
         guard let primary = candidates.first(where: { $0.disk == hub })?.disk ?? usual else {
             return
