@@ -24,7 +24,13 @@ import Testing
                     return ([place.primary] + place.backups).contains("chunkserver-4")
                 }
             }
-            let before = try share("even")
+            // A slow sync during its restart can make the disk look slow for a while.
+            var (before, round) = (0, 0)
+            try eventually("chunkserver-4 gets its share", limit: 120) {
+                round += 1
+                before = try share("even\(round)")
+                return before >= files / 2
+            }
             try cell.tellDisk(of: "chunkserver-4", "rate 5000000")
             try scenario.workload.progress(syncs: 20, limit: 60)
             let slow = try share("slow")
