@@ -134,8 +134,8 @@ private func inParallel(_ count: Int, _ body: @escaping @Sendable (Int) throws -
         #expect(bytes == [UInt8](repeating: 7, count: 17 * Self.block))
         let reads = cell.state.withLock { $0.dataReads }
         #expect(reads.count { $0.server == primary } == 9)
-        // One request for each block would make 17. On a busy machine, some are repeated.
-        #expect((9..<17).contains(reads.count { $0.server != primary }))
+        // One block finds a replica, and the other 16 follow in pairs.
+        #expect(reads.count { $0.server != primary } == 9)
     }
 
     @Test("With one connection for three servers, requests wait and none is repeated")

@@ -125,9 +125,10 @@ final class BlockFetcher: Sendable {
         let replies = Monitor<[Frame]>([])
         pool.start(request.frame(), to: location, for: .reading, ReplicaReader.fetchTimeouts) {
             switch $0 {
+            case .failure(.overloaded): self.fail(fetch.id, of: node)
             case .failure(let error):
                 if error == .timedOut { self.routes.suspect(location.disk, true) }
-                self.fail(fetch.id, of: node)
+                node.state.update { $0.reads.abandonDisk(of: fetch.id) }
             case .success(let frame):
                 let frames = replies.withLock { frames in
                     frames.append(frame)

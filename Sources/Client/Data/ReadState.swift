@@ -134,6 +134,12 @@ struct ReadState {
             replicas.reject(disk, of: fetches[index].place.set, at: BootClock.now())
         }
     }
+    /// Fails a fetch whose server is silent or gone, and with it all that wait for the same disk.
+    /// Their own errors would arrive one by one, and a reader would repeat each separately.
+    mutating func abandonDisk(of id: UInt64) {
+        guard let fetch = self[id], fetch.isPending else { return }
+        for other in fetches where other.isPending && other.disk == fetch.disk { fail(other.id) }
+    }
     /// Removes all failed fetches. Returns the blocks to fetch again, in ascending order.
     mutating func removeFailed() -> [FileBlock] {
         defer { fetches.removeAll(where: \.hasFailed) }
