@@ -18,7 +18,7 @@ enum DiskAccess {
     case cached
     /// Past it, from and to whole pages of memory.
     case direct
-    /// Past it, from and to any sectors of memory.
+    /// Past it; reads may start and end at any sector.
     case directBySector
 }
 
@@ -159,12 +159,9 @@ struct DiskDirectory {
             pread(file.number, buffer.start, buffer.size, 0) == buffer.size
         else { return .cached }
         let sector = Limits.sector
-        var vectors = Vectors()
-        vectors.add(buffer.start + sector, sector)
-        vectors.add(buffer.start + 3 * sector, 2 * sector)
-        guard vectors.write(to: file.number, at: 0) == 0,
-            pread(file.number, buffer.start + sector, sector, off_t(sector)) == sector
-        else { return .direct }
+        guard pread(file.number, buffer.start + sector, sector, off_t(sector)) == sector else {
+            return .direct
+        }
         return .directBySector
     }
     private static func names(in path: String) throws(StorageError) -> [String] {

@@ -70,7 +70,7 @@ package final class PosixDisk: Sendable {
     private let changes = Monitor(Changes())
     private let reads = Monitor(Reads())
     private let files = Monitor(Files())
-    private let pool = BufferPool(size: Limits.diskWrite)
+    private let pool = StagingBuffers()
     private let threads = Monitor<[NamedThread]>([])
 
     /// Opens a folder, making it where it is not there. `capacity` bounds what may be used, in
@@ -158,9 +158,12 @@ extension PosixDisk {
         }
     }
     private func read(_ file: DiskFile, _ offset: Int, _ length: Int) -> DiskResult {
-        switch with(file, for: .read, { .success($0.read(at: offset, length: length)) }) {
-        case .success(let result): result
-        case .failure(let failure): .failed(failure)
+        let outcome = with(file, for: .read) {
+            .success($0.read(at: offset, length: length, pool: pool))
+        }
+        switch outcome {
+        case .success(let result): return result
+        case .failure(let failure): return .failed(failure)
         }
     }
 

@@ -7,7 +7,6 @@
 
 import Base
 import Glibc
-import Platform
 import Store
 
 /// One open file; see above for who may call what.
@@ -62,7 +61,7 @@ final class PosixFile: @unchecked Sendable {
     /// file. Gives an errno, 0 for success.
     func write(
         _ pieces: [ArraySlice<UInt8>], from start: Int, length: Int, at offset: Int,
-        durable: Bool, pool: BufferPool
+        durable: Bool, pool: StagingBuffers
     ) -> Int32 {
         if isDirect {
             precondition(
@@ -74,12 +73,23 @@ final class PosixFile: @unchecked Sendable {
             do { descriptor = try durableDescriptor() } catch { return error.code }
         }
         return pool.withBuffer { buffer in
-            withExtendedLifetime(pieces) {
-                buffer.gather(
-                    pieces, from: start, length: length, isDirect: access == .directBySector
-                ).write(to: descriptor, at: offset)
-            }
+            let bytes = UnsafeMutableRawBufferPointer(rebasing: buffer[..<length])
+            bytes.gather(pieces, from: start)
+            return Self.write(UnsafeRawBufferPointer(bytes), to: descriptor, at: offset)
         }
+    }
+    private static func write(
+        _ bytes: UnsafeRawBufferPointer, to descriptor: Int32, at offset: Int
+    ) -> Int32 {
+        var done = 0
+        while let base = bytes.baseAddress, done < bytes.count {
+            let count = pwrite(descriptor, base + done, bytes.count - done, off_t(offset + done))
+            if count < 0, errno == EINTR { continue }
+            // A write that makes no progress means that the device is full.
+            guard count > 0 else { return count == 0 ? ENOSPC : errno }
+            done += count
+        }
+        return 0
     }
     /// Must be called before writes that are not durable by themselves.
     func markDirty() { isDirty = true }
@@ -101,33 +111,51 @@ final class PosixFile: @unchecked Sendable {
         return 0
     }
 
-    /// Reads up to `length` bytes; fewer at the end of the file. Past the page cache whole sectors
-    /// or pages are read, to where they stay.
-    func read(at offset: Int, length: Int) -> DiskResult {
+    /// Reads up to `length` bytes; fewer at the end of the file. Direct I/O reads whole sectors or
+    /// pages.
+    func read(at offset: Int, length: Int, pool: StagingBuffers) -> DiskResult {
         let unit = access == .cached ? 1 : access == .direct ? Limits.page : Limits.sector
         let first = offset / unit * unit
         let wanted = (offset + length + unit - 1) / unit * unit - first
-        var skip = 0
         var failure: Int32 = 0
-        let bytes = [UInt8](unsafeUninitializedCapacity: wanted + unit - 1) { target, count in
-            guard let base = target.baseAddress else { return }
-            skip = -Int(bitPattern: base) & (unit - 1)
-            base.initialize(repeating: 0, count: skip)
-            count = skip
-            while count < skip + wanted {
-                let done = count - skip
-                let read = pread(plain.number, base + count, wanted - done, off_t(first + done))
-                if read < 0 {
-                    if errno == EINTR { continue }
-                    failure = errno
-                    return
-                }
-                count += read
-                // A short count is the end of the file: the next read would not be aligned.
-                if read == 0 || read % unit != 0 { return }
+        let bytes: ArraySlice<UInt8>
+        if isDirect, wanted <= Limits.diskWrite {
+            bytes = pool.withBuffer { buffer in
+                let count = read(into: buffer[..<wanted], at: first, unit: unit, &failure)
+                return Array(UnsafeRawBufferPointer(rebasing: buffer[..<count]))[...]
             }
+        } else {
+            // A longer read stays in one piece, so that a hard disk serves it without a seek.
+            var skip = 0
+            bytes = [UInt8](unsafeUninitializedCapacity: wanted + unit - 1) { target, count in
+                let room = UnsafeMutableRawBufferPointer(target)
+                skip = -Int(bitPattern: room.baseAddress) & (unit - 1)
+                room[..<skip].initializeMemory(as: UInt8.self, repeating: 0)
+                count =
+                    skip + read(into: room[skip..<skip + wanted], at: first, unit: unit, &failure)
+            }.dropFirst(skip)
         }
         guard failure == 0 else { return .failed(.system(errno: failure)) }
-        return .bytes(bytes.dropFirst(skip + offset - first).prefix(length))
+        return .bytes(bytes.dropFirst(offset - first).prefix(length))
+    }
+    /// Returns the number of bytes read. Sets `failure` to an errno if there is an error.
+    private func read(
+        into room: Slice<UnsafeMutableRawBufferPointer>, at offset: Int, unit: Int,
+        _ failure: inout Int32
+    ) -> Int {
+        var done = 0
+        while let base = room.base.baseAddress, done < room.count {
+            let target = base + room.startIndex + done
+            let count = pread(plain.number, target, room.count - done, off_t(offset + done))
+            if count < 0 {
+                if errno == EINTR { continue }
+                failure = errno
+                break
+            }
+            done += count
+            // A short count is the end of the file: the next read would not be aligned.
+            if count == 0 || count % unit != 0 { break }
+        }
+        return done
     }
 }

@@ -31,7 +31,7 @@ final class SplitWrite: Sendable {
     }
 
     /// Writes parts until all are taken.
-    func help(_ pool: BufferPool) {
+    func help(_ pool: StagingBuffers) {
         while let part = take() {
             let start = part * Limits.diskWrite
             let size = min(Limits.diskWrite, length - start)
@@ -58,7 +58,7 @@ final class SplitWrite: Sendable {
         }
     }
     /// Helps, and waits for the other helpers. Gives an errno, 0 for success.
-    func finish(_ pool: BufferPool) -> Int32 {
+    func finish(_ pool: StagingBuffers) -> Int32 {
         help(pool)
         return progress.wait { $0.done == count ? $0.failure : nil }
     }

@@ -112,8 +112,8 @@ struct DiskTests {
         #expect(beyond == .bytes([]))
     }
 
-    @Test("Pieces are written whole, whether they lie at sectors in memory and in the file or not")
-    func vectors() throws {
+    @Test("Pieces of any size are written whole, and are read from any offset")
+    func pieces() throws {
         let folder = TestFolder()
         let segment = DiskFile.segment(1)
         let disk = try TestDisk(folder)
@@ -121,7 +121,6 @@ struct DiskTests {
         #expect(disk.run(.create(number(1), segment, size: 8 << 20)) == .done)
         var random = SeededRandom(seed: 3)
         let source = (0..<(1 << 20)).map { _ in UInt8(truncatingIfNeeded: random.next()) }
-        let base = source.withUnsafeBytes { Int(bitPattern: $0.baseAddress) }
         for round in 0..<60 as Range<UInt64> {
             var pieces: [ArraySlice<UInt8>] = []
             var length = 0
@@ -129,9 +128,7 @@ struct DiskTests {
             while length < whole {
                 let count = min(
                     whole - length, [64, 512, 3_000, 16 << 10, 65_536, 70_001][random.below(6)])
-                // Often as the file has it, by sectors; else anywhere.
-                var from = random.below(source.count - count - 1_024)
-                if random.chance(3, of: 4) { from += (length - from - base) & (Limits.sector - 1) }
+                let from = random.below(source.count - count)
                 pieces.append(source[from..<from + count])
                 length += count
             }
@@ -140,9 +137,11 @@ struct DiskTests {
                 number(10 + 2 * round), segment, offset: offset, pieces: pieces,
                 durable: random.chance(1, of: 2))
             #expect(disk.run(write) == .done)
+            let skip = random.below(2) * random.below(length)
             let read = disk.run(
-                .read(number(11 + 2 * round), segment, offset: offset, length: length))
-            #expect(read == .bytes(Array(pieces.joined())[...]), "round \(round)")
+                .read(number(11 + 2 * round), segment, offset: offset + skip, length: length - skip)
+            )
+            #expect(read == .bytes(Array(pieces.joined())[skip...]), "round \(round)")
         }
     }
 

@@ -4,8 +4,6 @@
 //  1. No memory is set aside for a frame before its header is checked (Wire/Frame.swift).
 //  2. Large payloads are received into and sent from the frame's own arrays (SharedBytes); all
 //     else is copied once.
-//  3. Large payloads start at a multiple of `Limits.sector` in memory, so that a disk can take
-//     them from there.
 
 import Base
 import NIOCore
@@ -69,14 +67,9 @@ final class FrameParser: RecvByteBufferAllocator, @unchecked Sendable {
         return try current.frame(head: head, payload: payload)
     }
 
-    /// Bytes to be filled, at the right place in memory: an array's stay where they are.
+    /// Uninitialized bytes for a payload.
     private static func room(for length: Int) -> ArraySlice<UInt8> {
-        let slack = length < Limits.largePayload ? 0 : Limits.sector - 1
-        let array = [UInt8](unsafeUninitializedCapacity: length + slack) { $1 = length + slack }
-        let skip = array.withUnsafeBytes { raw in
-            raw.baseAddress.map { -Int(bitPattern: $0) & slack } ?? 0
-        }
-        return array[skip..<skip + length]
+        [UInt8](unsafeUninitializedCapacity: length) { $1 = length }[...]
     }
 
     private static func move(
