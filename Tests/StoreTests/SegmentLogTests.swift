@@ -73,7 +73,7 @@ struct SegmentLogTests {
         }
     }
 
-    @Test("an idle log writes zeros behind its records, to the end of the segment; a busy one none")
+    @Test("an idle log writes zeros to the end of the segment; a busy one few, or none")
     func zerosAhead() {
         let segment = 5 << 20
         var disk = TestDisk()
@@ -96,20 +96,25 @@ struct SegmentLogTests {
             }
             return zeros
         }
-        // Filled fast: each time that zeros are due, more was logged than they would hold.
+        // Large groups gain nothing from zeros.
         for _ in 0..<3 {
             for _ in 0..<4 { _ = run.append(1, [], payload) }
             #expect(zeros().isEmpty)
         }
-        var written = zeros()
-        // A record that is appended meanwhile is written before the next ones, and found again.
-        _ = run.append(2, [5], [6])
+        // Small groups wait only for short writes. Their records are found again.
+        var written: [Range<Int>] = []
+        for _ in 0..<40 {
+            _ = run.append(2, [5], [6])
+            written += zeros()
+        }
+        #expect(written.map(\.count) == [128 << 10, 128 << 10])
         for _ in 0..<20 { written += zeros() }
+        #expect(written[2].count == Limits.diskWrite)
         #expect(written.last?.upperBound == segment)
         #expect(zip(written, written.dropFirst()).allSatisfy { $0.upperBound <= $1.lowerBound })
         let again = run.restarted()
         #expect(again.damaged.isEmpty)
-        #expect(again.replayed.map(\.number.rawValue) == Array(1...13))
+        #expect(again.replayed.map(\.number.rawValue) == Array(1...52))
         #expect(again.replayed.last?.header == [5])
     }
 

@@ -339,7 +339,7 @@ package struct SegmentLog: Sendable {
         guard let group = inFlight else { preconditionFailure("a group ended twice") }
         inFlight = nil
         endRefusal()
-        prewriting.logged += group.end - (open?.offset ?? group.end)
+        if let open, !group.places.isEmpty { prewriting.lastLength = group.end - open.offset }
         open?.offset = group.end
         open?.isFresh = false
         copies = group.copies

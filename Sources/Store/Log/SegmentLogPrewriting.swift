@@ -1,7 +1,11 @@
-// Zeros ahead of the log. A durable write into space that was set aside and never
-// written has to write the file's metadata too, which takes half as long again. So a log with time
-// on its hands writes zeros some way ahead of its records in the open segment. One that is filled
-// fast goes without: there the zeros would cost more than they save.
+// Zeros ahead of the log. A durable write into allocated but unwritten space must also write the
+// file's metadata, which takes half as long again. The log therefore writes zeros ahead of its
+// records in the open segment. A group that follows them waits for them, so their size varies:
+//
+//   the log                                     writes
+//   has been quiet for a while                  1 MiB at a time, up to `Limits.prewritten` ahead
+//   writes small groups, and has no zeros left  128 KiB between two groups
+//   writes large groups                         none: they would cost more than they save
 //
 // Invariants:
 //  1. Zeros go behind everything that was issued for the segment, and later groups are issued
@@ -12,11 +16,18 @@ import Base
 
 /// How far the zeros are.
 struct Prewriting: Sendable {
-    /// No write of zeros is issued before.
+    /// The log is quiet after this time without a group.
+    static let quietTime = Interval.milliseconds(100)
+    /// The bytes of one write in a log that is not quiet.
+    static let step = 128 << 10
+    /// A group up to this size gains from zeros.
+    static let smallGroup = 32 << 10
+
+    /// A quiet log writes no zeros before this time.
     var next = Instant.zero
     var isUnderWay = false
-    /// Bytes of groups since the last write of zeros.
-    var logged = 0
+    /// The bytes of the last group with records; nil if zeros were written since.
+    var lastLength: Int?
 }
 
 extension SegmentLog {
@@ -28,19 +39,24 @@ extension SegmentLog {
             let open, let size = superblock?.segmentSize,
             max(open.written, open.offset) < min(size, open.offset + Limits.prewritten)
         else { return Instant(nanoseconds: .max) }
-        return prewriting.next
+        if let length = prewriting.lastLength, length <= Prewriting.smallGroup,
+            open.written < open.offset + length
+        {
+            return lastGroup
+        }
+        return max(prewriting.next, lastGroup + Prewriting.quietTime)
     }
 
-    /// Writes the next zeros if their time has come and little was logged since the last.
+    /// Writes the next zeros if their time has come.
     mutating func prewriteIfDue(now: Instant) -> [LogOutput] {
         guard now >= prewriteTime, let segment = open, let size = superblock?.segmentSize else {
             return []
         }
         prewriting.next = now + Limits.prewritePause
-        defer { prewriting.logged = 0 }
-        guard prewriting.logged <= Limits.diskWrite else { return [] }
+        prewriting.lastLength = nil
+        let isQuiet = now >= lastGroup + Prewriting.quietTime
         let from = max(segment.written, segment.offset)
-        let count = min(Limits.diskWrite, size - from)
+        let count = min(isQuiet ? Limits.diskWrite : Prewriting.step, size - from)
         open?.written = from + count
         prewriting.isUnderWay = true
         let whole = Array(repeating: Self.zeros, count: count / Self.zeros.count)
