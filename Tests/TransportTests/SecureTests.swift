@@ -6,6 +6,7 @@ import Glibc
 import NIOCore
 import NIOPosix
 import NIOSSL
+import Synchronization
 import Testing
 import Transport
 import Wire
@@ -39,6 +40,33 @@ struct SecureTests {
     private func isRefused(_ error: TransportError?, because text: String) -> Bool {
         guard case .refused(.wrongKey, let reason)? = error else { return false }
         return reason.contains(text)
+    }
+
+    @Test("A burst that exceeds the socket's buffers arrives whole and in order")
+    func burst() throws {
+        let server = EchoServer()
+        defer { server.stop() }
+        let dialer = Dialer(identity: identity(), keys: KeyRing(Self.key(7)))
+        defer { dialer.shutDown() }
+        let address = remote(try server.listen(keys: KeyRing(Self.key(7))))
+        let connection = try dialer.connect(to: address)
+        let payloads = (0..<120).map { index in
+            [UInt8](repeating: UInt8(index), count: [Limits.framePayload, 9, 70_000][index % 3])
+        }
+        let echoes = Mutex<[[UInt8]?]>([])
+        for payload in payloads {
+            let frame = Frame(kind: .readRequest, head: [1], payload: payload[...])
+            connection.start(frame, timeout: .seconds(20)) { reply in
+                echoes.withLock { $0.append(try? Array(reply.get().payload)) }
+            }
+        }
+        _ = try connection.call(Frame(kind: .readRequest, head: [1]), timeout: .seconds(20))
+        let isWhole = echoes.withLock { echoes in
+            echoes.elementsEqual(payloads) { echo, sent in
+                echo?.count == sent.count && memcmp(echo ?? [], sent, sent.count) == 0
+            }
+        }
+        #expect(isWhole)
     }
 
     @Test("A key that asks for it is shown within TLS, to servers of the cell only")

@@ -80,6 +80,8 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     private var context: ChannelHandlerContext?
     private let parser = FrameParser()
     private var gatherer: FrameGatherer
+    private var queue: SendQueue
+    private var isWriting = false
     private var error: TransportError?
     /// By which key it was opened.
     private var pass: KeyRing.Pass?
@@ -96,6 +98,7 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
         self.counters = counters
         self.eventLoop = eventLoop
         gatherer = FrameGatherer(allocator: ByteBufferAllocator())
+        queue = SendQueue(isPaced: isSecure)
     }
     /// The side that dialed.
     static func calling(
@@ -140,8 +143,8 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     }
     /// Sends what was gathered.
     package func flush() {
-        write(gatherer.take())
-        context?.flush()
+        queue.append(gatherer.take())
+        writeQueued()
     }
     /// Stops or starts reading from the peer.
     package func pause(_ isPaused: Bool) {
@@ -155,6 +158,8 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
         if self.error == nil { self.error = error }
         if let context {
             phase = .leaving
+            queue.stopPacing()
+            writeQueued()
             context.close(promise: nil)
         } else {
             finish()
@@ -166,6 +171,7 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
         error = .refused(refusal.reason, refusal.text)
         phase = .leaving
         gather(refusal.frame())
+        queue.stopPacing()
         flush()
         // Closing at once would reset the connection where bytes of the peer are unread, and
         // the reset would overtake the refusal.
@@ -177,14 +183,23 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
         unsentBytes += Frame.headerSize + frame.bodyLength
         gatherer.append(frame)
     }
-    private func write(_ buffers: [ByteBuffer]) {
-        guard let context, let last = buffers.last else { return }
-        let count = buffers.reduce(0) { $0 + $1.readableBytes }
-        counters.sent.add(UInt64(count), ordering: .relaxed)
-        for buffer in buffers.dropLast() { context.write(NIOAny(buffer), promise: nil) }
-        let promise = eventLoop.makePromise(of: Void.self)
-        promise.futureResult.whenComplete { _ in self.unsentBytes -= count }
-        context.write(NIOAny(last), promise: promise)
+    /// A batch usually completes within its flush. The loop then continues, instead of a recursion.
+    private func writeQueued() {
+        guard !exchange(&isWriting, with: true) else { return }
+        defer { isWriting = false }
+        while let context, case let batch = queue.takeBatch(), let last = batch.last {
+            let count = batch.reduce(0) { $0 + $1.readableBytes }
+            counters.sent.add(UInt64(count), ordering: .relaxed)
+            for buffer in batch.dropLast() { context.write(NIOAny(buffer), promise: nil) }
+            let promise = eventLoop.makePromise(of: Void.self)
+            // A failed write also closes the channel, which tells the owner.
+            promise.futureResult.whenComplete { _ in
+                self.unsentBytes -= count
+                self.queue.finishBatch()
+                self.writeQueued()
+            }
+            context.writeAndFlush(NIOAny(last), promise: promise)
+        }
     }
 
     /// The connection could not be made.
@@ -242,6 +257,7 @@ extension Link {
         // What comes encrypted is decrypted elsewhere first.
         if isSecure {
             try? options.setOption(.recvAllocator, value: Self.encryptedReads)
+            try? channel.pipeline.syncOperations.addHandler(CiphertextSlicer(), position: .first)
         } else {
             try? options.setOption(.recvAllocator, value: parser)
         }
