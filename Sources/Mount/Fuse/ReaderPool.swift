@@ -31,11 +31,16 @@ final class ReaderPool: Sendable {
     static let lockWaits = 1_024
     /// The maximum number of idle threads.
     private static let idle = 8
+    /// The same within `lingering` of a thread's start. Parallel callers often finish together, and
+    /// each new thread must map a stack and a request buffer.
+    private static let idleUnderLoad = 32
+    private static let lingering = Interval.seconds(5)
 
     private struct Counts {
         var running = 0
         var waiting = 0
         var locking = 0
+        var grownAt = Instant.zero
 
         var busy: Int { running - waiting - min(locking, ReaderPool.lockWaits) }
     }
@@ -88,6 +93,7 @@ final class ReaderPool: Sendable {
             counts.waiting -= 1
             if isLocking { counts.locking += 1 }
             guard counts.waiting == 0, counts.busy < Self.most else { return false }
+            counts.grownAt = BootClock.now()
             counts.running += 1
             counts.waiting += 1
             return true
@@ -99,7 +105,10 @@ final class ReaderPool: Sendable {
     private func layDown(_ isLocking: Bool) -> Bool {
         counts.withLock { counts in
             if isLocking { counts.locking -= 1 }
-            if counts.waiting >= Self.idle {
+            if counts.waiting >= Self.idle,
+                counts.waiting >= Self.idleUnderLoad
+                    || BootClock.now() - counts.grownAt >= Self.lingering
+            {
                 counts.running -= 1
                 return false
             }
