@@ -186,7 +186,7 @@ package struct ChunkServerCore: NodeCore {
         switch (frame.kind, peer) {
         case (.writeRequest, .client(let connection)):
             takeWrite(frame, Asker(connection: connection, request: frame.request))
-        case (.readRequest, .client(let connection)):
+        case (.readRequest, .client(let connection)), (.pageRequest, .client(let connection)):
             takeRead(frame, Asker(connection: connection, request: frame.request))
         case (.copyRequest, .client(let connection)):
             takeCopy(frame, Asker(connection: connection, request: frame.request))
@@ -252,6 +252,8 @@ package struct ChunkServerCore: NodeCore {
 struct Asker: Hashable, Sendable {
     var connection: ConnectionID
     var request: UInt64
+    /// The pages that a `PageRequest` wants of its block.
+    var pages: Range<Int>?
 }
 
 /// What goes on when a replica or the disk has answered.

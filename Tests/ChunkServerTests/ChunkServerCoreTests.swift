@@ -180,6 +180,37 @@ import Wire
             } == 1)
     }
 
+    @Test("A page request gets the visible parts of its pages, and no damaged bytes")
+    func pages() throws {
+        var cell = TestCell()
+        var base = cell.extent(bytes(20_000), start: 100)
+        base.pages = [10, 11, 12, 13, 14]
+        _ = cell.write(cell.primary, 1, [base, cell.extent([1, 2], start: 8_191)])
+        cell.run(.milliseconds(200))
+        let context = cell.context(truncation: 1, cuts: [Cut(truncation: 1, size: 13_000)])
+        func read(_ pages: Range<Int>, count: UInt16 = 1) -> ReadReply? {
+            let block = ReadRequest(
+                context: context, chunk: base.chunk, block: 0, count: count, backupFrom: nil)
+            let request = cell.ask(cell.primary, PageRequest(read: block, pages: pages))
+            cell.run(.milliseconds(600))
+            return cell.replies[request]?.last.flatMap { try? ReadReply($0) }
+        }
+        let reply = try #require(read(2..<5))
+        #expect(reply.status == .done && reply.blocks == 0)
+        #expect(reply.pieces.map(\.extent.start) == [8_192, 8_192])
+        #expect(reply.pieces.map(\.visible) == [13_000 - 8_192, 1])
+        #expect(reply.pieces.map(\.extent.payload) == [base.payload[8_092...], [2]])
+        #expect(reply.pieces.first?.extent.pages == [12, 13, 14])
+        #expect(read(4..<5)?.pieces == [])
+        for refusal in [read(3..<3), read(15..<17), read(0..<1, count: 2)] {
+            #expect(refusal?.status == .invalid)
+        }
+        #expect(cell.servers[cell.primary].disk.damage(Array(base.payload[100..<200])) == 1)
+        #expect(read(0..<1)?.status == .damaged)
+        cell.run(.seconds(2))
+        #expect(read(0..<1)?.pieces.map(\.extent.payload) == [base.payload[..<3_996]])
+    }
+
     @Test("A disk whose write fails is reported, and its process ends (S4)")
     func diskFails() throws {
         var cell = TestCell()

@@ -59,6 +59,12 @@ extension Samples {
                     count: UInt16(1 + random.below(64)),
                     backupFrom: flag() ? RecordNumber(rawValue: random.next() >> 8) : nil)),
             Sample(
+                PageRequest(
+                    read: ReadRequest(
+                        context: context(), chunk: chunk(), block: UInt16(random.below(900)),
+                        count: 1, backupFrom: nil),
+                    pages: random.below(8)..<9 + random.below(8))),
+            Sample(
                 CopyRequest(
                     context: context(), chunk: chunk(), block: UInt16(random.below(900)),
                     fileEnd: number(), modified: time(),

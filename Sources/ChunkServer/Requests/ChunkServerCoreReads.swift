@@ -31,7 +31,11 @@ struct ReadUnderWay: Sendable {
 
 extension ChunkServerCore {
     mutating func takeRead(_ frame: Frame, _ asker: Asker) {
-        guard let request = try? ReadRequest(frame), request.context.hasSoundCuts else {
+        let partial = frame.kind == .pageRequest ? try? PageRequest(frame) : nil
+        var asker = asker
+        asker.pages = partial?.pages
+        guard let request = partial?.read ?? (try? ReadRequest(frame)), request.context.hasSoundCuts
+        else {
             return send(asker, Self.refusal(.invalid, .none))
         }
         guard phase == .serving else { return send(asker, Self.refusal(.notServing, .none)) }
@@ -240,6 +244,9 @@ extension ChunkServerCore {
         recent.add(size, now: now)
         let epoch = sets[read.set].replica.promised
         guard answered > 0 else { return refuse(read.asker, .damaged, read.set) }
+        if let narrowed = read.asker.pages.flatMap({ PageRequest.narrow(pieces, to: $0) }) {
+            (pieces, answered) = (narrowed, 0)
+        }
         var rest = pieces[...]
         while true {
             let page = takePage(&rest)

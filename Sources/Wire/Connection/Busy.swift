@@ -10,7 +10,7 @@ extension Frame {
         case .metadataRequest: MetadataReply.outcome(.retry).frame(request: request)
         case .writeRequest, .copyRequest:
             WriteReply(status: .busy, epoch: .none, number: .none).frame(request: request)
-        case .readRequest:
+        case .readRequest, .pageRequest:
             ReadReply(
                 status: .busy, epoch: .none, number: .none, blocks: 0, isLast: true, pieces: []
             ).frame(request: request)

@@ -30,6 +30,7 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case readRequest = 34
     case readReply = 35
     case copyRequest = 36
+    case pageRequest = 37
     case replication = 48
     case paxos = 64
     case snapshot = 65

@@ -29,7 +29,7 @@ package enum RequestNames {
     /// The number of a request.
     package static func number(of frame: Frame) -> Int {
         switch frame.kind {
-        case .readRequest: return 1
+        case .readRequest, .pageRequest: return 1
         case .writeRequest: return 2
         case .copyRequest: return 3
         case .metadataRequest where frame.head.count > MetadataRequest.tagOffset:
