@@ -179,7 +179,7 @@ import Testing
 @Suite struct ScatterTests {
     private let size: UInt64 = 64 << 20
 
-    @Test("All of a file comes when an eighth of it was read here and there, and no more than that")
+    @Test("After an eighth of a file was read at random, the rest follows, and each block once")
     func dense() {
         var scatter = Scatter()
         var random = SeededRandom(seed: 3)
@@ -188,11 +188,14 @@ import Testing
         while let block = missing.randomElement(using: &random) {
             reads += 1
             let offset = block * UInt64(Limits.block) + 5_000
-            let range = scatter.surroundings(of: offset, size: size)
-            #expect(range.contains(offset) && range.upperBound <= size)
-            if reads <= 128 { #expect(range.count == Limits.block) }
-            for start in stride(from: range.lowerBound, to: range.upperBound, by: Limits.block) {
-                missing.remove(start / UInt64(Limits.block))
+            let ranges = scatter.surroundings(of: offset, size: size)
+            #expect(ranges.contains { $0.contains(offset) })
+            if reads <= 128 { #expect(ranges.map(\.count) == [Limits.block]) }
+            for range in ranges {
+                for start in stride(from: range.lowerBound, to: range.upperBound, by: Limits.block)
+                {
+                    #expect(missing.remove(start / UInt64(Limits.block)) != nil)
+                }
             }
         }
         #expect(reads < 512)
@@ -204,9 +207,23 @@ import Testing
         var widths: [Int] = []
         for read in 0..<2_000 {
             let offset = UInt64(read) * 7_919 * 4_096 % size
-            widths.append(scatter.surroundings(of: offset, size: size).count)
+            widths += scatter.surroundings(of: offset, size: size).map(\.count)
         }
         #expect(widths.max() == 512 << 10 && widths.last == Limits.block)
+    }
+
+    @Test("Blocks that the kernel has lost are given again, up to the end of the file")
+    func lostPages() {
+        let (block, size) = (UInt64(Limits.block), UInt64(4 * Limits.block - 10))
+        var scatter = Scatter()
+        #expect(scatter.surroundings(of: block, size: size) == [block..<2 * block])
+        #expect(scatter.surroundings(of: 0, size: size) == [0..<block, 2 * block..<size])
+        scatter = Scatter()
+        _ = scatter.surroundings(of: block, size: size)
+        var invalidated = scatter
+        invalidated.forgetGiven()
+        #expect(invalidated.surroundings(of: 0, size: size) == [0..<size])
+        #expect(scatter.surroundings(of: block, size: size) == [0..<size])
     }
 }
 

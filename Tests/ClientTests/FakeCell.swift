@@ -116,6 +116,8 @@ struct FakeState {
     var writeRequests = 0
     /// The reads of data, with the index of their server.
     var dataReads: [(server: Int, request: ReadRequest)] = []
+    /// The payload bytes in the reply to each `PageRequest`.
+    var pageReplies: [Int] = []
 }
 
 final class FakeCell: Sendable {
@@ -139,7 +141,7 @@ final class FakeCell: Sendable {
         return path
     }()
 
-    init() throws {
+    init(versions: ClosedRange<UInt16> = Hello.versions) throws {
         let prefix = "\(Self.folder)/\(UInt64.random(in: 0 ... .max))"
         let cell = CellID(high: 1, low: 2)
         let key = CellKey(bytes: [UInt8](repeating: 7, count: 32))!
@@ -155,8 +157,9 @@ final class FakeCell: Sendable {
                 { frame in shared.cell.map { handle($0, frame) } ?? [] })
             return try Listener.open(
                 network: "", socket: "\(prefix)-\(name)",
-                credentials: Credentials(identity: identity, keys: KeyRing(key)), owner: server,
-                counters: TransportCounters(), on: loop)
+                credentials: Credentials(
+                    identity: identity, keys: KeyRing(key), versions: versions),
+                owner: server, counters: TransportCounters(), on: loop)
         }
         var listeners = [try listen("master", .master, 1) { $0.master($1) }]
         for index in 0..<Self.servers {

@@ -27,6 +27,20 @@ extension FakeCell {
                 if state.faults.ignoresRead?(index) == true { return [] }
                 return read(index, request, &state)
             }
+        case .pageRequest:
+            guard let request = try? PageRequest(frame) else { return [] }
+            return state.withLock { state in
+                if state.faults.ignoresRead?(index) == true { return [] }
+                var frames = read(index, request.read, &state)
+                if frames.count == 1, var reply = try? ReadReply(frames[0]),
+                    let pieces = PageRequest.narrow(reply.pieces, to: request.pages)
+                {
+                    (reply.pieces, reply.blocks) = (pieces, 0)
+                    frames = [reply.frame()]
+                }
+                state.pageReplies.append(frames.reduce(0) { $0 + $1.payloadLength })
+                return frames
+            }
         default: return []
         }
     }

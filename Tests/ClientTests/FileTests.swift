@@ -25,13 +25,15 @@ extension FileSystem {
         }
         if let failure { throw failure }
     }
-    func read(_ file: OpenFile, at offset: Int, count: Int) throws -> [UInt8] {
+    func read(_ file: OpenFile, at offset: Int, count: Int, isDirect: Bool = false) throws
+        -> [UInt8]
+    {
         var failure: FileError?
         var bytes = [UInt8](repeating: 0xEE, count: count)
         var done = 0
         bytes.withUnsafeMutableBytes { raw in
             do throws(FileError) {
-                done = try read(file, at: UInt64(offset), into: raw)
+                done = try read(file, at: UInt64(offset), into: raw, isDirect: isDirect)
             } catch {
                 failure = error
             }

@@ -83,30 +83,3 @@ package struct ReadAhead: Hashable, Sendable {
         }
     }
 }
-
-/// How much comes with what is read here and there in a file. Of a small part of it only the blocks
-/// that were read; when an eighth came like that, the rest is soon wanted too, and comes in pieces
-/// that grow.
-package struct Scatter: Hashable, Sendable {
-    private static let widest: UInt64 = 512 << 10
-
-    private var fetched: UInt64 = 0
-
-    package init() {}
-
-    /// What to have around a place in a file of this size that was read out of order.
-    package mutating func surroundings(of offset: UInt64, size: UInt64) -> Range<UInt64> {
-        var width = UInt64(Limits.block)
-        // Whoever reads all of it more than twice has no memory for it.
-        if fetched <= 2 * size {
-            var part = size / 8
-            while width < Self.widest, fetched >= part {
-                width *= 2
-                part *= 2
-            }
-        }
-        fetched += width
-        let start = offset / width * width
-        return start..<min(start + width, size)
-    }
-}

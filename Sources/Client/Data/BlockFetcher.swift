@@ -72,6 +72,26 @@ final class BlockFetcher: Sendable {
             state.reads.trim()
             return started
         }
+        start(started, of: node)
+    }
+
+    /// Starts a fetch of only the pages of a span, for the caller alone. Returns nil if the block
+    /// is cached, buffered or in flight.
+    func fetchPages(_ span: BlockSpan, of node: OpenInode) -> Fetch? {
+        let range = span.range
+        let pages = range.lowerBound / Limits.page..<(range.upperBound - 1) / Limits.page + 1
+        let started = node.state.withLock { state -> (Fetch, ChunkContextParts)? in
+            guard isMissing(span.block, state, node.inode),
+                case .at(let place) = state.map.place(of: span.block.chunk)
+            else { return nil }
+            let fetch = state.reads.add(place, span.block, 1, .pages(pages))
+            return (fetch, state.context(of: span.block))
+        }
+        if let started { start([started], of: node) }
+        return started?.0
+    }
+
+    private func start(_ started: [(Fetch, ChunkContextParts)], of node: OpenInode) {
         var previous: LayoutChunk?
         for (fetch, context) in started {
             if exchange(&previous, with: fetch.place) != fetch.place,
@@ -122,13 +142,20 @@ final class BlockFetcher: Sendable {
         var request = replicas.request(
             fetch.place, fetch.first, fetch.count, view, parts, session, permits)
         if let number { request.backupFrom = number }
+        let partial = fetch.pages.map { PageRequest(read: request, pages: $0).frame() }
+        let whole = ConnectionPool.Fallback(version: Hello.withDiagnostics) { [request] in
+            request.frame()
+        }
         let replies = Monitor<[Frame]>([])
-        pool.start(request.frame(), to: location, for: .reading, ReplicaReader.fetchTimeouts) {
+        pool.start(
+            partial ?? whole.frame(), to: location, for: .reading, ReplicaReader.fetchTimeouts,
+            fallback: partial == nil ? nil : whole
+        ) {
             switch $0 {
             case .failure(.overloaded): self.fail(fetch.id, of: node)
             case .failure(let error):
                 if error == .timedOut { self.routes.suspect(location.disk, true) }
-                node.state.update { $0.reads.abandonDisk(of: fetch.id) }
+                self.wake(node.state.withLock { $0.reads.abandonDisk(of: fetch.id) })
             case .success(let frame):
                 let frames = replies.withLock { frames in
                     frames.append(frame)
@@ -143,22 +170,28 @@ final class BlockFetcher: Sendable {
     private func receive(_ frames: [Frame], _ fetch: Fetch, of node: OpenInode) {
         let replies = frames.compactMap { try? ReadReply($0) }
         guard replies.count == frames.count, let last = replies.last, last.status == .done,
-            last.blocks > 0
+            last.blocks > 0 || fetch.pages != nil
         else { return fail(fetch.id, of: node) }
         let pieces = replies.flatMap(\.pieces)
         let bytes = pieces.reduce(0) { $0 + $1.extent.payload.count }
         let latency = BootClock.now() - fetch.started
-        let rest = node.state.update { state -> (Fetch, ChunkContextParts)? in
+        let rest = node.state.withLock { state -> (Fetch, ChunkContextParts)? in
             guard let asked = state.reads[fetch.id]?.count else { return nil }
             let answered = min(Int(last.blocks), asked)
-            state.validity.noteReply(pieces, of: answered)
+            state.validity.noteReply(pieces, of: max(answered, 1))
             state.reads.replicas.observe(fetch.place.set, number: last.number, latency: latency)
             let rest = state.reads.complete(fetch.id, pieces, blocks: answered, bytes: bytes)
             state.reads.trim()
             return rest.map { ($0, state.context(of: $0.first)) }
         }
+        wake([fetch])
         if let (fetch, context) = rest { start(fetch, context, of: node) }
     }
 
-    private func fail(_ id: UInt64, of node: OpenInode) { node.state.update { $0.reads.fail(id) } }
+    private func fail(_ id: UInt64, of node: OpenInode) {
+        wake(node.state.withLock { $0.reads.fail(id) })
+    }
+    private func wake(_ ended: [Fetch]) {
+        for fetch in ended { fetch.hasEnded.update { $0 = true } }
+    }
 }

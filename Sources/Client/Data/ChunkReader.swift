@@ -5,7 +5,7 @@
 //   cached under the file's tag    the block cache, overlaid with the write buffer
 //   the chunk is not allocated     zeros, overlaid with the write buffer
 //   a fetch is in flight           its reply, overlaid with the write buffer
-//   otherwise                      a new fetch
+//   otherwise                      a new fetch; for a small random direct read, of its pages only
 //
 // Invariants:
 //  1. Checksums are verified before any byte reaches the caller. A damaged reply is replaced by
@@ -35,8 +35,18 @@ final class ChunkReader: Sendable {
         case cached([UInt8])
         case hole
         case unknownPlace
-        case fetch(id: UInt64)
+        case fetch(Fetch)
         case missing
+    }
+
+    /// What a read fetches and caches.
+    enum Mode {
+        /// Whole blocks. A block is cached if the read uses only a part of it.
+        case blocks
+        /// Whole blocks, all of which are cached.
+        case keptBlocks
+        /// Only the pages that the read needs, where the stored form allows that.
+        case pages
     }
 
     /// The state of a block, captured before the reader waits.
@@ -64,17 +74,18 @@ final class ChunkReader: Sendable {
         self.cache = cache
     }
 
-    /// Reads up to `buffer.count` bytes; less only at the end of the file.
+    /// Reads up to `buffer.count` bytes; less only at the end of the file. `isDirect` means that
+    /// the caller does its own caching.
     func read(
         _ file: OpenFile, at offset: UInt64, into buffer: UnsafeMutableRawBufferPointer,
-        _ deadline: Deadline
+        isDirect: Bool, _ deadline: Deadline
     ) throws(FileError) -> Int {
         let node = file.node
         try files.validate(node, deadline)
         var count = 0
         for _ in 0...Self.maxRestarts {
             let changes = try prepare(node, deadline)
-            count = try readOnce(file, at: offset, into: buffer, deadline)
+            count = try readOnce(file, at: offset, into: buffer, isDirect: isDirect, deadline)
             let (isProven, isSame, size) = node.state.withLock { state in
                 (state.validity.isLayoutProven, state.validity.changes == changes, state.size)
             }
@@ -109,7 +120,7 @@ final class ChunkReader: Sendable {
 
     private func readOnce(
         _ file: OpenFile, at offset: UInt64, into buffer: UnsafeMutableRawBufferPointer,
-        _ deadline: Deadline
+        isDirect: Bool, _ deadline: Deadline
     ) throws(FileError) -> Int {
         let node = file.node
         let size = node.state.withLock { $0.size }
@@ -117,19 +128,23 @@ final class ChunkReader: Sendable {
         let count = Int(min(UInt64(buffer.count), size - offset))
         let start = BootClock.now()
         let share = memory.share(of: file, at: start)
-        let (ahead, isStreaming) = file.withReadAhead {
-            ($0.note(offset: offset, count: count, size: size, share: share ?? 0), $0.isStreaming)
+        let (ahead, pattern) = file.withReadAhead {
+            ($0.note(offset: offset, count: count, size: size, share: share ?? 0), $0)
         }
         let spans = FileBlock.spans(at: offset, count: count)
-        fetcher.fetch(spans.map(\.block), of: node, .read)
+        var mode: Mode = !pattern.isStreaming && size <= Self.smallFile ? .keptBlocks : .blocks
+        if isDirect, pattern.isRandom, spans.count == 1, !spans[0].isWhole {
+            mode = .pages
+        } else {
+            fetcher.fetch(spans.map(\.block), of: node, .read)
+        }
         if let ahead {
             let blocks = FileBlock.spans(at: ahead.lowerBound, count: ahead.count).map(\.block)
             let origin: Fetch.Origin = share ?? 0 > 0 ? .stream(file.stream) : .read
             fetcher.fetchAhead(blocks, of: node, origin, deadline)
         }
-        let keepsWhole = !isStreaming && size <= Self.smallFile
-        try read(spans, of: node, into: buffer, keepsWhole: keepsWhole, deadline)
-        if isStreaming { file.withReadAhead { $0.noteDuration(BootClock.now() - start) } }
+        try read(spans, of: node, into: buffer, mode, deadline)
+        if pattern.isStreaming { file.withReadAhead { $0.noteDuration(BootClock.now() - start) } }
         if share != nil, offset + UInt64(count) == size { memory.release(file) }
         return count
     }
@@ -140,24 +155,28 @@ final class ChunkReader: Sendable {
     /// Reads spans that were passed to `fetch`, each to its offset in `buffer`.
     func read(
         _ spans: [BlockSpan], of node: OpenInode, into buffer: UnsafeMutableRawBufferPointer,
-        keepsWhole: Bool, _ deadline: Deadline
+        _ mode: Mode, _ deadline: Deadline
     ) throws(FileError) {
         for (index, span) in spans.enumerated() {
             let target = UnsafeMutableRawBufferPointer(
                 rebasing: buffer[span.offset..<span.offset + span.range.count])
-            try read(spans[index...], of: node, into: target, keepsWhole: keepsWhole, deadline)
+            try read(spans[index...], of: node, into: target, mode, deadline)
         }
     }
 
     /// Reads the first span. If it must be fetched, the others are fetched with it.
     private func read(
         _ spans: ArraySlice<BlockSpan>, of node: OpenInode,
-        into target: UnsafeMutableRawBufferPointer, keepsWhole: Bool, _ deadline: Deadline
+        into target: UnsafeMutableRawBufferPointer, _ mode: Mode, _ deadline: Deadline
     ) throws(FileError) {
         let span = spans[spans.startIndex]
         while true {
             try files.reopenIfExpired(node, deadline)
-            let view = self.view(of: span, in: node)
+            var view = self.view(of: span, in: node)
+            if mode == .pages, case .missing = view.source, view.overlay.isEmpty {
+                guard let fetch = fetcher.fetchPages(span, of: node) else { continue }
+                view.source = .fetch(fetch)
+            }
             var content: [UInt8]?
             switch view.source {
             case .overlay: return try fill(target, span, from: nil, view.overlay)
@@ -171,16 +190,18 @@ final class ChunkReader: Sendable {
                 continue
             case .missing:
                 content = try replicas.readFromAnyReplica(span.block, of: node, deadline)
-            case .fetch(let id):
-                let end = try node.state.wait(deadline) { $0.reads.poll(id, for: span.block) }
-                guard case .pieces(let pieces) = end else {
+            case .fetch(let fetch):
+                let id = fetch.id
+                try fetch.hasEnded.wait(deadline) { $0 ? () : nil }
+                guard let pieces = node.state.withLock({ $0.reads.pieces(of: id, for: span.block) })
+                else {
                     // This read finds a replica that works, from which the rest is then fetched.
                     content = try replicas.readFromAnyReplica(span.block, of: node, deadline)
                     fetcher.retryFailed(except: span.block, of: node)
                     break
                 }
                 let own = chunkPieces(pieces, span.block)
-                if !keepsWhole, view.overlay.isEmpty, isAll(of: view, span),
+                if mode != .keptBlocks, view.overlay.isEmpty, isAll(of: view, span),
                     replicas.assemble(own, into: target, of: node)
                 {
                     finish(id, span.block, keep: nil, view.tag, of: node)
@@ -218,7 +239,7 @@ final class ChunkReader: Sendable {
             case .absent: view.source = .hole
             case .at:
                 view.source =
-                    state.reads.usableFetch(for: span.block).map { .fetch(id: $0) } ?? .missing
+                    state.reads.usableFetch(for: span.block).map { .fetch($0) } ?? .missing
             }
             return view
         }
@@ -278,7 +299,7 @@ final class ChunkReader: Sendable {
     }
 
     /// Consumes a block of a fetch. Caches `content` unless the block was written after the fetch
-    /// began.
+    /// began, or only some of its pages were fetched.
     private func finish(
         _ id: UInt64, _ block: FileBlock, keep content: [UInt8]?, _ tag: CacheTag,
         of node: OpenInode

@@ -47,6 +47,7 @@ struct PageCacheState {
     mutating func invalidate() {
         if isCached { staleSince = staleSince ?? BootClock.now() }
         isCached = false
+        scatter.forgetGiven()
         deliverInvalidation()
     }
     /// If an invalidation arrives during a read, the kernel treats a short reply as outdated: it
@@ -84,15 +85,15 @@ struct PageCacheState {
         deliverInvalidation()
     }
 
-    /// Reserves the range to prefill after a read of `count` bytes. Returns nil if there is none.
-    mutating func planPrefill(around offset: UInt64, count: Int, size: UInt64) -> Range<UInt64>? {
-        guard size > offset, !planned.contains(where: { $0.contains(offset) }) else { return nil }
-        let range = scatter.surroundings(of: offset, size: size)
-        guard range.count > count else { return nil }
-        planned.append(range)
-        return range
+    /// Reserves the ranges to prefill after a read of `count` bytes.
+    mutating func planPrefill(around offset: UInt64, count: Int, size: UInt64) -> [Range<UInt64>] {
+        guard size > offset, !planned.contains(where: { $0.contains(offset) }) else { return [] }
+        let ranges = scatter.surroundings(of: offset, size: size)
+        guard ranges.reduce(0, { $0 + $1.count }) > count else { return [] }
+        planned += ranges
+        return ranges
     }
-    mutating func endPlan(_ range: Range<UInt64>) { planned.removeAll { $0 == range } }
+    mutating func endPlan(_ ranges: [Range<UInt64>]) { planned.removeAll(where: ranges.contains) }
     mutating func beginPrefill() {
         prefills += 1
         isCached = true

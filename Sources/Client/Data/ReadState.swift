@@ -19,6 +19,8 @@ struct Fetch {
         case stream(UInt64)
         /// It replaces a fetch that failed, and is not replaced itself.
         case retry
+        /// These pages of one block. Only the reader that started the fetch may use it.
+        case pages(Range<Int>)
     }
     let id: UInt64
     let place: LayoutChunk
@@ -26,7 +28,9 @@ struct Fetch {
     /// The number of blocks, 1 to 64.
     var count: Int
     let started: Instant
-    let origin: Origin
+    var origin: Origin
+    /// Set when the fetch is no longer pending. A reply thus wakes only the readers that need it.
+    let hasEnded = Monitor(false)
     /// The disk to which the request was sent.
     var disk: DiskID?
     var outcome = Outcome.pending
@@ -38,6 +42,7 @@ struct Fetch {
 
     var isPending: Bool { if case .pending = outcome { true } else { false } }
     var hasFailed: Bool { if case .failed = outcome { true } else { false } }
+    var pages: Range<Int>? { if case .pages(let pages) = origin { pages } else { nil } }
     /// The blocks that are neither consumed nor poisoned.
     var remaining: [FileBlock] {
         (0..<UInt32(count)).filter { (taken | poisoned) >> UInt64($0) & 1 == 0 }
@@ -47,7 +52,7 @@ struct Fetch {
     var isTaken: Bool { taken.nonzeroBitCount == count }
     /// Whether a reader may take the block from this fetch.
     func isUsable(for block: FileBlock) -> Bool {
-        bit(of: block).map { poisoned & $0 == 0 } ?? false
+        bit(of: block).map { poisoned & $0 == 0 && pages == nil } ?? false
     }
     func bit(of block: FileBlock) -> UInt64? {
         guard block >= first, block.rawValue - first.rawValue < UInt32(count) else { return nil }
@@ -57,11 +62,6 @@ struct Fetch {
 
 /// The fetches of one file.
 struct ReadState {
-    /// How a wait for a fetch ends.
-    enum End {
-        case pieces([Piece])
-        case failed
-    }
     /// Unconsumed replies are evicted if there are more than this many, and they also exceed
     /// `keptBytes` plus the windows of the file's extended streams.
     private static let keptFetches = 64
@@ -78,12 +78,14 @@ struct ReadState {
     /// It changes only through its own methods.
     var replicas = ReplicaChoice()
 
-    private func index(of id: UInt64) -> Int? { fetches.firstIndex { $0.id == id } }
+    private func index(of id: UInt64) -> Int? {
+        fetches.indices.first { fetches[$0].id == id }
+    }
     subscript(id: UInt64) -> Fetch? { index(of: id).map { fetches[$0] } }
 
     /// The newest fetch from which a reader may take the block.
-    func usableFetch(for block: FileBlock) -> UInt64? {
-        fetches.last { $0.isUsable(for: block) }?.id
+    func usableFetch(for block: FileBlock) -> Fetch? {
+        fetches.indices.last { fetches[$0].isUsable(for: block) }.map { fetches[$0] }
     }
 
     mutating func add(
@@ -127,33 +129,40 @@ struct ReadState {
     mutating func sent(_ id: UInt64, to disk: DiskID) {
         if let index = index(of: id) { fetches[index].disk = disk }
     }
-    mutating func fail(_ id: UInt64) {
-        guard let index = index(of: id) else { return }
+    /// Returns the fetch, whose readers the caller must wake.
+    mutating func fail(_ id: UInt64) -> [Fetch] {
+        guard let index = index(of: id) else { return [] }
         fetches[index].outcome = .failed
         if let disk = fetches[index].disk {
             replicas.reject(disk, of: fetches[index].place.set, at: BootClock.now())
         }
+        return [fetches[index]]
     }
     /// Fails a fetch whose server is silent or gone, and with it all that wait for the same disk.
     /// Their own errors would arrive one by one, and a reader would repeat each separately.
-    mutating func abandonDisk(of id: UInt64) {
-        guard let fetch = self[id], fetch.isPending else { return }
-        for other in fetches where other.isPending && other.disk == fetch.disk { fail(other.id) }
+    mutating func abandonDisk(of id: UInt64) -> [Fetch] {
+        guard let fetch = self[id], fetch.isPending else { return [] }
+        return fetches.filter { $0.isPending && $0.disk == fetch.disk }.flatMap { fail($0.id) }
     }
     /// Removes all failed fetches. Returns the blocks to fetch again, in ascending order.
     mutating func removeFailed() -> [FileBlock] {
         defer { fetches.removeAll(where: \.hasFailed) }
-        let failed = fetches.filter { $0.hasFailed && $0.origin != .retry }
+        let failed = fetches.filter { $0.hasFailed && $0.origin != .retry && $0.pages == nil }
         return Set(failed.flatMap(\.remaining)).sorted()
     }
 
-    /// Stores a reply for the first `answered` blocks. Returns a new fetch for any that remain.
+    /// Stores a reply for the first `answered` blocks, or for the requested pages if that is 0.
+    /// Returns a new fetch for any blocks that remain.
     mutating func complete(_ id: UInt64, _ pieces: [Piece], blocks answered: Int, bytes: Int)
         -> Fetch?
     {
         guard let index = index(of: id) else { return nil }
         let asked = fetches[index].count
         fetches[index].outcome = .answered(pieces)
+        if fetches[index].pages != nil {
+            if answered > 0 { fetches[index].origin = .read }
+            return nil
+        }
         if answered == asked {
             if asked == blocksPerRead, bytes * 2 <= Limits.frameData {
                 blocksPerRead = min(asked * 2, Self.maxBlocksPerRead)
@@ -170,16 +179,12 @@ struct ReadState {
             poisoned: fetch.poisoned >> UInt64(answered))
     }
 
-    /// Returns nil while the reader should keep waiting.
-    func poll(_ id: UInt64, for block: FileBlock) -> End? {
-        guard let index = index(of: id), fetches[index].bit(of: block) != nil else {
-            return .failed
-        }
-        switch fetches[index].outcome {
-        case .answered(let pieces): return .pieces(pieces)
-        case .failed: return .failed
-        case .pending: return nil
-        }
+    /// The reply of a fetch that has ended. Nil if the fetch has failed or lacks the block.
+    func pieces(of id: UInt64, for block: FileBlock) -> [Piece]? {
+        guard let fetch = self[id], fetch.bit(of: block) != nil,
+            case .answered(let pieces) = fetch.outcome
+        else { return nil }
+        return pieces
     }
 
     /// Marks a block as consumed. The fetch is removed with its last block.

@@ -135,14 +135,16 @@ extension FileSystem {
         return (OpenFile(node: node, options: options, isLocal: isLocal), shown)
     }
 
-    /// Reads; 0 bytes at the end of the file. Errors: badHandle, io, interrupted, timedOut.
+    /// Reads; 0 bytes at the end of the file. With `isDirect` (O_DIRECT), a random read fetches no
+    /// more than it needs. Errors: badHandle, io, interrupted, timedOut.
     package func read(
         _ file: OpenFile, at offset: UInt64, into buffer: UnsafeMutableRawBufferPointer,
-        _ cancellation: Cancellation? = nil
+        isDirect: Bool = false, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> Int {
         guard file.options.read else { throw .badHandle }
         if data.locks.hasLost(file) { throw .io }
-        return try data.reader.read(file, at: offset, into: buffer, deadline(cancellation))
+        return try data.reader.read(
+            file, at: offset, into: buffer, isDirect: isDirect, deadline(cancellation))
     }
 
     /// Records a read of an open file for its atime.

@@ -163,8 +163,8 @@ package final class KernelCache: Sendable {
         mayBeMapped(lock.inode) && data.locks.holds(lock) && !delegations.serves(lock.inode)
     }
 
-    /// Follows a cached read of the kernel. Calls `give` with the offset and the bytes to add to
-    /// the page cache, if there are any.
+    /// Follows a cached read of the kernel. Calls `give` with the offset and the bytes of each
+    /// range to add to the page cache.
     package func prefill(
         of file: OpenFile, around offset: UInt64, count: Int,
         _ give: (UInt64, UnsafeRawBufferPointer) -> Void
@@ -180,28 +180,38 @@ package final class KernelCache: Sendable {
         guard isFree else { return }
         defer { prefills.withLock { $0 -= 1 } }
         let node = file.node
-        let plan = node.state.withLock { state -> (ContentVersion, Range<UInt64>)? in
+        let plan = node.state.withLock { state -> (ContentVersion, [Range<UInt64>])? in
             guard let mark = ContentVersion(state) else { return nil }
-            return state.pages.planPrefill(around: offset, count: count, size: mark.size).map {
-                (mark, $0)
-            }
+            return (mark, state.pages.planPrefill(around: offset, count: count, size: mark.size))
         }
-        guard let (mark, range) = plan else { return }
-        defer { node.state.withLock { $0.pages.endPlan(range) } }
+        guard let (mark, ranges) = plan, !ranges.isEmpty else { return }
+        defer { node.state.withLock { $0.pages.endPlan(ranges) } }
         // A concurrent truncation must find the file in the table.
         guard table.use(node) else { return }
         defer { table.close(node) }
+        let spans = ranges.flatMap { FileBlock.spans(at: $0.lowerBound, count: $0.count) }
+        data.reader.fetch(spans.map(\.block), of: node)
+        let deadline = Deadline(Self.timeout)
+        for range in ranges {
+            guard prefill(range, of: file, mark, deadline, give) else { return }
+        }
+    }
+
+    /// Returns false if the content is unavailable, or is no longer that of `mark`.
+    private func prefill(
+        _ range: Range<UInt64>, of file: OpenFile, _ mark: ContentVersion, _ deadline: Deadline,
+        _ give: (UInt64, UnsafeRawBufferPointer) -> Void
+    ) -> Bool {
+        let node = file.node
         let buffer = UnsafeMutableRawBufferPointer.allocate(
             byteCount: range.count, alignment: Limits.page)
         defer { buffer.deallocate() }
         let spans = FileBlock.spans(at: range.lowerBound, count: range.count)
-        data.reader.fetch(spans.map(\.block), of: node)
         do throws(FileError) {
-            let deadline = Deadline(Self.timeout)
-            try data.reader.read(spans, of: node, into: buffer, keepsWhole: false, deadline)
+            try data.reader.read(spans, of: node, into: buffer, .blocks, deadline)
         } catch {
             // A prefill is optional: the kernel reads what it needs.
-            return
+            return false
         }
         let isSame = node.state.withLock { state in
             // A missing block may be the result of a truncation that only the masters know of.
@@ -211,12 +221,13 @@ package final class KernelCache: Sendable {
             state.pages.beginPrefill()
             return true
         }
-        guard isSame else { return }
+        guard isSame else { return false }
         give(range.lowerBound, UnsafeRawBufferPointer(buffer))
         let isRight = node.state.update { state in
             state.pages.endPrefill()
             return state.validity.tag == mark.tag && state.pages.isCached
         }
         if !isRight { invalidate(file) }
+        return isRight
     }
 }

@@ -19,6 +19,12 @@ final class ConnectionPool: Sendable {
     enum Purpose: Hashable { case reading, writing }
     typealias Receive = @Sendable (Result<Frame, TransportError>) -> Void
 
+    /// Replaces a request on a connection whose protocol version is below `version`.
+    struct Fallback {
+        let version: UInt16
+        let frame: @Sendable () -> Frame
+    }
+
     private struct Key: Hashable {
         let server: ServerID
         let address: PeerAddress
@@ -32,6 +38,7 @@ final class ConnectionPool: Sendable {
         let frame: Frame
         let timeouts: RequestTimeouts
         let isMeasured: Bool
+        let fallback: Fallback?
     }
     /// The state of one connection, guarded by the pool's lock.
     private final class Channel: @unchecked Sendable {
@@ -87,7 +94,8 @@ final class ConnectionPool: Sendable {
     /// error, on any thread. The latency of a request that `isMeasured` counts for the disk.
     func start(
         _ frame: Frame, to location: DiskLocation, for purpose: Purpose,
-        _ timeouts: RequestTimeouts, isMeasured: Bool = true, receive: @escaping Receive
+        _ timeouts: RequestTimeouts, isMeasured: Bool = true, fallback: Fallback? = nil,
+        receive: @escaping Receive
     ) {
         let key = Key(server: location.server, address: location.address, purpose: purpose)
         let now = BootClock.now()
@@ -106,7 +114,8 @@ final class ConnectionPool: Sendable {
             needsTimer = !exchange(&state.isTimerStarted, with: true)
             state.lastID += 1
             let request = Request(
-                id: state.lastID, frame: frame, timeouts: timeouts, isMeasured: isMeasured)
+                id: state.lastID, frame: frame, timeouts: timeouts, isMeasured: isMeasured,
+                fallback: fallback)
             let channel = Self.channel(key, &state)
             channel.receivers[request.id] = receive
             return Self.submit(request, to: channel, &state, now)
@@ -241,8 +250,11 @@ final class ConnectionPool: Sendable {
             }
         case .send(let request, let channel, let connection):
             let (id, since) = (request.id, request.isMeasured ? BootClock.now() : nil)
+            let older = request.fallback.flatMap {
+                connection.version < $0.version ? $0.frame() : nil
+            }
             connection.start(
-                request.frame, timeout: Self.transportTimeout, isUrgent: true,
+                older ?? request.frame, timeout: Self.transportTimeout, isUrgent: true,
                 isLast: { ReadReply.isLast($0) },
                 receive: { self.receive($0, for: id, sentAt: since, on: channel) })
         case .probe(let channel, let connection):

@@ -182,7 +182,7 @@ extension FuseOperations {
                 let room = UnsafeMutableRawBufferPointer(rebasing: buffer.prefix(size))
                 count = request.attempt { (cancellation) throws(FileError) in
                     let count = try fileSystem.read(
-                        file, at: range.lowerBound, into: room, cancellation)
+                        file, at: range.lowerBound, into: room, isDirect: !isCached, cancellation)
                     if isCached {
                         try fileSystem.kernelCache.checkReply(of: count, to: range, of: file)
                     }
