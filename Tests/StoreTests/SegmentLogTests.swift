@@ -101,7 +101,7 @@ struct SegmentLogTests {
             for _ in 0..<4 { _ = run.append(1, [], payload) }
             #expect(zeros().isEmpty)
         }
-        // Small groups wait only for short writes. Their records are found again.
+        // Small groups get zeros only when they have used up the last. Their records are found again.
         var written: [Range<Int>] = []
         for _ in 0..<40 {
             _ = run.append(2, [5], [6])
@@ -109,7 +109,7 @@ struct SegmentLogTests {
         }
         #expect(written.map(\.count) == [128 << 10, 128 << 10])
         for _ in 0..<20 { written += zeros() }
-        #expect(written[2].count == Limits.diskWrite)
+        #expect(written.allSatisfy { $0.count <= 128 << 10 })
         #expect(written.last?.upperBound == segment)
         #expect(zip(written, written.dropFirst()).allSatisfy { $0.upperBound <= $1.lowerBound })
         let again = run.restarted()

@@ -1,10 +1,11 @@
 // Zeros ahead of the log. A durable write into allocated but unwritten space must also write the
 // file's metadata, which takes half as long again. The log therefore writes zeros ahead of its
-// records in the open segment. A group that follows them waits for them, so their size varies:
+// records in the open segment. Groups wait behind them, also those of other logs on the same
+// device, so they are written in small steps:
 //
 //   the log                                     writes
-//   has been quiet for a while                  1 MiB at a time, up to `Limits.prewritten` ahead
-//   writes small groups, and has no zeros left  128 KiB between two groups
+//   has been quiet for a while                  a step after each pause, up to `Limits.prewritten`
+//   writes small groups, and has no zeros left  a step between two groups
 //   writes large groups                         none: they would cost more than they save
 //
 // Invariants:
@@ -18,7 +19,7 @@ import Base
 struct Prewriting: Sendable {
     /// The log is quiet after this time without a group.
     static let quietTime = Interval.milliseconds(100)
-    /// The bytes of one write in a log that is not quiet.
+    /// The bytes of one write.
     static let step = 128 << 10
     /// A group up to this size gains from zeros.
     static let smallGroup = 32 << 10
@@ -54,9 +55,8 @@ extension SegmentLog {
         }
         prewriting.next = now + Limits.prewritePause
         prewriting.lastLength = nil
-        let isQuiet = now >= lastGroup + Prewriting.quietTime
         let from = max(segment.written, segment.offset)
-        let count = min(isQuiet ? Limits.diskWrite : Prewriting.step, size - from)
+        let count = min(Prewriting.step, size - from)
         open?.written = from + count
         prewriting.isUnderWay = true
         let whole = Array(repeating: Self.zeros, count: count / Self.zeros.count)
