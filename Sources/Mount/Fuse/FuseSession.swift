@@ -71,6 +71,7 @@ package final class FuseSession: Sendable {
     package static func prepareProcess() {
         _ = martlet_set_io_flusher()
         Memory.keepFreed()
+        Memory.limitArenas()
         var signals = awaitedSignals
         pthread_sigmask(SIG_BLOCK, &signals, nil)
         for number in [SIGPIPE, SIGUSR2] { signal(number, SIG_IGN) }

@@ -35,11 +35,15 @@ final class ReaderPool: Sendable {
     /// each new thread must map a stack and a request buffer.
     private static let idleUnderLoad = 32
     private static let lingering = Interval.seconds(5)
+    /// The number of threads that keep a request buffer which a large write has made resident.
+    private static let residentBuffers = 32
+    private static let largeRequest = 128 << 10
 
     private struct Counts {
         var running = 0
         var waiting = 0
         var locking = 0
+        var resident = 0
         var grownAt = Instant.zero
 
         var busy: Int { running - waiting - min(locking, ReaderPool.lockWaits) }
@@ -64,7 +68,11 @@ final class ReaderPool: Sendable {
     /// The loop of one thread. The thread is already counted as waiting when it starts.
     private func read() {
         var buffer = fuse_buf()
-        defer { free(buffer.mem) }
+        var isResident = false
+        defer {
+            free(buffer.mem)
+            if isResident { counts.withLock { $0.resident -= 1 } }
+        }
         while true {
             let size = fuse_session_receive_buf(session.raw, &buffer)
             if size == -EINTR || size == -EAGAIN { continue }
@@ -77,6 +85,7 @@ final class ReaderPool: Sendable {
             if takeUp(isLocking) { NamedThread.detach("fuse") { self.read() } }
             fuse_session_process_buf(session.raw, &buffer)
             meter.add(operation, of: inode, since: since)
+            if size >= Self.largeRequest, !isResident { isResident = keepOrFree(&buffer) }
             if !layDown(isLocking) { return }
         }
         let isLast = counts.withLock { counts in
@@ -85,6 +94,17 @@ final class ReaderPool: Sendable {
             return counts.running == 0
         }
         if isLast { ended.signal() }
+    }
+
+    /// Returns true if the thread may keep its buffer. Otherwise libfuse allocates a new one.
+    private func keepOrFree(_ buffer: inout fuse_buf) -> Bool {
+        let keeps = counts.withLock { counts in
+            guard counts.resident < Self.residentBuffers else { return false }
+            counts.resident += 1
+            return true
+        }
+        if !keeps { free(exchange(&buffer.mem, with: nil)) }
+        return keeps
     }
 
     /// Marks the thread as busy. Returns true if another thread must be started.

@@ -14,13 +14,22 @@ package enum Memory {
     // The numbers of <malloc.h>, which Swift does not import.
     private static let trimThreshold: Int32 = -1
     private static let mappingThreshold: Int32 = -3
+    private static let maxArenas: Int32 = -8
 
     /// Keeps up to 64 MiB of freed memory from now on, and maps only what has 1 MiB or more.
     package static func keepFreed() {
+        set(trimThreshold, to: 64 << 20)
+        set(mappingThreshold, to: 1 << 20)
+    }
+    /// For a process with many threads, before they start. Each arena keeps its own free memory,
+    /// and the default is eight arenas for each core.
+    package static func limitArenas() {
+        let cores = sysconf(Int32(_SC_NPROCESSORS_ONLN))
+        set(maxArenas, to: Int32(min(max(cores / 4, 2), 4)))
+    }
+    private static func set(_ parameter: Int32, to value: Int32) {
         guard let symbol = dlsym(nil, "mallopt") else { return }
-        let set = unsafeBitCast(symbol, to: Setting.self)
-        _ = set(trimThreshold, 64 << 20)
-        _ = set(mappingThreshold, 1 << 20)
+        _ = unsafeBitCast(symbol, to: Setting.self)(parameter, value)
     }
     /// Gives back what is free now.
     package static func giveBack() {
