@@ -101,7 +101,7 @@ struct SegmentLogTests {
             for _ in 0..<4 { _ = run.append(1, [], payload) }
             #expect(zeros().isEmpty)
         }
-        // Small groups get zeros only when they have used up the last. Their records are found again.
+        // Small groups get zeros when they have used up the last. Their records are found again.
         var written: [Range<Int>] = []
         for _ in 0..<40 {
             _ = run.append(2, [5], [6])

@@ -68,7 +68,7 @@ package struct SegmentLog: Sendable {
         }
         var length: Int { bodyStart + payload.count }
         private var bodyStart: Int { RecordFrame.size + header.count }
-        /// Whether the payload is aligned to a sector, so that it can be written without a copy.
+        /// Whether the payload is aligned to a sector in the segment (docs/FORMATS.md).
         private var isDirect: Bool {
             payload.count >= Limits.largePayload && bodyStart % Limits.recordAlignment == 0
         }
