@@ -32,6 +32,10 @@ extension DelegatedTree {
         guard case .created(let attributes, _)? = made else { throw FileError.io }
         return attributes
     }
+    fileprivate mutating func startReturn(_ directories: [InodeID]) {
+        recall(directories)
+        stopServing(directories)
+    }
     fileprivate mutating func change(_ change: Change) -> Outcome? {
         guard case .done(let outcome) = make(change, at: .zero, now: .zero) else { return nil }
         return outcome
@@ -49,10 +53,10 @@ extension DelegatedTree {
         core.tell()
         let removed = core.change(.removeDirectory(parent: directory, name: name))
         #expect(removed == .done)
-        let untold = core.recall([inner.inode], now: .zero)
+        let untold = core.unknown([inner.inode])
         #expect(untold == [])
         core.tell()
-        let told = core.recall([inner.inode], now: .zero)
+        let told = core.unknown([inner.inode])
         #expect(told == [inner.inode])
     }
 
@@ -65,7 +69,7 @@ extension DelegatedTree {
         _ = core.change(.setAttributes(directory, changes))
         #expect(core.amended(said)?.mode == 0o700)
         // It goes back: the masters have to be told first.
-        _ = core.recall([directory], now: .zero)
+        core.startReturn([directory])
         #expect(core.amended(said) == nil)
         core.tell()
         said.mode = 0o700
@@ -155,7 +159,7 @@ extension DelegatedTree {
             names.append(KnownName(entry: entry, layout: nil, target: [], extended: []))
         }
         core.tell()
-        _ = core.recall([directory, names[1].entry.inode], now: .zero)
+        core.startReturn([directory, names[1].entry.inode])
         let content = DirectoryContent(names: names, atEnd: true, nextCookie: 5, extended: [])
         core.granted(other, content, now: .zero)
         core.gave([names[1].entry.inode, directory])
@@ -170,7 +174,7 @@ extension DelegatedTree {
         var core = DelegatedTree.started(directory)
         let made = try core.create(.file, name, in: directory)
         core.tell()
-        _ = core.recall([directory], now: .zero)
+        core.startReturn([directory])
         let other = Attributes(inode: InodeID(rawValue: 10), kind: .directory, mode: 0o755)
         let entry = DirectoryEntry(
             cookie: 3, name: name, inode: made.inode, kind: .file, attributes: made)
@@ -178,6 +182,7 @@ extension DelegatedTree {
         core.granted(
             other, DirectoryContent(names: [moved], atEnd: true, nextCookie: 4, extended: []),
             now: .zero)
+        core.startReturn([other.inode])
         core.gave([other.inode])
         let move = Change.rename(
             parent: directory, name: name, newParent: .root, newName: name, flags: [])
@@ -205,70 +210,83 @@ extension DelegatedTree {
         #expect(moved == .done)
     }
 
-    @Test("Who wants one directory gets all that are idle")
+    @Test("An idle directory is recalled after a minute, an unused extra one within a second")
     func idle() {
         var core = DelegatedTree.started(directory)
-        for name in [name, Array("used".utf8)] {
-            let creation = Creation(parent: directory, name: name, kind: .directory, mode: 0o755)
-            let made = core.change(.create(creation))
-            #expect(made != nil)
+        let empty = DirectoryContent(names: [], atEnd: true, nextCookie: 3, extended: [])
+        let extras = [InodeID(rawValue: 10), InodeID(rawValue: 11)]
+        for inode in extras {
+            let attributes = Attributes(inode: inode, kind: .directory, mode: 0o755)
+            core.granted(attributes, empty, isExtra: true, now: .zero)
         }
-        let later = Instant.zero + .seconds(2)
-        let found = core.lookup(directory, name, now: later)
-        #expect(found != nil)
-        guard case .success(let wanted)? = core.lookup(directory, Array("used".utf8), now: later)
-        else {
-            Issue.record("not here")
-            return
-        }
-        _ = core.recall([], now: later)
-        #expect(core.counts.leaving == 0)
-        _ = core.recall([wanted.inode], now: later)
-        // The other one is idle, their parent is not.
-        #expect(core.counts.leaving == 2)
+        _ = core.lookup(extras[1], name, now: .zero)
+        core.recallIdle(now: .zero + .seconds(1))
+        #expect(core.recalledDirectories == [extras[0]])
+        core.recallIdle(now: .zero + .seconds(60))
+        #expect(core.recalledDirectories == [directory] + extras)
     }
 
-    @Test("Who wants a directory gets what is around it, but for where somebody is at work")
-    func around() throws {
-        let names = ["one", "two", "busy"].map { Array($0.utf8) }
-        func start() throws -> (DelegatedTree, [InodeID]) {
-            var core = DelegatedTree.started(directory)
-            let made = try names.map { name in
-                try core.create(.directory, name, in: directory).inode
-            }
-            return (core, made)
+    @Test("The kernel TTL is an eighth of a delegation's age, from a tick to a second")
+    func kernelTTL() {
+        var core = DelegatedTree.started(directory)
+        let ttls = [70, 800, 60_000].map {
+            core.kernelTTL(in: directory, now: .zero + .milliseconds($0))
         }
-        let later = Instant.zero + .milliseconds(150)
-        for wanted in [0, 1] {
-            var (core, made) = try start()
-            let found = core.readDirectory(
-                made[2], after: 0, limit: 9, withAttributes: false, now: later)
-            #expect(found != nil)
-            _ = core.recall([wanted == 0 ? directory : made[0]], now: later)
-            let leaving = core.leaving(now: later)
-            #expect(leaving.contains(made[0]) && leaving.contains(made[1]))
-            #expect(!leaving.contains(made[2]) && leaving.contains(directory) == (wanted == 0))
+        #expect(ttls == [nil, .milliseconds(100), .seconds(1)])
+        core.recall([directory])
+        #expect(core.kernelTTL(in: directory, now: .zero + .seconds(9)) == nil)
+    }
+
+    @Test("Eviction keeps files in use, and an evicted name is never created again")
+    func eviction() throws {
+        var core = DelegatedTree.started(directory)
+        let names = (0..<4).map { Array("\($0)".utf8) }
+        let files = try names.map { try core.create(.file, $0, in: directory) }
+        core.tell()
+        #expect(core.oversized(atMost: 4) == directory && core.oversized(atMost: 5) == nil)
+        core.beginMovingEntries()
+        _ = core.openFile(files[1].inode, now: .zero)
+        _ = core.closeFile(files[1].inode)
+        core.evict(from: directory, open: [files[2].inode])
+        #expect(names.map { core.lacks($0, in: directory) } == [true, false, false, true])
+        #expect((try? core.create(.file, names[0], in: directory)) == nil)
+        _ = try core.create(.file, name, in: directory)
+        #expect(try core.attributes(of: directory, now: .zero)?.get().size == 5)
+        let listing = core.readDirectory(
+            directory, after: 0, limit: 9, withAttributes: false, now: .zero)
+        #expect(listing == nil)
+
+        // The page of a load is older than the removal of one of its entries.
+        let page = zip(names, files).map { name, file in
+            let entry = DirectoryEntry(
+                cookie: 3, name: name, inode: file.inode, kind: .file, attributes: file)
+            return KnownName(entry: entry, layout: nil, target: [], extended: [])
         }
+        core.beginMovingEntries()
+        _ = core.change(.unlink(parent: directory, name: names[1]))
+        core.load(
+            DirectoryContent(names: page, atEnd: true, nextCookie: 8, extended: []), for: names[0],
+            into: directory, open: [files[3].inode])
+        let found = names.map { core.lookup(directory, $0, now: .zero) }
+        #expect(found == [.success(files[0]), .failure(.notFound), .success(files[2]), nil])
     }
 
     @Test("Everything goes back when a client knows too much")
     func crowded() {
         var core = DelegatedTree.started(directory)
-        core.dismiss(unusedSince: .zero, atMost: 1)
+        core.recallIdle(now: .zero, atMost: 1)
         #expect(core.counts.leaving == 0)
         let creation = Creation(parent: directory, name: name, kind: .file, mode: 0o644)
         let made = core.change(.create(creation))
         #expect(made != nil)
-        core.dismiss(unusedSince: .zero, atMost: 1)
+        core.recallIdle(now: .zero, atMost: 1)
         #expect(core.counts.leaving == 1)
     }
 
-    @Test("A directory that was there already is asked for when it is used much, once")
+    @Test("An existing directory is served with its content")
     func older() {
         var core = DelegatedTree.started(directory)
         let other = Attributes(inode: InodeID(rawValue: 50), kind: .directory, mode: 0o755)
-        let asked = (0..<9).map { _ in core.isWorthHaving(other.inode, uses: 1, now: .zero) }
-        #expect(asked == (0..<9).map { $0 == 3 })
         let file = Attributes(inode: InodeID(rawValue: 51), kind: .file, mode: 0o644, links: 1)
         let entry = DirectoryEntry(
             cookie: 7, name: name, inode: file.inode, kind: .file, attributes: file)
@@ -279,25 +297,20 @@ extension DelegatedTree {
         #expect(found == .success(file))
         // Others may have written to it before.
         #expect(core.serves(file.inode) && !core.isAlone(file.inode))
-        let isWanted = core.isWorthHaving(other.inode, uses: 9, now: .zero + .seconds(60))
-        #expect(!isWanted)
     }
 
-    @Test("A directory leaves when nobody relies on it, not even the kernel")
+    @Test("A directory leaves when no call uses it, and tells how long the kernel caches it")
     func leaving() {
         var core = DelegatedTree.started(directory)
         let creation = Creation(parent: directory, name: name, kind: .file, mode: 0o644)
-        let made = core.change(.create(creation))
         let home = core.enter(directory)
-        let unknown = core.recall([directory], now: .zero)
-        #expect(made != nil && home == directory && unknown == [] && !core.serves(directory))
+        core.recall([directory])
+        let made = core.change(.create(creation))
+        core.stopServing([directory])
+        #expect(made != nil && home == directory && !core.serves(directory))
         let refused = core.change(.create(creation))
-        #expect(refused == nil)
-        let belief = core.belief(now: .zero)
-        let later = Instant.zero + belief * 2
-        #expect(core.leaving(now: later) == [])
-        core.leave(directory, now: .zero, belief: belief)
-        #expect(core.leaving(now: .zero) == [])
-        #expect(core.leaving(now: later) == [directory])
+        #expect(refused == nil && core.leaving.isEmpty)
+        core.leave(directory, now: .zero, ttl: .seconds(1))
+        #expect(core.leaving.map(\.cachedUntil) == [.zero + .milliseconds(1_010)])
     }
 }

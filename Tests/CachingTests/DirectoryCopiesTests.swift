@@ -19,22 +19,24 @@ import Testing
     }
     /// A copy of the directory, from the leadership 7.
     private func copied(_ copies: inout DirectoryCopies) throws {
-        let wish = copies.wish(for: directory)
-        let number = try #require(wish)
+        let wish = copies.beginRequest(for: directory)
+        let returned = copies.endRequest(try #require(wish), [grant], now: .zero)
+        #expect(returned == [])
+    }
+    private var grant: (Attributes, DirectoryContent) {
         let entry = DirectoryEntry(
             cookie: 3, name: name, inode: file.inode, kind: .file, attributes: file)
         let known = KnownName(entry: entry, layout: nil, target: [], extended: [])
         let content = DirectoryContent(names: [known], atEnd: true, nextCookie: 4, extended: [])
         let attributes = Attributes(inode: directory, kind: .directory, mode: 0o755)
-        let isHere = copies.came(directory, number, (attributes, content), now: .zero)
-        #expect(isHere)
+        return (attributes, content)
     }
 
     @Test(
         "A copy answers for two seconds after the leader was asked, until others want to change it")
     func term() throws {
         var copies = DirectoryCopies(of: SessionID(rawValue: 7))
-        let isEarly = copies.wish(for: directory) != nil
+        let isEarly = copies.beginRequest(for: directory) != nil
         #expect(!isEarly)
         var gone = copies.heard(7, [], asked: .zero, now: .zero)
         #expect(gone == [])
@@ -70,11 +72,11 @@ import Testing
         gone = copies.heard(8, [], asked: later, now: later)
         #expect(gone == [directory])
 
-        // What was wanted while it came is not used.
-        let wish = copies.wish(for: directory)
-        let number = try #require(wish)
+        // A reply may contain a lease that was recalled meanwhile, even one that was not requested.
+        let wish = copies.beginRequest(for: .root)
         _ = copies.heard(8, [directory], asked: later, now: later)
-        let isUsed = copies.came(directory, number, nil, now: later)
-        #expect(!isUsed)
+        gone = copies.endRequest(try #require(wish), [grant], now: later)
+        #expect(gone == [directory])
+        expect(copies, 9, false)
     }
 }

@@ -74,7 +74,7 @@ extension Cell {
                 newName: [UInt8](name: "mine"), flags: []),
         ]
         for change in changes { #expect(cell.change(change) == .retry, "\(change)") }
-        #expect(cell.metadata.tree.foreignDelegation(over: [file], of: other)?.session == holder)
+        #expect(cell.metadata.tree.foreignDelegation(over: [file], of: other)?.holder == holder)
         #expect(cell.metadata.tree.foreignDelegation(over: [file], of: holder) == nil)
         cell.session = holder
         #expect(cell.change(.unlock([.names(of: own.inode)])) == .done)

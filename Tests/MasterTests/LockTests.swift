@@ -96,7 +96,8 @@ extension MasterGroup {
         #expect(group.ask(question) == .outcome(.failed(.notFound)))
     }
 
-    @Test("A directory that was there already goes to who uses it alone")
+    @Test(
+        "A directory that was there already is not delegated while another client has a file open")
     func olderDirectories() throws {
         let (group, sessions, _) = try MasterGroup.withFile()
         func make(_ name: String, _ number: UInt64) throws -> FileLock {
@@ -108,11 +109,11 @@ extension MasterGroup {
         }
         let own = try make("own", 2)
         let shared = try make("shared", 3)
-        let question = MetadataRequest(
-            session: sessions[1], query: .lookup(parent: shared.inode, name: Array("x".utf8)))
-        #expect(group.ask(question) == .outcome(.failed(.notFound)))
+        let creation = Creation(
+            parent: shared.inode, name: Array("x".utf8), kind: .file, mode: 0o644, isOpen: true)
+        _ = group.change(sessions[1], 1, .create(creation))
         #expect(group.lock(sessions[0], 4, own) == nil)
-        #expect(group.lock(sessions[0], 5, shared) == shared)
+        #expect(group.lock(sessions[0], 5, shared) != nil)
     }
 
     @Test("Who waits at a leader that is gone asks the next one")

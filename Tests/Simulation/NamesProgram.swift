@@ -45,6 +45,7 @@ final class NamesProgram: SimProgram, @unchecked Sendable {
         let writer = NameHistory.Writer(process: process.number, thread: thread)
         let call = history.choose(writer, &random)
         doings[thread] = "\(call)"
+        if random.chance(1, of: 12) { walk(from: call.changed.first?.directory ?? .root) }
         var directories = Set(call.changed.map(\.directory))
         if case .lookup(let place) = call { directories = [place.directory] }
         let host = Host.current!
@@ -70,6 +71,13 @@ final class NamesProgram: SimProgram, @unchecked Sendable {
         }
         if let wrong = history.answer(number, answer) {
             world.fail("names", "process \(process.number).\(thread): \(call): \(answer): \(wrong)")
+        }
+    }
+
+    /// Lists a directory and a child, as a tree walk does. The next grants then come in batches.
+    private func walk(from directory: InodeID) {
+        if let child = list(directory)?.first(where: { $0.kind == .directory }) {
+            _ = list(child.inode)
         }
     }
 

@@ -1,4 +1,4 @@
-// File operations for the scenario "promises", as a shell user would issue them.
+// File operations for the scenarios "promises" and "sharing", as a shell user would issue them.
 
 import Base
 import Client
@@ -40,6 +40,47 @@ final class PromisesProgram: SimProgram, @unchecked Sendable {
         defer { files.release(file) }
         try write(bytes ?? Self.content(number), to: file)
         try files.close(file, by: 0)
+    }
+
+    func makeDirectory(_ number: Int, in parent: InodeID) throws -> InodeID {
+        try files.makeNode(
+            parent, Self.name(number), kind: .directory, mode: 0o755, user: 0, group: 0, device: 0
+        ).inode
+    }
+    func makeEmptyFile(_ number: Int, in parent: InodeID) throws {
+        _ = try files.makeNode(
+            parent, Self.name(number), kind: .file, mode: 0o644, user: 0, group: 0, device: 0)
+    }
+    func lock(_ range: FileLock, _ file: OpenFile, _ cancellation: Cancellation = Cancellation())
+        throws
+    {
+        _ = try files.lock(range, through: file, waits: true, cancellation)
+    }
+
+    func list(_ directory: InodeID) throws -> [DirectoryEntry] {
+        var entries: [DirectoryEntry] = []
+        while true {
+            let page = try files.readDirectory(
+                directory, after: entries.last?.cookie ?? 0, limit: 1_024, withAttributes: true)
+            entries += page.entries
+            if page.atEnd { return entries }
+        }
+    }
+    /// Visits all entries below a directory, children first. Returns their number.
+    @discardableResult func walk(
+        _ directory: InodeID, _ visit: (InodeID, DirectoryEntry) throws -> Void
+    ) throws -> Int {
+        try list(directory).reduce(0) { count, entry in
+            let below = entry.kind == .directory ? try walk(entry.inode, visit) : 0
+            try visit(directory, entry)
+            return count + below + 1
+        }
+    }
+    func removeContent(of directory: InodeID) throws {
+        try walk(directory) { parent, entry in
+            if entry.kind == .directory { return try files.removeDirectory(parent, entry.name) }
+            try files.unlink(parent, entry.name)
+        }
     }
 
     func read(_ file: OpenFile) throws -> [UInt8] {

@@ -21,23 +21,13 @@ import Node
 import Store
 import Wire
 
-final class PromisesScenario: Scenario, WorldObserver, @unchecked Sendable {
+final class PromisesScenario: StoryScenario, Scenario, @unchecked Sendable {
     private enum Story: String, CaseIterable {
         case fullCell, lostSession, crash, staleTail, openFile, twoWriters, replace, brokenLink
         case faults
     }
-    private typealias Program = PromisesProgram
 
-    private static let second = Interval.seconds(1)
-    private static let servers = 3
-
-    let world: World
     private let story: Story
-    private let masters: Int
-    private let writer: Program
-    private let observer: Program
-    private var random: SeededRandom
-    private var chaos: Chaos?
     private var handles: [OpenFile] = []
     private var directory = InodeID.root
     /// When `close` succeeded for each file that must still exist.
@@ -45,45 +35,15 @@ final class PromisesScenario: Scenario, WorldObserver, @unchecked Sendable {
     /// The first file of a chain in which each file replaces the one before.
     private let chainStart = 1_000_000
     private var chainLength = 0
-    private var reached: Set<String> = []
 
     init(random: inout SeededRandom) {
         story = Story.allCases[random.below(Story.allCases.count)]
-        masters = random.chance(1, of: 2) ? 1 : 3
-        var sizes = ReplicasScenario.Sizes(isFull: false, random: &random)
-        (sizes.drift, sizes.segment, sizes.checkpoint) = (0, 512 << 10, 1 << 20)
-        sizes.scrub = ScrubConfiguration(
-            period: Limits.scrubPeriod, bytesPerSecond: Limits.scrubRate)
-        if story == .fullCell { (sizes.capacity, sizes.spaceHeadroom) = (10 << 20, 1 << 20) }
-        var nodes = ReplicasScenario.masterNodes(masters, goal: 3, sizes, &random)
-        for number in 0..<Self.servers {
-            nodes.append(
-                ReplicasScenario.chunkServer(
-                    number, place: nodes.count, masters: masters, sizes, &random
-                ).0)
-        }
-        let world = World(nodes: nodes, clients: 2, random: &random)
-        let addresses = ReplicasScenario.addresses(masters)
-        let options = ClientOptions(
-            label: "program", cacheBytes: 1 << 20, writeBufferBytes: 4 << 20, usesJournal: true)
-        let programs = (0..<2).map { number in
-            let process = SimProcess(
-                number: number, world: world, masters: addresses, options: options, random: &random)
-            return Program(process, random: &random)
-        }
-        (self.world, writer, observer) = (world, programs[0], programs[1])
-        self.random = random.fork()
-        world.observer = self
-        world.describeFrame = ReplicasScenario.describe
+        super.init(title: story.rawValue, isFull: story == .fullCell, random: &random)
     }
 
-    var probes: [String] { (reached + [story.rawValue]).sorted() }
-
     func run() {
-        defer { for program in [writer, observer] { program.process.end() } }
-        for node in world.nodes { world.start(node) }
-        for program in [writer, observer] { start(program) { $0.connect() } }
-        wait(.seconds(4))
+        defer { end() }
+        begin()
         perform(writer) { [self] in
             guard story == .fullCell || random.chance(3, of: 4) else { return }
             directory = try $0.files.makeNode(
@@ -101,37 +61,6 @@ final class PromisesScenario: Scenario, WorldObserver, @unchecked Sendable {
         case .replace: openWhileReplaced()
         case .brokenLink: writeAroundBrokenLink()
         }
-    }
-
-    // MARK: Running programs
-
-    private func start(_ program: Program, _ body: @escaping @Sendable (Program) throws -> Void) {
-        program.run { [self] in
-            do { try body(program) } catch { expect(false, "errors", "\(error)") }
-        }
-    }
-
-    private func perform(_ program: Program, _ body: @escaping @Sendable (Program) throws -> Void) {
-        guard world.failure == nil else { return }
-        start(program, body)
-        finish(program)
-    }
-
-    private func finish(_ program: Program) {
-        let deadline = world.now + .seconds(90)
-        while !program.isIdle, world.failure == nil {
-            expect(world.now < deadline, "liveness", "\(program.state) does not finish")
-            wait(.milliseconds(5))
-        }
-    }
-
-    private func wait(_ interval: Interval) { world.run(until: world.now + interval) }
-    private func waitRandomly(upTo milliseconds: Int) {
-        wait(.milliseconds(Int64(random.below(milliseconds))))
-    }
-
-    private func expect(_ holds: Bool, _ check: String, _ detail: @autoclosure () -> String) {
-        if !holds { world.fail(check, "\(story): \(detail())") }
     }
 
     private func disconnectWriter(from nodes: some Sequence<Int>) {
@@ -457,15 +386,5 @@ final class PromisesScenario: Scenario, WorldObserver, @unchecked Sendable {
             }
         }
         audit("silent-loss", closedBefore: world.now)
-    }
-
-    func stepped(_ node: SimNode) {}
-    func sends(_ node: SimNode, _ frame: Frame, to peer: Peer) {}
-    func fault(_ number: Int) { chaos?.perform(number) }
-    func halted(_ node: SimNode, _ reason: String) {
-        guard let chaos, reason.contains("disk(") else {
-            return world.fail("halt", "\(node.name): \(reason)")
-        }
-        chaos.restart(node)
     }
 }

@@ -20,7 +20,7 @@ extension ReplicasScenario {
         var repairDelay: Interval
         var trashTime: Interval
         /// Of the masters, as in production unless a scenario is about it.
-        var aloneTime = Interval.seconds(60)
+        var grantPause = Interval.seconds(1)
         var snapshotEntries = Limits.snapshotEntries
         var spaceHeadroom: UInt64 = 8 << 20
         var grayPause = Interval.milliseconds(250)
@@ -74,7 +74,7 @@ extension ReplicasScenario {
                         disk: masterDisk(place),
                         seed: UInt64(node.run) << 8 | UInt64(place), segmentSize: masterSegment,
                         repairDelay: sizes.repairDelay, trashTime: sizes.trashTime,
-                        grayPause: sizes.grayPause, aloneTime: sizes.aloneTime,
+                        grayPause: sizes.grayPause, grantPause: sizes.grantPause,
                         snapshotEntries: sizes.snapshotEntries, spaceHeadroom: sizes.spaceHeadroom
                     ).alternatingRounds(run: Int(node.run) + place))
             }

@@ -29,8 +29,8 @@ final class RightsScenario: Scenario, WorldObserver, @unchecked Sendable {
     init(withKeys: Bool = false, random: inout SeededRandom) {
         var sizes = ReplicasScenario.Sizes(isFull: false, random: &random)
         sizes.drift = 100
-        // Where directories are hardly given to one alone, others read copies of them.
-        sizes.aloneTime = .milliseconds([5, 300][random.below(2)])
+        // Short pauses make grants and recalls frequent.
+        sizes.grantPause = .microseconds([100, 5_000, 200_000][random.below(3)])
         sizes.snapshotEntries = 200
         let nodes = ReplicasScenario.masterNodes(Self.masters, goal: 3, sizes, &random)
         history = NameHistory(random: &random)
@@ -173,9 +173,11 @@ final class RightsScenario: Scenario, WorldObserver, @unchecked Sendable {
 
     func stepped(_ node: SimNode) {}
     func sends(_ node: SimNode, _ frame: Frame, to peer: Peer) {
-        guard case .client = peer, frame.kind == .metadataReply,
-            case .wanted(let inodes, let shared, _)? = try? MetadataReply(frame)
-        else { return }
+        guard case .client = peer, let reply = try? MetadataReply(frame) else { return }
+        if case .granted(let grants, _) = reply, grants.count > 1 {
+            reached.insert("batch-granted")
+        }
+        guard case .wanted(let inodes, let shared, _) = reply else { return }
         if !inodes.isEmpty { reached.insert("recalled") }
         if !shared.isEmpty { reached.insert("copy-recalled") }
     }

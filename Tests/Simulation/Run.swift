@@ -26,6 +26,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case keys
     /// The durability and consistency guarantees of the manual.
     case promises
+    /// The round trips and the hazards of clients that share files.
+    case sharing
 }
 
 /// How a run ended.
@@ -85,6 +87,7 @@ package func simulate(
         case .rights: RightsScenario(random: &random)
         case .files: FilesScenario(random: &random)
         case .promises: PromisesScenario(random: &random)
+        case .sharing: SharingScenario(seed: seed, random: &random)
         case .keys where seed % 4 == 0: RightsScenario(withKeys: true, random: &random)
         case .keys: FilesScenario(withKeys: true, random: &random)
         }

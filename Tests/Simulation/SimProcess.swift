@@ -21,6 +21,8 @@ final class SimProcess: SimClient, @unchecked Sendable {
     private var requests: [UInt64: Request] = [:]
     private var lastRequest: UInt64 = 0
     private(set) var isDead = false
+    /// The number of requests sent, by name.
+    var sent: [String: Int] = [:]
 
     /// A request on its way.
     private struct Request {
@@ -111,6 +113,7 @@ final class SimProcess: SimClient, @unchecked Sendable {
         receive: @escaping @Sendable (Result<Frame, TransportError>) -> Void
     ) {
         lastRequest += 1
+        sent[RequestNames.all[RequestNames.number(of: frame)], default: 0] += 1
         var frame = frame
         frame.request = lastRequest
         requests[lastRequest] = Request(connection: connection, isLast: isLast, receive: receive)

@@ -131,7 +131,7 @@ private func expectNoFailure(
             "rights", from: 400_000, count: 120, replayed: 20,
             probes: [
                 "asked-here", "changed-here", "recalled", "compared", "process-buried", "believed",
-                "taken-over", "copy-recalled", "leaders-killed",
+                "taken-over", "copy-recalled", "leaders-killed", "batch-granted",
             ])
     }
 
@@ -161,6 +161,13 @@ private func expectNoFailure(
                 "brokenLink", "crash", "faults", "fullCell", "loss-reported", "openFile", "replace",
                 "staleTail", "twoWriters",
             ])
+    }
+
+    @Test("Clients that share files need the designed round trips, and keep all guarantees")
+    func sharing() async throws {
+        try await expectNoFailure(
+            "sharing", from: 0, count: 52,
+            probes: ["leader-restarted", "interrupted", "granted-despite-interrupt"])
     }
 
     @Test("Wrong usage is told and ends with 2")

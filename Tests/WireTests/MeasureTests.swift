@@ -11,6 +11,10 @@ import Wire
         func expect(_ name: String, _ message: MetadataRequest) {
             let number = RequestNames.number(of: message.frame(request: 1))
             #expect(RequestNames.all[number] == name)
+            var extended = message
+            extended.isExtended = true
+            #expect(RequestNames.number(of: extended.frame()) == number)
+            #expect((try? MetadataRequest(extended.frame())) == extended)
         }
         func caseName(_ value: Any) -> String { "\(value)".prefix { $0.isLetter } + "" }
         for query in samples.queries() {

@@ -275,6 +275,15 @@ extension Samples {
             .cell(.sets(.disk(name()), after: name())), .cell(.sets(.irregular, after: name())),
             .cell(.status(after: flag() ? name() : nil)), .report(listed(ClientReport.self)),
             .openForWriting(name()), .writing(list { $0.name() }), .flushed(list { $0.name() }),
+            .lease(
+                LeaseRequest(
+                    directory: name(), name: bytes(), number: number(), leader: number(),
+                    names: number(), isWalk: flag())),
+            .downgrade(
+                list { KernelLease(directory: $0.name(), remaining: .seconds(1)) }, leader: number()
+            ),
+            .withdraw(name()), .format, .checksums(name(), after: number()),
+            .entries(name(), from: bytes()),
             .awaitLock(lock(), atMost: Interval(nanoseconds: Int64(random.below(9)))),
         ]
     }
@@ -312,6 +321,7 @@ extension Samples {
             .openSession(nonce: number(), label: text()), .renewSession,
             .releaseOrphans(list { $0.name() }), .closeSession,
             .lock(lock(), waits: flag()), .unlock(list { $0.lock() }), .reserve(number()),
+            .delegate(list { $0.name() }, names: number()),
             .operate(.evict(name())), .operate(.useJournals(flag())),
             .operate(.configure(listed(CellSettings.self))),
             .operate(.rest(name(), seconds: number())), .operate(.mute(text(), seconds: number())),
@@ -336,13 +346,27 @@ extension Samples {
                     }
                 }), .session(name(), time: time()), .orphans(list { $0.name() }, time: time()),
             .refused(Refusal(.changeOpen, number())), .held(name(), lock()),
+            .delegated(list { $0.name() }),
             .reserved(
                 Reservation(
                     inodes: list { $0.name() }, truncation: number(), sets: list { $0.view() })),
         ]
     }
+    mutating func grantReplies() -> [MetadataReply] {
+        var notes = ReplyNotes()
+        notes.parent = flag() ? attributes() : nil
+        (notes.isDelegated, notes.lacksCapability, notes.isQueued) = (flag(), flag(), flag())
+        return [
+            .granted(
+                list { DirectoryGrant(attributes: $0.attributes(), content: $0.content()) },
+                sets: list { $0.view() }),
+            .annotated(.done, notes), .format(number()),
+            .checksums(
+                NameChecksums(checksums: list { $0.number() }, next: flag() ? number() : nil)),
+        ]
+    }
     mutating func replies() -> [MetadataReply] {
-        outcomes().map(MetadataReply.outcome) + version6Replies() + [
+        outcomes().map(MetadataReply.outcome) + version6Replies() + grantReplies() + [
             .notLeader(flag() ? name() : nil, membership()), .bytes(bytes()),
             .names(list { $0.bytes() }), .directory(list { $0.entry() }, atEnd: flag()),
             .sets(list { $0.view() }),

@@ -93,6 +93,8 @@ package struct CellFacts: Hashable, Listed {
     package static let newestFormat: UInt16 = 3
     /// The format that introduced `CellPolicy`.
     package static let policyFormat: UInt16 = 3
+    /// The format with batches of delegations, and with delegations of files.
+    package static let grantFormat: UInt16 = 3
     /// Servers in maintenance, and codes that are muted.
     package static let bound = 4_096
 

@@ -39,8 +39,15 @@ package enum Limits {
     package static let shareTerm = Interval.seconds(2)
     /// Who has copies is answered within this.
     package static let sharePark = shareTerm * 3 / 10
-    /// Names of a directory that a session may have without having made it.
+    /// The largest directory that a lease or a delegation transfers whole.
     package static let heldNames = 16_384
+    /// The names and the directories of one batch of leases or delegations.
+    package static let grantedNames = 4_096
+    package static let grantedDirectories = 1_024
+    /// The longest time for which a kernel caches the names of a delegated directory.
+    package static let kernelTTL = Interval.seconds(1)
+    /// The leader parks a conflicting request for at most this long, and then asks for a retry.
+    package static let requestPark = Interval.milliseconds(500)
     /// Changes that one journal entry of a session tells, and their bytes, about.
     package static let journalBatch = 1_024
     package static let journalBytes = 128 << 10
@@ -128,8 +135,7 @@ package enum Limits {
     package static let frameData = 256 << 10
     /// Payload of a frame: block bytes with record headers.
     package static let framePayload = 264 << 10
-    /// Stored bytes of this size and more are not copied, neither to or from a socket nor to the
-    /// disk.
+    /// A payload of this size or more is sent from its own array, and is aligned in a segment.
     package static let largePayload = 16 << 10
     /// Head of a frame: the coded message without its payload.
     package static let frameHead = 1 << 20
@@ -149,8 +155,7 @@ package enum Limits {
     package static let segment = 256 << 20
     /// Records start at multiples of it.
     package static let recordAlignment = 64
-    /// What a disk writes at least: large payloads start at multiples of it, in memory and in a
-    /// segment, so that they go from the one to the other without a copy.
+    /// The smallest unit of direct I/O. Large payloads start at multiples of it in a segment.
     package static let sector = 512
     /// Groups start at multiples of it.
     package static let groupAlignment = 4 << 10
@@ -172,8 +177,7 @@ package enum Limits {
     package static let scrubRate: UInt64 = 20 << 20
     /// Zeros that a log keeps written ahead of itself.
     package static let prewritten = 32 << 20
-    /// Between two writes of them, of `diskWrite` bytes; a log that fills as much meanwhile
-    /// goes without.
+    /// The pause between two writes of them in a quiet log.
     package static let prewritePause = Interval.milliseconds(20)
     /// Damaged records of a disk that one report names.
     package static let damagedPlaces = 16

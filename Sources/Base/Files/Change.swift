@@ -56,10 +56,24 @@ package enum Change: Hashable, Sendable {
     /// What the session did by itself in directories that it has: 1 to `Limits.journalBatch`, in
     /// their order. -> done, or the session is over
     case journal([JournalEntry])
+    /// Requests delegations, at most `Limits.grantedDirectories`. The first directory may have up
+    /// to `names` entries; the others are optional. Requires log format 3. -> delegated
+    case delegate([InodeID], names: UInt32)
 
     /// As the size of `truncate`: keeps the size and the times, and discards any data that lost
     /// writes have left beyond the end of the file (K21). Requires log format 3.
     package static let currentSize = UInt64.max
+
+    /// The directory whose entries the change modifies, if there is exactly one.
+    package var directory: InodeID? {
+        switch self {
+        case .create(let creation): creation.parent
+        case .link(_, let parent, _), .unlink(let parent, _, _), .removeDirectory(let parent, _):
+            parent
+        case .rename(let parent, _, let newParent, _, _, _, _) where parent == newParent: parent
+        default: nil
+        }
+    }
 
     /// Gives places to so many chunks from `first` on that have none; the leader chooses them.
     package static func allocate(_ inode: InodeID, first: UInt32, count: UInt32) -> Change {
@@ -127,7 +141,7 @@ package struct Creation: Hashable, Sendable {
     package var set: SetID?
     /// The session has the new file open (K13). The leader remembers it; the log does not say it.
     package var isOpen: Bool
-    /// The session has the new directory for itself (`LockFlavour.names`).
+    /// Requests a delegation of the new directory, or, from log format 3 on, of the new file.
     package var isHeld: Bool
     /// One that was reserved for the session; nil: the next free one.
     package var inode: InodeID?

@@ -102,6 +102,10 @@ extension Change {
                 $0.write($1.inode)
                 $0.write($1.time)
             }
+        case .delegate(let directories, let names):
+            writer.write(24 as UInt8)
+            writer.writeList(directories) { $0.write($1) }
+            writer.write(names)
         case .journal(let entries):
             writer.write(Self.journalTag)
             writer.writeList(entries) {
@@ -197,6 +201,7 @@ extension Change {
                 try reader.readList(bound: Bound.list) { (reader) throws(DecodeError) in
                     Access(inode: try reader.read(), time: try reader.readTimestamp())
                 })
+        case 24: self = .delegate(try reader.readNames(), names: try reader.read())
         default: throw .invalid(field: "change", value: UInt64(tag))
         }
     }

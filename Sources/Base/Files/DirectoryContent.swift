@@ -44,6 +44,8 @@ package struct KnownName: Hashable, Sendable {
 package struct ExtendedAttribute: Hashable, Sendable {
     package var name: [UInt8]
     package var value: [UInt8]
+    /// The name of the attribute that holds a program's capabilities.
+    package static let capability = Array("security.capability".utf8)
 
     /// Both fields at once.
     package init(name: [UInt8], value: [UInt8]) {
@@ -89,6 +91,13 @@ package struct DirectoryContent: Hashable, Sendable {
         self.nextCookie = nextCookie
         self.extended = extended
     }
+    /// An upper bound of its encoded size.
+    package var weight: Int {
+        names.reduce(extended.reduce(0) { $0 + 8 + $1.name.count + $1.value.count }) {
+            $0 + $1.weight
+        }
+    }
+
     /// Names, at the end, next cookie, extended attributes.
     package func encode(into writer: inout ByteWriter) {
         writer.writeList(names) { $1.encode(into: &$0) }

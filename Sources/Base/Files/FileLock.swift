@@ -59,6 +59,12 @@ package struct FileLock: Hashable, Sendable {
         FileLock(inode: file, flavour: .end, owner: 0, isExclusive: isLonger)
     }
 
+    /// The delegation of one file in a shared directory (K22). It is an end lock that also keeps
+    /// other sessions away from the file.
+    package static func file(_ file: InodeID, isLonger: Bool = true) -> FileLock {
+        FileLock(inode: file, flavour: .end, owner: 1, isExclusive: isLonger)
+    }
+    package var isFileDelegation: Bool { flavour == .end && owner == 1 }
     /// It is of the whole file.
     package var isWhole: Bool { first == 0 && last == Self.end }
     /// Whether both are of one file and see each other, and have a byte in common.

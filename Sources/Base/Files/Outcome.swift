@@ -31,6 +31,8 @@ package enum Outcome: Hashable, Sendable {
     /// another kind is given up, as Linux does it.
     case held(SessionID, FileLock)
     case reserved(Reservation)
+    /// The directories that were delegated. The leader replies with their content instead.
+    case delegated([InodeID])
 }
 
 /// What a session has to make files with by itself.
@@ -109,6 +111,9 @@ extension Outcome {
         case .reserved(let reservation):
             writer.write(18 as UInt8)
             reservation.encode(into: &writer)
+        case .delegated(let directories):
+            writer.write(19 as UInt8)
+            writer.writeList(directories) { $0.write($1) }
         }
     }
 
@@ -141,6 +146,11 @@ extension Outcome {
                 })
         case 17: self = .held(try reader.read(), try FileLock(from: &reader))
         case 18: self = .reserved(try Reservation(from: &reader))
+        case 19:
+            self = .delegated(
+                try reader.readList(bound: Limits.grantedDirectories) {
+                    (reader) throws(DecodeError) in try reader.read()
+                })
         default: throw .invalid(field: "outcome", value: UInt64(tag))
         }
     }

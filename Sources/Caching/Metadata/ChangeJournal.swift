@@ -101,7 +101,8 @@ extension Change {
         switch self {
         case .create(let creation): 100 + creation.name.count + creation.target.count
         case .setExtendedAttribute(_, _, let value, _): 400 + value.count
-        case .lock, .unlock: 100
+        case .lock: 100
+        case .unlock(let ranges): 60 + 40 * ranges.count
         case .extend(let files, let numbers): 32 + 28 * files.count + 16 * numbers.count
         case .releaseOrphans(let inodes): 32 + 8 * inodes.count
         default: 600

@@ -3,7 +3,9 @@
 //
 //   a directory   event                                            next
 //   (none)        created locally, or delegated by the masters     held: served locally
-//   held          recalled, idle, or a change reaches beyond it    returning: the masters serve it
+//   held          recalled or idle                                 recalled: still served
+//   recalled      its files are settled                            returning: the masters serve it
+//   held          a change reaches beyond it                       returning
 //   returning     its journal entries and file data are durable,   (none)
 //                 and the delegation is returned
 //   any           the session ends                                 (none): unsent changes are lost
@@ -32,55 +34,39 @@ package struct DelegatedTree: Sendable {
     /// More inodes are reserved when fewer than this are left.
     private static let fewInodes = Limits.reservedInodes / 2
 
-    /// The kernel cache TTL for the names and attributes of a delegated directory. A recall waits
-    /// for the TTL, so for `recallMemory` after a recall the TTL is just enough for `ls -l` or a
-    /// path walk.
-    private static let ttl = Interval.seconds(1)
-    private static let briefTTL = Interval.milliseconds(30)
-    private static let recallMemory = Interval.seconds(60)
+    /// An idle delegation is returned, so that no other client has to wait for it.
+    static let idle = Interval.seconds(60)
+    /// The same for one that came with a batch and was never used.
+    private static let unusedIdle = Interval.milliseconds(750)
     /// The kernel rounds a TTL up to its ticks, which last at most 10 ms.
     private static let tick = Interval.milliseconds(10)
 
     struct Delegation {
-        var used: Instant
+        let granted: Instant
+        /// When it is returned unless a call uses it.
+        var expiry: Instant
         /// The number of calls that pin the directory.
         var users = 0
         /// The time at which the kernel's cache of the replies to those calls expires.
         var cachedUntil = Instant.zero
+
+        init(now: Instant, idle: Interval = DelegatedTree.idle) {
+            (granted, expiry) = (now, now + idle)
+        }
     }
     package private(set) var session = SessionID.none
     var tree = FileTree.partial
     var delegations: [InodeID: Delegation] = [:]
     private var returning: Set<InodeID> = []
-    /// The time of the last recall.
-    private var recalledAt: Instant?
+    private var recalled: Set<InodeID> = []
+    var partial = PartialDirectories()
     var opens: [InodeID: Int] = [:]
     /// Directories and unlinked files for which a call is at the masters.
     var closed: Set<InodeID> = []
     /// Files whose names or homes are about to change. Their ends must not be opened.
     var moving: [InodeID: Int] = [:]
     /// Files that existed before their delegation, which other clients may have changed.
-    private var preexisting: Set<InodeID> = []
-    /// The requests to the masters about a directory since a time. A future time is a back-off.
-    private struct Interest {
-        var uses = 0
-        var since: Instant
-        /// When the client last asked to cache the directory, and its number of entries.
-        var copied: Instant?
-        var names: UInt64 = 0
-        var isWorthNames: Bool { UInt64(uses * DelegatedTree.entriesPerQuery) >= names }
-    }
-    private var interests: [InodeID: Interest] = [:]
-    private static let worth = 4
-    /// Sending this many entries costs the masters as much as one query.
-    fileprivate static let entriesPerQuery = 64
-    private static let memory = Interval.seconds(5)
-    private static let backoff = Interval.seconds(30)
-    private static let idle = Interval.seconds(1)
-    /// The idle time for neighbours of a recalled directory, which the other client will likely
-    /// need next.
-    private static let idleAround = Interval.milliseconds(100)
-    private static let mostInterests = 16_384
+    var preexisting: Set<InodeID> = []
     private var sets: [SetID] = []
     private var isPlacedByGrants = false
     /// The cell requires every change to be durable before the reply.
@@ -124,73 +110,49 @@ package struct DelegatedTree: Sendable {
     /// The directory whose delegation covers an inode.
     package func home(of inode: InodeID) -> InodeID? { tree.home(of: inode) }
     /// The number of delegations, and of those that are being returned.
-    package var counts: (held: Int, leaving: Int) { (delegations.count, returning.count) }
+    package var counts: (held: Int, leaving: Int) {
+        (delegations.count, recalled.count + returning.count)
+    }
+    /// Whether the session holds the directory's delegation, even if it is returning it.
+    package func holds(_ directory: InodeID) -> Bool { delegations[directory] != nil }
+    /// The inodes that have unconfirmed changes.
+    var unconfirmedInodes: Set<InodeID> { Set(journal.changes.keys) }
+    mutating func noteTime(_ time: Timestamp) { lastTime = max(lastTime, time) }
 
     /// Adds a directory that the masters created with a delegation. They grant none if the
     /// directory inherited ACLs.
     package mutating func granted(_ directory: Attributes, now: Instant) {
         guard !directory.flags.contains(.accessList) else { return }
         tree.take(directory, for: session)
-        delegations[directory.inode] = Delegation(used: now)
+        delegations[directory.inode] = Delegation(now: now)
     }
-    /// Adds an existing directory, with its content at the time of the delegation.
+    /// Adds an existing directory, with its content at the time of the delegation. A large one
+    /// has a `filter` instead of entries. `isExtra`: it came along with the requested directory.
     package mutating func granted(
-        _ directory: Attributes, _ content: DirectoryContent, now: Instant
+        _ directory: Attributes, _ content: DirectoryContent, filter: NameFilter? = nil,
+        isExtra: Bool = false, now: Instant
     ) {
+        partial.filters[directory.inode] = filter
         tree.take(directory, content, for: session)
         let times = content.names.compactMap(\.entry.attributes?.changed)
         lastTime = times.reduce(max(lastTime, directory.changed), max)
-        delegations[directory.inode] = Delegation(used: now)
+        delegations[directory.inode] = Delegation(
+            now: now, idle: isExtra ? Self.unusedIdle : Self.idle)
         preexisting.formUnion(content.names.lazy.map(\.entry.inode))
     }
     /// Whether no other client can have changed a file since its creation.
     package func isAlone(_ inode: InodeID) -> Bool { serves(inode) && !preexisting.contains(inode) }
 
-    /// Counts requests about a directory, and returns true once they justify a delegation. After
-    /// that it returns false for `backoff`, whether or not the delegation was granted.
-    package mutating func isWorthHaving(
-        _ directory: InodeID, uses: Int, now: Instant
-    ) -> Bool {
-        guard session != .none, delegations[directory] == nil else { return false }
-        if interests.count >= Self.mostInterests { interests = [:] }
-        var interest = interests[directory] ?? Interest(since: now)
-        guard interest.since <= now else { return false }
-        if now - interest.since > Self.memory { interest = Interest(since: now) }
-        interest.uses += uses
-        let isWorth = interest.uses >= Self.worth
-        interests[directory] = isWorth ? Interest(since: now + Self.backoff) : interest
-        return isWorth && mayHoldMore && directory != .root
-            && tree.inodeCount < Limits.heldInodes / 2
-    }
-    /// Whether to cache a directory that could not be delegated; true at most once a second.
-    package mutating func isWorthCopying(_ directory: InodeID, now: Instant) -> Bool {
-        guard var interest = interests[directory], interest.since > now else { return false }
-        defer { interests[directory] = interest }
-        interest.uses += 1
-        guard interest.copied.map({ now - $0 >= Self.idle }) ?? true, interest.isWorthNames
-        else { return false }
-        interest.copied = now
-        return true
-    }
-    /// Whether the requests so far justify caching a directory with this many entries.
-    package mutating func isWorthCopying(_ directory: InodeID, names: UInt64) -> Bool {
-        guard var interest = interests[directory] else { return true }
-        interest.names = names
-        if !interest.isWorthNames { interest.copied = nil }
-        interests[directory] = interest
-        return interest.isWorthNames
-    }
-    /// The directory whose delegation to request before a change goes to the masters, if any. A
-    /// delegation is always worthwhile if the change would otherwise force others to be returned.
-    package mutating func wish(for change: Change, now: Instant) -> InodeID? {
+    /// The only directory that keeps a change from being local. Without its delegation, the change
+    /// would force the return of others.
+    package func missingDirectory(for change: Change) -> InodeID? {
         let touched = tree.touched(by: change)
         let missing = touched.filter { !serves($0) }
-        if missing.count == 1, touched.count > 1, tree.home(of: missing[0]) == missing[0] {
-            return isWorthHaving(missing[0], uses: Self.worth, now: now) ? missing[0] : nil
-        }
-        guard let directory = change.directory else { return nil }
-        return isWorthHaving(directory, uses: 2, now: now) ? directory : nil
+        guard missing.count == 1, touched.count > 1 else { return nil }
+        return tree.home(of: missing[0]) == missing[0] ? missing[0] : nil
     }
+    /// Whether there is room for the content of more directories.
+    package var mayAcquire: Bool { mayHoldMore && tree.inodeCount < Limits.heldInodes * 7 / 8 }
     /// Whether the session can accept another delegation.
     package var mayHoldMore: Bool {
         session != .none && !isOff && delegations.count < Limits.rights
@@ -205,18 +167,22 @@ package struct DelegatedTree: Sendable {
         delegations[home]?.users += 1
         return home
     }
-    /// Unpins a directory. `belief` is the TTL of the reply that the call gave to the kernel.
+    /// Unpins a directory. `ttl` is the TTL of the reply that the call gave to the kernel.
     package mutating func leave(
-        _ directory: InodeID, now: Instant, belief: Interval = .zero
+        _ directory: InodeID, now: Instant, ttl: Interval = .zero
     ) {
         delegations[directory]?.users -= 1
-        guard belief > .zero, let cachedUntil = delegations[directory]?.cachedUntil else { return }
-        delegations[directory]?.cachedUntil = max(cachedUntil, now + belief + Self.tick)
+        guard ttl > .zero, let cachedUntil = delegations[directory]?.cachedUntil else { return }
+        delegations[directory]?.cachedUntil = max(cachedUntil, now + ttl + Self.tick)
     }
-    /// The current kernel cache TTL.
-    package func belief(now: Instant) -> Interval {
-        let isWanted = recalledAt.map { now - $0 < Self.recallMemory } ?? false
-        return isWanted ? Self.briefTTL : Self.ttl
+    /// The kernel cache TTL: an eighth of the delegation's age, which bounds the share of time
+    /// that a writer on another client can lose to it. Nil if that is less than a tick.
+    package func kernelTTL(in directory: InodeID, now: Instant) -> Interval? {
+        guard let granted = delegations[directory]?.granted, !recalled.contains(directory) else {
+            return nil
+        }
+        let ttl = min((now - granted) / 8, Limits.kernelTTL)
+        return ttl < Self.tick ? nil : ttl
     }
 
     /// The unit in which an inode is delegated: its home, or the inode itself if it has none.
@@ -239,30 +205,26 @@ package struct DelegatedTree: Sendable {
         if let layout { tree.learn(layout) }
     }
 
-    /// Starts to return recalled directories, and all idle ones too, so that a client that walks
-    /// the tree does not wait for each. Returns the directories that are not delegated here, except
-    /// those whose removal is still in the journal.
-    package mutating func recall(_ directories: [InodeID], now: Instant) -> [InodeID] {
-        guard !directories.isEmpty else { return [] }
-        recalledAt = now
-        returning.formUnion(directories.filter { delegations[$0] != nil })
-        let parents = Set(directories + directories.compactMap { try? tree.parent(of: $0) })
-        for (directory, delegation) in delegations where delegation.users == 0 {
-            let isNear = (try? tree.parent(of: directory)).map(parents.contains) ?? false
-            if now - delegation.used > (isNear ? Self.idleAround : Self.idle) {
-                returning.insert(directory)
-            }
+    /// Marks the recalled directories that are delegated here.
+    package mutating func recall(_ directories: [InodeID]) {
+        for directory in directories where holds(directory) && !returning.contains(directory) {
+            recalled.insert(directory)
         }
-        return directories.filter { delegations[$0] == nil && journal.changes[$0] == nil }
     }
-    /// Starts to return the directories unused since `time`; all of them if the cache is over
-    /// `count` inodes.
-    package mutating func dismiss(
-        unusedSince time: Instant, atMost count: Int = Limits.heldInodes
-    ) {
+    /// The inodes that are not delegated here, except directories whose removal is in the journal.
+    package func unknown(_ inodes: [InodeID]) -> [InodeID] {
+        inodes.filter { delegations[$0] == nil && journal.changes[$0] == nil }
+    }
+    /// Recalls the idle directories; all of them if the cache is over `count` inodes.
+    package mutating func recallIdle(now: Instant, atMost count: Int = Limits.heldInodes) {
         let isFull = tree.inodeCount > count
-        for (directory, delegation) in delegations where delegation.users == 0 {
-            if isFull || delegation.used < time { returning.insert(directory) }
+        recall(delegations.filter { $1.users == 0 && (isFull || $1.expiry <= now) }.map(\.key))
+    }
+    package var recalledDirectories: [InodeID] { recalled.sorted() }
+    /// From now on, the masters serve these recalled directories.
+    package mutating func stopServing(_ directories: [InodeID]) {
+        for directory in directories where recalled.remove(directory) != nil {
+            returning.insert(directory)
         }
     }
     /// Starts to return the delegations that a change touches, if it cannot be applied locally.
@@ -270,29 +232,39 @@ package struct DelegatedTree: Sendable {
         let homes = tree.touched(by: change).compactMap { tree.home(of: $0) }
         var isHere = false
         for home in homes where delegations[home] != nil {
+            recalled.remove(home)
             returning.insert(home)
             isHere = true
         }
         return isHere
     }
 
-    /// The returning directories that neither a call nor the kernel's cache relies on any longer.
-    package func leaving(now: Instant) -> [InodeID] {
-        returning.isEmpty
-            ? []
-            : returning.filter { directory in
-                guard let delegation = delegations[directory] else { return false }
-                return delegation.users == 0 && !closed.contains(directory)
-                    && delegation.cachedUntil <= now
-            }.sorted()
+    /// The returning directories that no call uses, with the time until which the kernel may still
+    /// cache each.
+    package var leaving: [(directory: InodeID, cachedUntil: Instant)] {
+        returning.sorted().compactMap { directory in
+            guard let delegation = delegations[directory], delegation.users == 0,
+                !closed.contains(directory)
+            else { return nil }
+            return (directory, delegation.cachedUntil)
+        }
+    }
+    /// Appends the return of delegations to the journal, so that it shares a batch with earlier
+    /// changes. Returns false if there are none.
+    package mutating func journalReturn(of directories: [InodeID]) -> Bool {
+        guard journal.count > 0, !isRefused else { return false }
+        let entry = JournalEntry(time: lastTime, change: .unlock(directories.map(FileLock.names)))
+        journal.append(entry, directories, .done, isRecoverable: true)
+        return true
     }
     /// Forgets directories whose delegations have been returned.
     package mutating func gave(_ directories: [InodeID]) {
         for directory in directories where returning.remove(directory) != nil {
             delegations[directory] = nil
+            partial.filters[directory] = nil
             tree.forget(directory, of: session)
-            if delegations.isEmpty { preexisting = [] }
         }
+        if preexisting.count > 2 * tree.inodeCount { preexisting = preexisting.filter(tree.knows) }
     }
 
     // MARK: Changes
@@ -303,6 +275,7 @@ package struct DelegatedTree: Sendable {
         _ change: Change, at time: Timestamp, now: Instant, isRecoverable: Bool = false
     ) -> Local<Outcome> {
         guard session != .none, !isRefused, change.isForJournals else { return .masters }
+        guard missingName(of: change) == nil else { return .masters }
         let touched = tree.touched(by: change)
         guard !touched.isEmpty, tree.mayExecute(change, by: session) else { return .masters }
         // The partial tree knows only the first chunk of a file.
@@ -334,7 +307,7 @@ package struct DelegatedTree: Sendable {
         guard case .created(let attributes, _) = outcome, case .create(let creation) = whole else {
             return .done(outcome)
         }
-        if creation.isHeld { delegations[attributes.inode] = Delegation(used: now) }
+        if creation.isHeld { delegations[attributes.inode] = Delegation(now: now) }
         if case .create(let asked) = change, asked.isOpen { opens[attributes.inode] = 1 }
         return .done(outcome)
     }
@@ -385,8 +358,12 @@ package struct DelegatedTree: Sendable {
         let touched = tree.touched(by: change)
         let outcome = tree.execute(entry, by: session)
         guard outcome.isSuccess else { return outcome }
-        for gone in touched where delegations[gone] != nil && !tree.knows(gone) {
-            delegations[gone] = nil
+        partial.used?.formUnion(touched)
+        for gone in touched where !tree.knows(gone) {
+            preexisting.remove(gone)
+            guard delegations.removeValue(forKey: gone) != nil else { continue }
+            partial.filters[gone] = nil
+            recalled.remove(gone)
             returning.remove(gone)
         }
         journal.append(entry, touched, outcome, isRecoverable: isRecoverable)
@@ -444,17 +421,5 @@ package struct DelegatedTree: Sendable {
         default: return false
         }
         return true
-    }
-}
-
-extension Change {
-    /// The directory whose entries the change modifies, if there is exactly one.
-    fileprivate var directory: InodeID? {
-        switch self {
-        case .create(let creation): creation.parent
-        case .unlink(let parent, _, _), .removeDirectory(let parent, _): parent
-        case .rename(let parent, _, let newParent, _, _, _, _) where parent == newParent: parent
-        default: nil
-        }
     }
 }

@@ -10,6 +10,8 @@ package import FileTree
 package protocol KnownNames {
     /// Whether the cache is authoritative for an inode.
     func serves(_ inode: InodeID) -> Bool
+    /// Whether a directory may have this entry, or any if `name` is nil, outside the cache.
+    func lacks(_ name: [UInt8]?, in directory: InodeID) -> Bool
     /// Answers a query about an inode, or returns nil if the masters must.
     mutating func ask<Value>(
         about inode: InodeID, now: Instant, _ body: (FileTree) throws(FileError) -> Value
@@ -23,7 +25,7 @@ extension KnownNames {
     package mutating func lookup(
         _ parent: InodeID, _ name: [UInt8], now: Instant
     ) -> Result<Attributes, FileError>? {
-        guard name != [0x2E, 0x2E] else { return nil }
+        guard name != [0x2E, 0x2E], !lacks(name, in: parent) else { return nil }
         let found = ask(about: parent, now: now) { (tree) throws(FileError) in
             try tree.lookup(parent, name)
         }
@@ -35,6 +37,7 @@ extension KnownNames {
     package mutating func readDirectory(
         _ inode: InodeID, after cookie: UInt64, limit: UInt32, withAttributes: Bool, now: Instant
     ) -> Result<(entries: [DirectoryEntry], atEnd: Bool), FileError>? {
+        if lacks(nil, in: inode) { return nil }
         let page = ask(about: inode, now: now) { (tree) throws(FileError) in
             try tree.readDirectory(
                 inode, after: cookie, limit: limit, withAttributes: withAttributes)
@@ -63,10 +66,17 @@ extension DelegatedTree: KnownNames {
         guard !closed.contains(home) else { return false }
         // An update in place would allocate a coroutine frame.
         if var delegation = delegations[home] {
-            delegation.used = now
+            delegation.expiry = now + Self.idle
             delegations.updateValue(delegation, forKey: home)
         }
         return true
+    }
+
+    package func lacks(_ name: [UInt8]?, in directory: InodeID) -> Bool {
+        guard !partial.filters.isEmpty, let filter = partial.filters[directory] else {
+            return false
+        }
+        return name.map { tree.child(directory, $0) == nil && filter.mayContain($0) } ?? true
     }
 
     /// The attributes of an inode, without the cost of the generic `ask`.
@@ -118,6 +128,7 @@ extension DelegatedTree: KnownNames {
     package mutating func closeFile(_ inode: InodeID, isRetained: Bool = false) -> Bool {
         guard let count = opens[inode] else { return false }
         opens[inode] = count > 1 ? count - 1 : nil
+        partial.used?.insert(inode)
         guard !isRetained, isUnusedOrphan(inode) else { return false }
         write(.releaseOrphans([inode]), at: lastTime)
         return true

@@ -1,46 +1,42 @@
-// Copies of directories that others may change and read as well (K17): questions about them are
-// answered here for as long as the leader lets nobody change them.
+// The shared directories that a client caches under leases (K17).
 //
-//   a copy    event                                            next
-//   (none)    asked for                                        coming
-//   coming    all of its names are here                        there
-//   either    others want to change it, this client does so,   (none): the leader hears it
-//             or nobody asked for long
-//   either    another master leads                             (none)
+//   a lease     event                                                next
+//   (none)      granted, and not recalled since it was requested     held
+//   held        recalled, changed by this client, idle, or evicted   (none): returned
+//   held        another master leads                                 (none)
 //
-// Invariant: a copy answers only before `until`: the leader was asked less than
-// `Limits.shareTerm` before, and said then what others want to change.
+// Invariant: a lease answers only before `until`. The client polled the leader less than
+// `Limits.shareTerm` before that time, and the reply listed all recalls.
 
 package import Base
 package import FileTree
 
-/// See the head of this file.
 package struct DirectoryCopies: KnownNames, Sendable {
-    /// Nobody asked for it for so long: it goes.
+    private struct Request: Sendable {
+        let directory: InodeID
+        /// The directories that were returned while it was in flight. Its reply may contain them.
+        var returned: Set<InodeID> = []
+    }
+    /// An unused lease is returned after this time.
     private static let idle = Interval.seconds(5)
 
     private let session: SessionID
-    private var part: FileTree
-    /// When each was used last.
+    private var part = FileTree.partial
+    /// The time of each lease's last use.
     private var used: [InodeID: Instant] = [:]
-    private var coming: [InodeID: UInt64] = [:]
-    /// The number of the last that was asked for.
+    private var requests: [UInt64: Request] = [:]
+    /// The number of the last request.
     package private(set) var number: UInt64 = 0
-    /// The leadership that gave them.
+    /// The leadership that granted the leases.
     package private(set) var leader: UInt64 = 0
     private var until = Instant.zero
 
-    /// None, of a session.
-    package init(of session: SessionID) {
-        self.session = session
-        part = FileTree.partial
-    }
+    package init(of session: SessionID) { self.session = session }
     package var count: Int { used.count }
 
-    // MARK: Having them
+    // MARK: Acquiring and returning
 
-    /// The leader answered a question of `asked`: these are in the way of others. Returns what is
-    /// to be given back, up to `number`.
+    /// Applies the reply to a poll that was sent at `asked`. Returns the leases to return.
     package mutating func heard(
         _ leader: UInt64, _ wanted: [InodeID], asked: Instant, now: Instant
     ) -> [InodeID] {
@@ -55,52 +51,62 @@ package struct DirectoryCopies: KnownNames, Sendable {
         return Array((wanted + unused).prefix(Limits.copies))
     }
 
-    /// The number under which a directory may be asked for; nil: there are too many, or it is on
-    /// its way.
-    package mutating func wish(for directory: InodeID) -> UInt64? {
-        guard leader != 0, coming[directory] == nil, used[directory] == nil,
-            used.count + coming.count < Limits.copies, part.inodeCount < Limits.heldInodes / 2
+    /// Returns the number of a new request, or nil if the lease is held or requested already.
+    package mutating func beginRequest(for directory: InodeID) -> UInt64? {
+        guard leader != 0, used[directory] == nil,
+            !requests.values.contains(where: { $0.directory == directory })
         else { return nil }
         number += 1
-        coming[directory] = number
+        requests[number] = Request(directory: directory)
         return number
     }
-    /// What was asked for has come, or has not: then nil. False: it can't be used, and goes back.
-    package mutating func came(
-        _ directory: InodeID, _ number: UInt64, _ found: (Attributes, DirectoryContent)?,
-        now: Instant
-    ) -> Bool {
-        guard coming[directory] == number else { return false }
-        coming[directory] = nil
-        guard let (attributes, content) = found else { return false }
-        part.take(attributes, content, for: session)
-        used[directory] = now
-        return true
+
+    /// Ends a request. Returns the leases to return: those that were recalled meanwhile, and the
+    /// least recently used ones if the cache is nearly full.
+    package mutating func endRequest(
+        _ number: UInt64, _ granted: [(Attributes, DirectoryContent)], now: Instant
+    ) -> [InodeID] {
+        guard let request = requests.removeValue(forKey: number) else { return [] }
+        var gone: [InodeID] = []
+        for (attributes, content) in granted {
+            if request.returned.contains(attributes.inode) {
+                gone.append(attributes.inode)
+            } else if used.updateValue(now, forKey: attributes.inode) == nil {
+                part.take(attributes, content, for: session)
+            }
+        }
+        if used.count > Limits.copies - Limits.grantedDirectories
+            || part.inodeCount > Limits.heldInodes / 2
+        {
+            gone += used.sorted { ($0.value, $0.key) < ($1.value, $1.key) }.prefix(used.count / 2)
+                .map(\.key)
+        }
+        drop(gone)
+        return gone
     }
 
     private mutating func drop(_ directories: [InodeID]) {
-        for directory in directories {
-            coming[directory] = nil
-            if used.removeValue(forKey: directory) != nil { part.forget(directory, of: session) }
+        for number in requests.keys.sorted() { requests[number]?.returned.formUnion(directories) }
+        for directory in directories where used.removeValue(forKey: directory) != nil {
+            part.forget(directory, of: session)
         }
     }
-    /// What this client is about to change is not answered from here. Returns those directories.
+    /// Drops the leases that a change of this client ends, and returns them.
     package mutating func drop(touchedBy change: Change) -> [InodeID] {
         guard !used.isEmpty else { return [] }
-        var touched = part.touched(by: change)
-        if case .lock(let wish, _) = change {
-            touched = wish.flavour == .names ? [wish.inode] : []
-        }
+        var touched = part.leasable(touchedBy: change)
+        if case .delegate(let directories, _) = change { touched = directories }
         let gone = Set(touched.compactMap { part.home(of: $0) }.filter { used[$0] != nil }).sorted()
         drop(gone)
         return gone
     }
 
-    // MARK: Questions
+    // MARK: Queries
 
     package func serves(_ inode: InodeID) -> Bool { part.isHeld(inode, by: session) }
+    package func lacks(_ name: [UInt8]?, in directory: InodeID) -> Bool { false }
+    package func home(of inode: InodeID) -> InodeID? { part.home(of: inode) }
 
-    /// Answers a question about an inode; nil: the masters have to be asked.
     package mutating func ask<Value>(
         about inode: InodeID, now: Instant, _ body: (FileTree) throws(FileError) -> Value
     ) -> Result<Value, FileError>? {

@@ -164,7 +164,7 @@ final class FileMetadata: Sendable {
                 throw error
             }
             do throws(FileError) {
-                let (attributes, layout) = try metadata.open(
+                let (attributes, layout, _) = try metadata.open(
                     node.inode, forWriting: node.state.withLock { $0.isWritable }, session: session,
                     deadline)
                 routes.learn(layout.sets)
@@ -173,7 +173,7 @@ final class FileMetadata: Sendable {
                     $0.resume(in: session, attributes, layout, neededRight: neededRight)
                 }
                 // Another thread has reopened the file first.
-                if !isCounted { masters.post(.close(node.inode), session: session) }
+                if !isCounted { metadata.leases.close(node.inode, in: session) }
             } catch {
                 if error == .io, session.isDead { continue }
                 if error == .stale { node.abandonMissing() }

@@ -13,8 +13,15 @@ import Logging
 import Platform
 import Wire
 
-/// What a sync makes durable: everything (fsync), or everything except times (fdatasync).
-enum SyncScope { case all, data }
+/// What a call makes durable.
+enum SyncScope {
+    /// Everything (fsync).
+    case all
+    /// Everything except times (fdatasync).
+    case data
+    /// Everything, without relying on the journal (close).
+    case shared
+}
 
 /// Settles the writes of open files.
 final class Flusher: Sendable {
@@ -80,6 +87,7 @@ final class Flusher: Sendable {
             let (last, blocks) = node.change { $0.demandAll() }
             let hasArrived = try node.session.extends.expecting { () throws(FileError) in
                 try writer.send(blocks, of: node, deadline)
+                if let sync { try delegateFile(node, for: sync, through: last, deadline) }
                 return try arrive(node, through: last, deadline)
             }
             guard hasArrived else { continue }
@@ -104,6 +112,18 @@ final class Flusher: Sendable {
         try extendTogether(arrived, deadline)
         // Some files may have changed meanwhile, or have failed.
         for node in nodes { try settle(node, deadline) }
+    }
+
+    /// Commits the sizes of several files, ordered by inode, for their acknowledged data. This
+    /// covers every completed `close` and `fsync`, and does not wait for writes that are stalled.
+    func commitAcknowledged(_ nodes: [OpenInode], _ deadline: Deadline) throws(FileError) {
+        try extendTogether(nodes, deadline)
+        for node in nodes {
+            let isCommitted = try extend(node, deadline)
+            if !isCommitted || node.state.withLock({ $0.buffer.isStranded }) {
+                try settle(node, deadline)
+            }
+        }
     }
 
     /// Waits for the replies to all writes up to `last`. Returns false if some must be repeated.
@@ -247,6 +267,37 @@ final class Flusher: Sendable {
         }
         return delegations.hurry()
     }
+    /// Requests the delegation of a shared file while its data is in flight (K22). That saves the
+    /// commit after the data.
+    private func delegateFile(
+        _ node: OpenInode, for what: SyncScope, through last: UInt64, _ deadline: Deadline
+    ) throws(FileError) {
+        let (inode, held) = (node.inode, metadata.fileDelegations)
+        guard let session = delegations.grantSession, !delegations.knows(inode) else { return }
+        try node.beginExtend(deadline)
+        defer { node.endExtend() }
+        let isLonger = node.state.withLock { state -> Bool? in
+            guard state.session === session, state.buffer.isPending(through: last),
+                !state.buffer.isStranded, state.buffer.failures == 0, state.hasPlainEnd
+            else { return nil }
+            guard state.size > state.attributes.size else { return what == .data ? nil : false }
+            return state.writes.tailCheckedAt == nil ? nil : true
+        }
+        guard let isLonger, !held.covers(inode, isLonger: isLonger, in: session),
+            let ticket = held.ticket()
+        else { return }
+        do throws(FileError) {
+            let change = Change.lock(.file(inode, isLonger: isLonger))
+            guard case .opened = try metadata.change(change, session: session, deadline) else {
+                return
+            }
+            held.granted(inode, isLonger: isLonger, in: session, ticket)
+        } catch {
+            // Without a delegation, the caller commits the size and reports any error of that.
+            if error == .interrupted || error == .timedOut { throw error }
+        }
+    }
+
     /// Whether the masters know of the acknowledged data, or can recover it if this client dies.
     private func isRecoverable(
         _ what: SyncScope, of node: OpenInode, _ deadline: Deadline
@@ -257,7 +308,8 @@ final class Flusher: Sendable {
         // A commit in progress does not cover this data, and withdraws the announcement.
         try node.beginExtend(deadline)
         defer { node.endExtend() }
-        return delegations.isEndOpen(of: node.inode, isLonger: !isSizeKnown)
+        return metadata.fileDelegations.covers(node.inode, isLonger: !isSizeKnown, in: node.session)
+            || what != .shared && delegations.isEndOpen(of: node.inode, isLonger: !isSizeKnown)
     }
 
     private func extend(
@@ -266,11 +318,14 @@ final class Flusher: Sendable {
         // Settled data is acknowledged, so these record numbers cover it.
         let numbers = routes.numbers { $0.toAnnounce }
         let change = Change.extend(files, numbers: numbers)
+        metadata.fileDelegations.suspend(files.map(\.inode))
         let reply = try metadata.change(change, session: session, deadline)
         guard case .extended(let outcomes) = reply, outcomes.count == files.count else {
             throw .io
         }
         routes.numbers { $0.announced(numbers) }
+        metadata.fileDelegations.remove(
+            outcomes.compactMap { if case .done(let file) = $0 { file.inode } else { nil } })
         return outcomes
     }
 

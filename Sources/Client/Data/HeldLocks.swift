@@ -211,11 +211,12 @@ final class HeldLocks: Sendable {
             return state.rights.filter { $1.isLeaving || !isOpen($0) }.keys.sorted()
         }
     }
-    /// Waits briefly until no append uses the right. Returns nil if it cannot be released now.
+    /// Waits briefly until the right has arrived and no append uses it. Returns nil if it cannot be
+    /// released now.
     func beginRelease(ofRight inode: InodeID) -> AppendRight? {
-        state.wait(atMost: Limits.lockPark) { state -> AppendRight?? in
-            guard var right = state.rights[inode], !right.isInTransit else { return .some(nil) }
-            guard right.users == 0 || right.session.isDead else { return nil }
+        state.wait(atMost: Deadline.poll / 2) { state -> AppendRight?? in
+            guard var right = state.rights[inode] else { return .some(nil) }
+            guard !right.isInTransit, right.users == 0 || right.session.isDead else { return nil }
             right.isInTransit = true
             state.rights[inode] = right
             return right

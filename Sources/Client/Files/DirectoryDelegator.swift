@@ -1,150 +1,246 @@
-// Acquires and returns directory delegations (K1). The client requests an existing directory that
-// it uses heavily, and receives all of its entries and attributes. To return a directory, it
-// settles the files first, then commits the journal, then releases the delegation.
+// Acquires leases (K17) and delegations (K1) of existing directories, as `GrantPolicy` advises.
 //
-// Invariant: while a directory is being acquired, this client has no request in progress there and
-// none of its files open. The received content therefore stays current.
+// Invariant: while a directory is being acquired, this client has no change in progress at the
+// masters and none of the directory's files open. The received content therefore stays current.
 
 import Base
-import FileTree
+import Caching
 import Logging
 import Platform
+import Synchronization
 import Wire
 
-/// Moves directories into and out of the `DelegationCache`.
 final class DirectoryDelegator: Sendable {
+    /// The result of a read that could come with a lease.
+    enum LeaseResult {
+        case granted
+        /// The leader has answered the lookup instead.
+        case answered(MetadataReply)
+        case none
+    }
     private static let timeout = Interval.seconds(1)
-    /// A directory is returned after this idle time, so that no other client has to wait for it.
-    private static let idle = Interval.seconds(60)
-    private static let turn = Interval.seconds(1)
 
     private let metadata: MetadataClient
     private let data: DataPath
     private let table: OpenTable
+    private let files: FileReleaser
     private var delegations: DelegationCache { metadata.delegations }
 
-    init(metadata: MetadataClient, data: DataPath, table: OpenTable) {
+    init(metadata: MetadataClient, data: DataPath, table: OpenTable, files: FileReleaser) {
         self.metadata = metadata
         self.data = data
         self.table = table
+        self.files = files
     }
 
-    /// Acquires a directory if it is used often enough. Returns whether it did.
-    func acquireIfHot(_ directory: InodeID) -> Bool {
-        delegations.isWorthHaving(directory, uses: 1) && acquire(directory)
+    // MARK: Leases
+
+    /// Requests a lease for a read, if the policy advises one. Errors: those of the read.
+    func lease(_ directory: InodeID, for read: GrantPolicy.Read, _ deadline: Deadline)
+        throws(FileError)
+        -> LeaseResult
+    {
+        guard let session = delegations.session, session.supportsGrants,
+            delegations.inspect({ $0.holds(directory) }) == false,
+            let (names, isWalk) = metadata.policy.withLock({
+                $0.lease(for: directory, read, now: BootClock.now())
+            }),
+            let (number, leader) = metadata.leases.beginRequest(for: directory, in: session)
+        else { return .none }
+        let name = if case .lookup(let name) = read { name } else { [UInt8]() }
+        var leases: [DirectoryGrant] = []
+        defer { metadata.leases.endRequest(number, leases, in: session) }
+        let request = LeaseRequest(
+            directory: directory, name: name, number: number, leader: leader, names: UInt32(names),
+            isWalk: isWalk)
+        let reply: MetadataReply
+        do throws(FileError) {
+            reply = try metadata.query(.lease(request), session: session, deadline)
+        } catch {
+            if session.isDead { return .none }
+            throw error
+        }
+        guard case .granted(let grants, let sets) = reply else {
+            return name.isEmpty ? .none : .answered(reply)
+        }
+        data.routes.learn(sets)
+        // A lease whose content cannot be read stays unused until the leader recalls it.
+        leases = grants.compactMap { try? complete($0, session, deadline) }
+        let directories = leases.map(\.attributes.inode)
+        metadata.policy.withLock { $0.noteLeases(directories, now: BootClock.now()) }
+        return .granted
     }
+
+    /// Reads the remaining entries of a granted directory.
+    private func complete(_ grant: DirectoryGrant, _ session: ClientSession, _ deadline: Deadline)
+        throws(FileError) -> DirectoryGrant
+    {
+        var grant = grant
+        while !grant.content.atEnd {
+            let cookie = grant.content.names.last?.entry.cookie ?? 0
+            let page = try content(
+                .content(grant.attributes.inode, after: cookie), session, deadline)
+            grant.content.names += page.names
+            (grant.content.atEnd, grant.content.nextCookie) = (page.atEnd, page.nextCookie)
+            grant.content.extended = page.extended
+        }
+        return grant
+    }
+    private func content(_ query: MetadataQuery, _ session: ClientSession, _ deadline: Deadline)
+        throws(FileError) -> DirectoryContent
+    {
+        guard case .content(let page) = try metadata.query(query, session: session, deadline) else {
+            throw .io
+        }
+        return page
+    }
+
+    // MARK: Delegations
 
     /// Makes a change locally if all affected directories are delegated or can be acquired. After
     /// nil, the caller must try once more inside `DelegationCache.remotely`, and then ask the
     /// masters.
     func make(_ change: Change, _ deadline: Deadline) throws(FileError) -> Outcome? {
-        while true {
+        // A rename can lack two directories and two names.
+        for _ in 0..<4 {
             if let outcome = try delegations.make(change, deadline, returnsDelegation: false) {
                 return outcome
             }
-            guard let directory = delegations.wish(for: change), acquire(directory) else {
-                return nil
+            if let (directory, name) = delegations.inspect({ $0.missingName(of: change) }) {
+                guard load(name, into: directory) else { return nil }
+            } else {
+                guard acquire(for: change) else { return nil }
             }
         }
+        return nil
     }
 
-    /// Caches a shared directory if it is read often enough. Returns whether it did.
-    func cacheIfHot(_ directory: InodeID) -> Bool {
-        delegations.copy(directory) { session, number, leader in
-            let query = MetadataQuery.share(directory, number: number, leader: leader)
-            let deadline = Deadline(Self.timeout)
-            guard
-                case .entry(let attributes)? = try? metadata.outcome(
-                    of: query, session: session, deadline), delegations.isWorthCopying(attributes)
-            else { return nil }
-            return (try? names(of: directory, session, deadline)).map { (attributes, $0) }
+    /// The directory whose delegation would make a change local.
+    private func directory(for change: Change) -> InodeID? {
+        switch change {
+        case .setAttributes(let inode, _), .setExtendedAttribute(let inode, _, _, _),
+            .removeExtendedAttribute(let inode, _):
+            if table.isOpen(inode) { return nil }
+            return metadata.leases.home(of: inode) ?? data.names.home(of: inode)
+        default: return change.directory
         }
     }
 
-    private func acquire(_ directory: InodeID) -> Bool {
-        delegations.acquire { session in
+    private func acquire(for change: Change) -> Bool {
+        let missing = delegations.inspect { $0.missingDirectory(for: change) }
+        guard delegations.isEnabled, let directory = missing ?? directory(for: change),
+            let (wanted, names) = metadata.policy.withLock({
+                $0.delegations(for: directory, isUrgent: missing != nil, now: BootClock.now())
+            }), delegations.grantSession != nil
+        else { return false }
+        let granted = delegations.exclusively { session -> [InodeID] in
+            let wish = delegations.inspect { core -> Change? in
+                guard core.mayAcquire, !core.holds(directory) else { return nil }
+                // A directory that comes without its entries may have 32 times as many.
+                let limit = core.mayHoldPartial ? names : min(names, Limits.heldNames / 32)
+                return .delegate(wanted.filter { !core.holds($0) }, names: UInt32(clamping: limit))
+            }
             do throws(FileError) {
-                return try request(for: directory, session)
+                return try wish.map { wish throws(FileError) in
+                    try request(wish, for: directory, session)
+                } ?? []
             } catch {
-                // The delegation may have been granted despite the error. If this release fails, a
-                // later recall returns it.
-                let back = Change.unlock([.names(of: directory)])
-                if error != .notPermitted, error != .noLocks {
-                    _ = try? metadata.change(back, session: session, Deadline(Self.timeout))
-                }
-                return nil
+                // If the delegations were granted all the same, a recall returns them.
+                clientLog.debug("directory \(directory) was not delegated: \(error)")
+                return []
             }
+        }
+        metadata.policy.withLock { $0.noteDelegations(granted ?? []) }
+        return granted?.contains(directory) == true
+    }
+
+    /// Returns the directories that are now served locally.
+    private func request(_ wish: Change, for first: InodeID, _ session: ClientSession)
+        throws(FileError) -> [InodeID]
+    {
+        try files.releaseFiles(in: first, Deadline(Self.timeout))
+        let reply = try metadata.reply(to: wish, session: session, Deadline(Self.timeout))
+        guard case .granted(let grants, let sets) = reply else { return [] }
+        data.routes.learn(sets)
+        var (served, unusable) = ([InodeID](), [FileLock]())
+        for grant in grants {
+            let directory = grant.attributes.inode
+            if (try? install(grant, isExtra: directory != first, session)) == true {
+                served.append(directory)
+            } else {
+                unusable.append(.names(of: directory))
+            }
+        }
+        if !unusable.isEmpty {
+            _ = try metadata.change(.unlock(unusable), session: session, Deadline(Self.timeout))
+        }
+        return served
+    }
+
+    private func install(_ grant: DirectoryGrant, isExtra: Bool, _ session: ClientSession)
+        throws(FileError) -> Bool
+    {
+        var (grant, filter) = (grant, NameFilter?.none)
+        let directory = grant.attributes.inode
+        if grant.attributes.size > Limits.heldNames {
+            grant.content = try content(
+                .entries(directory, from: []), session, Deadline(Self.timeout))
+            filter = try names(in: directory, session)
+        } else {
+            grant = try complete(grant, session, Deadline(Self.timeout))
+        }
+        if grant.content.names.contains(where: { table.isOpen($0.entry.inode) }) { return false }
+        return delegations.update(in: session) { core, now in
+            core.granted(
+                grant.attributes, grant.content, filter: filter, isExtra: isExtra, now: now)
         }
     }
 
-    /// Errors: notPermitted (another client holds or uses the directory), and those of a query.
-    private func request(
-        for directory: InodeID, _ session: ClientSession
-    ) throws(FileError) -> (Attributes, DirectoryContent) {
-        let deadline = Deadline(Self.timeout)
-        let lock = FileLock.names(of: directory)
-        let outcome = try metadata.change(
-            .lock(lock, waits: false), session: session, deadline)
-        guard case .opened(let attributes, _) = outcome else { throw .notPermitted }
-        let content = try names(of: directory, session, deadline)
-        if content.names.contains(where: { table.isOpen($0.entry.inode) }) { throw .busy }
-        return (attributes, content)
-    }
+    // MARK: Large directories
 
-    /// Reads all entries of a directory that cannot change meanwhile.
-    private func names(
-        of directory: InodeID, _ session: ClientSession, _ deadline: Deadline
-    ) throws(FileError) -> DirectoryContent {
-        var names: [KnownName] = []
-        while true {
-            let query = MetadataQuery.content(
-                directory, after: names.last?.entry.cookie ?? 0)
-            guard
-                case .content(var page) = try metadata.query(query, session: session, deadline)
-            else { throw .io }
-            names += page.names
-            guard page.atEnd else { continue }
-            page.names = names
-            return page
+    private func names(in directory: InodeID, _ session: ClientSession) throws(FileError)
+        -> NameFilter
+    {
+        var (filter, next) = (NameFilter(), UInt64?.some(0))
+        while let cookie = next {
+            let query = MetadataQuery.checksums(directory, after: cookie)
+            let reply = try metadata.query(query, session: session, Deadline(Self.timeout))
+            guard case .checksums(let page) = reply else { throw .io }
+            for checksum in page.checksums { filter.insert(checksum: checksum) }
+            next = page.next
         }
+        return filter
     }
 
-    /// Waits until directories are recalled or idle, and returns them.
-    func returnLeaving() {
-        delegations.waitForLeaving(atMost: Self.turn)
-        delegations.dismiss(unusedFor: Self.idle)
-        let leaving = delegations.leaving
-        guard !leaving.isEmpty, let session = delegations.session else { return }
-        let deadline = Deadline(Limits.commandDeadline)
-        do throws(FileError) {
-            let directories = leaving.map(\.directory)
-            let gone = Set(directories)
-            let files = data.flushList.nodes.filter { node in
-                delegations.home(of: node.inode).map(gone.contains) ?? false
-            }
-            try data.flusher.settle(files, deadline)
-            for inode in leaving.flatMap(\.files) { try registerOpen(inode, deadline) }
-            _ = try metadata.change(
-                .unlock(directories.map(FileLock.names)), session: session, deadline)
-            delegations.didReturn(directories)
-        } catch {
-            clientLog.debug("the return of delegations is delayed: \(error)")
-            _ = try? Deadline(Limits.requestTimeout).pause(Limits.retryFirst * 5)
+    /// Fetches an entry that a large delegated directory lacks, or learns that it is absent.
+    /// Returns whether the name can now be resolved locally.
+    func load(_ name: [UInt8], into directory: InodeID) -> Bool {
+        func isMissing() -> Bool? {
+            delegations.inspect { $0.serves(directory) ? $0.lacks(name, in: directory) : nil }
         }
+        guard isMissing() == true else { return false }
+        delegations.exclusively { session in
+            delegations.update(in: session) { core, _ in core.beginMovingEntries() }
+            let open = Set(table.nodes.map(\.inode))
+            // After a failure, the caller asks the masters itself.
+            let page = try? content(
+                .entries(directory, from: name), session, Deadline(Self.timeout))
+            delegations.update(in: session) { core, _ in
+                core.load(page, for: name, into: directory, open: open)
+            }
+        }
+        return isMissing() == false
     }
 
-    /// Registers a locally opened file with the leader (K13).
-    func registerOpen(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
-        while delegations.isOpen(inode) {
-            guard let node = table.node(inode), let session = delegations.session else {
-                // Another thread is opening or closing the file.
-                try deadline.pause(.milliseconds(1))
-                continue
-            }
-            let isWritable = node.state.withLock { $0.isWritable }
-            _ = try metadata.open(inode, forWriting: isWritable, session: session, deadline)
-            node.state.withLock { $0.handles.countOpen() }
-            delegations.handOver(inode)
+    /// Evicts old entries of a large directory if the cache is nearly full.
+    func makeRoom() {
+        guard delegations.grantSession != nil,
+            let directory = delegations.inspect({ $0.oversized() })
+        else { return }
+        delegations.exclusively { session in
+            delegations.update(in: session) { core, _ in core.beginMovingEntries() }
+            let open = Set(table.nodes.map(\.inode))
+            delegations.update(in: session) { core, _ in core.evict(from: directory, open: open) }
         }
     }
 }

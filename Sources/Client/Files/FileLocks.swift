@@ -45,7 +45,13 @@ final class FileLocks: Sendable {
             let change = Change.lock(wish, waits: waits)
             var outcome = try delegations.make(change, deadline())
             let isLocal = outcome != nil
-            if !isLocal { outcome = try metadata.change(change, session: session, deadline()) }
+            if !isLocal {
+                let reply = try metadata.reply(to: change, session: session, deadline())
+                    .annotatedOutcome()
+                // The leader grants a queued request as soon as the holder unlocks.
+                if reply.notes.isQueued { continue }
+                outcome = reply.outcome
+            }
             switch outcome {
             case .opened(let attributes, let layout):
                 if isLocal { return false }

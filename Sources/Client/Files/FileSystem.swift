@@ -32,6 +32,8 @@ package final class FileSystem: Sendable {
     let data: DataPath
     let table: OpenTable
     let delegator: DirectoryDelegator
+    let directoryReleaser: DirectoryReleaser
+    let fileReleaser: FileReleaser
     let locks: FileLocks
     let accesses: AccessTimes
     let storedSizes = StoredSizes()
@@ -75,8 +77,11 @@ package final class FileSystem: Sendable {
         accesses = AccessTimes(options.accessRule)
         data = DataPath(metadata: metadata, routes: routes, pool: pool, options: options)
         reporter = Reporter(metadata: metadata, data: data, connector: connector)
-        table = OpenTable(masters: masters)
-        delegator = DirectoryDelegator(metadata: metadata, data: data, table: table)
+        table = OpenTable(leases: metadata.leases)
+        directoryReleaser = DirectoryReleaser(metadata: metadata, data: data, table: table)
+        fileReleaser = FileReleaser(metadata: metadata, data: data, table: table)
+        delegator = DirectoryDelegator(
+            metadata: metadata, data: data, table: table, files: fileReleaser)
         recalls = RecallListener(metadata: metadata, data: data, table: table)
         locks = FileLocks(metadata: metadata, data: data, recalls: recalls)
         kernelCache = KernelCache(
@@ -101,6 +106,14 @@ package final class FileSystem: Sendable {
         }
     }
 
+    /// Waits until the client can use delegations, if it has a journal. Earlier calls work, but
+    /// each of them needs the masters. Errors: timedOut.
+    package func awaitJournal() throws(FileError) {
+        try delegations.awaitSession(deadline(nil))
+    }
+    /// Whether changes in the directory need no request to the masters.
+    package func isDelegated(_ directory: InodeID) -> Bool { delegations.serves(directory) }
+
     /// Starts the background threads. They retain the client until `close`.
     private func start() {
         guard !isStarted.exchange(true, ordering: .acquiringAndReleasing) else { return }
@@ -110,7 +123,10 @@ package final class FileSystem: Sendable {
             while threads.pause(FileMetadata.revalidationInterval) { kernelCache.revalidate() }
         }
         threads.start("page-expiry") { [self] in
-            while threads.pause(Deadline.poll) { kernelCache.expirePages() }
+            while threads.pause(Deadline.poll) {
+                kernelCache.expirePages()
+                metadata.leases.sendOpens()
+            }
         }
         threads.start("report") { [self] in reporter.run() }
         if delegations.isEnabled {
@@ -118,8 +134,9 @@ package final class FileSystem: Sendable {
                 delegations.runJournal(reportLoss: reportJournalLoss)
             }
             threads.start("delegation") { [self] in
-                while threads.pause(.zero) { delegator.returnLeaving() }
+                directoryReleaser.run(in: threads, makeRoom: delegator.makeRoom)
             }
+            threads.start("file-release") { [self] in fileReleaser.run() }
         }
         if !delegations.isEnabled || !recalls.start() {
             // A new leader waits for this client's poll. Short commands end before it starts.
@@ -160,6 +177,7 @@ package final class FileSystem: Sendable {
         }
         reporter.close()
         recalls.close()
+        metadata.fileDelegations.close()
         do throws(FileError) {
             try delegations.confirm(deadline)
         } catch {

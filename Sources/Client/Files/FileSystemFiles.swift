@@ -15,15 +15,27 @@ extension FileSystem {
     ) throws(FileError) -> (OpenFile, Attributes) {
         if name.count > Limits.nameLength { throw .nameTooLong }
         let deadline = deadline(cancellation)
-        let change = Change.create(
-            Creation(
-                parent: parent, name: name, kind: .file, mode: mode, umask: umask, user: user,
-                group: group, isOpen: true))
+        var creation = Creation(
+            parent: parent, name: name, kind: .file, mode: mode, umask: umask, user: user,
+            group: group, isOpen: true)
+        let change = Change.create(creation)
         while true {
             let session = try masters.session(deadline)
             do throws(FileError) {
                 return try self.change(change, deadline) { () throws(FileError) in
-                    try metadata.change(change, session: session, deadline)
+                    // The new file is delegated to this client until its size is committed (K22).
+                    let held = metadata.fileDelegations
+                    let ticket =
+                        options.write && delegations.grantSession === session
+                        ? held.ticket() : nil
+                    creation.isHeld = ticket != nil
+                    let (outcome, notes) = try metadata.reply(
+                        to: .create(creation), session: session, deadline
+                    ).annotatedOutcome()
+                    if let ticket, notes.isDelegated, case .created(let file, _) = outcome {
+                        held.granted(file.inode, isLonger: true, in: session, ticket)
+                    }
+                    return outcome
                 } use: { (outcome, isLocal) throws(FileError) in
                     guard case .created(let attributes, let layout) = outcome else { throw .io }
                     let made = handle(attributes, layout, options, session, isLocal: isLocal)
@@ -87,16 +99,21 @@ extension FileSystem {
             if let (attributes, layout) = try delegations.ask({ $0.openFile(inode, now: $1) }) {
                 return handle(attributes, layout, options, session, isLocal: true)
             }
-            if !options.write, let (session, attributes, layout) = delegations.openCopy(of: inode) {
+            if !options.write, let (session, attributes, layout) = metadata.leases.open(inode) {
                 return handle(attributes, layout, options, session, isLocal: false)
             }
             do throws(FileError) {
                 let opened = try delegations.remotely(deadline) {
                     () throws(FileError) -> (OpenFile, Attributes)? in
                     if delegations.serves(inode) { return nil }
-                    let (attributes, layout) = try metadata.open(
+                    let (attributes, layout, lacksCapability) = try metadata.open(
                         inode, forWriting: options.write, session: session, deadline)
-                    return handle(attributes, layout, options, session, isLocal: false)
+                    let opened = handle(attributes, layout, options, session, isLocal: false)
+                    opened.0.node.state.withLock { state in
+                        guard lacksCapability, state.attributes == attributes else { return }
+                        state.validity.noteCapability(isAbsent: true)
+                    }
+                    return opened
                 }
                 if let opened { return opened }
                 // The file is delegated to this client, but the session awaits its renewal.
@@ -131,7 +148,7 @@ extension FileSystem {
             if isCounted { state.handles.countOpen() }
             return (state.shown, isCounted)
         }
-        if !isCounted { masters.post(.close(attributes.inode), session: session) }
+        if !isCounted { metadata.leases.close(attributes.inode, in: session) }
         return (OpenFile(node: node, options: options, isLocal: isLocal), shown)
     }
 
@@ -234,9 +251,10 @@ extension FileSystem {
             return
         }
         // After `fsync`, content is durable before the masters know its size.
-        guard start < stored || delegations.isEndOpen(of: file.inode, isLonger: true) else {
-            return
-        }
+        guard
+            start < stored || delegations.isEndOpen(of: file.inode, isLonger: true)
+                || metadata.fileDelegations.contains(file.inode)
+        else { return }
         let close = closes.last()
         try data.flusher.settleClosedFiles(before: file.inode, deadline)
         // Data does not pass through the journal, so it could overtake the sizes.
@@ -312,6 +330,18 @@ extension FileSystem {
     package func flush(
         _ file: OpenFile, _ cancellation: Cancellation? = nil
     ) throws(FileError) { try flush(file, for: nil, deadline(cancellation)) }
+    /// Makes the earlier writes to several files durable with shared requests. Each file reports
+    /// its losses at its own next `flush`. Errors: interrupted, timedOut.
+    package func flushTogether(_ files: [OpenFile], _ cancellation: Cancellation? = nil)
+        throws(FileError)
+    {
+        let nodes = files.map(\.node).sorted { $0.inode < $1.inode }
+        try data.flusher.settle(nodes, deadline(cancellation))
+    }
+    /// Starts to fetch the first `count` bytes of a file, for a `read` that follows soon.
+    package func prefetch(_ file: OpenFile, count: Int) {
+        data.reader.fetch(FileBlock.spans(at: 0, count: count).map(\.block), of: file.node)
+    }
     private func flush(
         _ file: OpenFile, for sync: SyncScope?, _ deadline: Deadline
     ) throws(FileError) {
@@ -392,7 +422,11 @@ extension FileSystem {
             }
         }
         if !deferWrites(of: file), !file.node.state.withLock({ $0.buffer.isClean }) {
-            try data.flusher.settle(file.node, deadline(cancellation))
+            let last = file.node.state.withLock { $0.buffer.tick }
+            try data.flusher.settle(file.node, for: .shared, deadline(cancellation))
+            if metadata.fileDelegations.contains(file.inode) {
+                file.node.change { $0.buffer.markSynced(through: last) }
+            }
         }
         try reportFailures(file, isClose: true)
     }
@@ -417,6 +451,7 @@ extension FileSystem {
         locks.released(file)
         if file.options.write { releaseWriter(file) }
         table.close(file.node)
+        if file.options.write, !file.isLocal { metadata.fileDelegations.didClose(file.inode) }
         if file.isLocal,
             delegations.closeFile(file.inode, isRetained: references.isRetained(file.inode))
         {
@@ -452,6 +487,9 @@ extension FileSystem {
             } else if delegations.isEndOpen(of: inode, isLonger: false) {
                 _ = try data.flusher.extend(node, deadline)
             }
+        }
+        if case .at? = changes.modified, metadata.fileDelegations.contains(inode) {
+            try fileReleaser.release([inode], deadline)
         }
         if changes.accessed != nil { accesses.forget(inode) }
         if changes != AttributeChanges() {

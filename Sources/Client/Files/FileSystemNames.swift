@@ -5,6 +5,7 @@ package import Base
 import Caching
 import FileTree
 import Platform
+import Synchronization
 import Wire
 
 extension FileSystem {
@@ -50,7 +51,7 @@ extension FileSystem {
             }
             // An open file must survive the loss of its last name (K13).
             for inode in delegations.openFiles(touchedBy: change) {
-                try delegator.registerOpen(inode, deadline)
+                try directoryReleaser.registerOpen(inode, deadline)
             }
             return try use(ask(), false)
         }
@@ -74,7 +75,9 @@ extension FileSystem {
 
     private func entry(_ outcome: Outcome) throws(FileError) -> Attributes {
         switch outcome {
-        case .entry(let attributes): return overlaid(attributes)
+        case .entry(let attributes):
+            if attributes.kind == .directory { metadata.changedDirectories.update(attributes) }
+            return overlaid(attributes)
         case .created(let attributes, let layout), .opened(let attributes, let layout):
             data.routes.learn(layout.sets)
             return overlaid(attributes)
@@ -89,33 +92,12 @@ extension FileSystem {
         if name.isEmpty { throw .notFound }
     }
 
-    /// Answers from a delegated directory, which may be acquired first. Nil: query the masters.
-    private func ask<Value>(
-        in directory: InodeID, _ body: (inout DelegatedTree, Instant) -> Result<Value, FileError>?
-    ) throws(FileError) -> Value? {
-        repeat {
-            if let own = try delegations.ask(body) { return own }
-        } while delegator.acquireIfHot(directory)
-        return nil
-    }
-
-    /// Answers from a cached directory, which may be cached first. Nil: query the masters.
-    private func askCopy<Value>(
-        of directory: InodeID,
-        _ body: (inout DirectoryCopies, Instant) -> Result<Value, FileError>?
-    ) throws(FileError) -> Value? {
-        repeat {
-            if let known = try delegations.askCopies(body) { return known }
-        } while delegator.cacheIfHot(directory)
-        return nil
-    }
-
     /// Answers a query about an inode from a delegated or a cached directory.
     private func known<Value>(
         about inode: InodeID, _ body: (FileTree) throws(FileError) -> Value
     ) throws(FileError) -> Value? {
         if let own = try delegations.ask(about: inode, body) { return own }
-        return try delegations.askCopies(about: inode, body)
+        return try metadata.leases.ask(about: inode, body)
     }
 
     /// The attributes of a directory entry. Errors: notFound, notDirectory.
@@ -138,7 +120,7 @@ extension FileSystem {
         _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
     ) throws(FileError) -> (attributes: Attributes, isCurrent: Bool) {
         try check(name)
-        if let own = try ask(in: parent, { $0.lookup(parent, name, now: $1) }) {
+        if let own = try delegations.ask({ $0.lookup(parent, name, now: $1) }) {
             data.names.record(own, in: parent, name)
             return (overlaid(own: own), true)
         }
@@ -153,18 +135,63 @@ extension FileSystem {
     private func lookupShared(_ parent: InodeID, _ name: [UInt8], _ deadline: Deadline)
         throws(FileError) -> (attributes: Attributes, isCurrent: Bool)
     {
-        if let known = try askCopy(of: parent, { $0.lookup(parent, name, now: $1) }) {
-            return (overlaid(known), true)
+        if let known = try lookupCached(parent, name) { return (known, true) }
+        if delegator.load(name, into: parent), let known = try lookupCached(parent, name) {
+            return (known, true)
+        }
+        var first: MetadataReply?
+        switch name == [0x2E, 0x2E]
+            ? .none : try delegator.lease(parent, for: .lookup(name), deadline)
+        {
+        case .granted: if let known = try lookupCached(parent, name) { return (known, true) }
+        case .answered(let reply): first = reply
+        case .none: break
         }
         while true {
-            let reply = try metadata.query(.lookup(parent: parent, name: name), deadline)
-            if case .delegated(let directory) = reply { return (directory, false) }
+            let reply: MetadataReply
+            if let answered = exchange(&first, with: nil) {
+                reply = answered
+            } else {
+                reply = try metadata.query(.lookup(parent: parent, name: name), deadline)
+            }
+            if case .delegated(let directory) = reply {
+                metadata.policy.withLock {
+                    $0.noteRecall(of: directory.inode, now: BootClock.now())
+                }
+                return (directory, false)
+            }
             guard case .outcome(let outcome) = reply else { throw .io }
             let found = try entry(outcome)
             if let found = delegations.amended([found])[0] { return (found, true) }
             try delegations.confirm(found.inode, deadline)
         }
     }
+    /// Resolves a name from delegations and leases. The name and its attributes may come from
+    /// different ones.
+    private func lookupCached(_ parent: InodeID, _ name: [UInt8]) throws(FileError) -> Attributes? {
+        guard name != [0x2E, 0x2E], delegations.inspect({ $0.lacks(name, in: parent) }) != true
+        else { return nil }
+        let child = try known(about: parent) { (part) throws(FileError) in
+            try part.lookup(parent, name).inode
+        }
+        guard let child else { return nil }
+        return try cachedAttributes(of: child)
+    }
+    private func cachedAttributes(of inode: InodeID) throws(FileError) -> Attributes? {
+        let own = try delegations.ask { $0.attributes(of: inode, now: $1) }
+        if let own { return overlaid(own: own) }
+        let known = try metadata.leases.ask(about: inode) { (part) throws(FileError) in
+            try part.attributes(of: inode)
+        }
+        return known.map { overlaid($0) }
+    }
+
+    /// The attributes that a shared directory had after a change of this client, if that was less
+    /// than `maxAge` ago.
+    package func attributesAfterChange(of directory: InodeID, maxAge: Interval) -> Attributes? {
+        metadata.changedDirectories.find(directory, maxAge: maxAge).map(accesses.overlaid)
+    }
+
     /// The attributes, including the size and mtime of buffered writes. Errors: stale.
     package func attributes(
         _ inode: InodeID, _ cancellation: Cancellation? = nil
@@ -173,12 +200,12 @@ extension FileSystem {
     }
 
     func attributes(of inode: InodeID, _ deadline: Deadline) throws(FileError) -> Attributes {
-        let own = try delegations.ask { $0.attributes(of: inode, now: $1) }
-        if let own { return overlaid(own: own) }
-        let known = try delegations.askCopies(about: inode) { (part) throws(FileError) in
-            try part.attributes(of: inode)
+        if let known = try cachedAttributes(of: inode) { return known }
+        if case .granted = try delegator.lease(inode, for: .attributes, deadline),
+            let known = try cachedAttributes(of: inode)
+        {
+            return known
         }
-        if let known { return overlaid(known) }
         return try entry(metadata.outcome(of: .attributes(inode), deadline))
     }
     /// The target of a symbolic link. Errors: invalid.
@@ -365,21 +392,42 @@ extension FileSystem {
         _ cancellation: Cancellation? = nil
     ) throws(FileError) -> (entries: [DirectoryEntry], atEnd: Bool) {
         let limit = UInt32(max(1, min(limit, Limits.directoryPage)))
-        let own = try ask(in: inode) {
+        let page = try readPage(inode, cookie, limit, withAttributes, deadline(cancellation))
+        if delegations.isEnabled {
+            let subdirectories = page.entries.filter { $0.kind == .directory }.map(\.inode)
+            metadata.policy.withLock {
+                $0.noteListing(
+                    of: inode, isFirstPage: cookie == 0, subdirectories: subdirectories,
+                    now: BootClock.now())
+            }
+        }
+        return page
+    }
+    private func readPage(
+        _ inode: InodeID, _ cookie: UInt64, _ limit: UInt32, _ withAttributes: Bool,
+        _ deadline: Deadline
+    ) throws(FileError) -> (entries: [DirectoryEntry], atEnd: Bool) {
+        let own = try delegations.ask {
             $0.readDirectory(
                 inode, after: cookie, limit: limit, withAttributes: withAttributes, now: $1)
         }
         if let own { return overlaid(own) { $0.map { $0.map(overlaid(own:)) } } }
-        let known = try askCopy(of: inode) {
-            $0.readDirectory(
-                inode, after: cookie, limit: limit, withAttributes: withAttributes, now: $1)
+        for mayLease in [cookie == 0, false] {
+            let known = try metadata.leases.ask {
+                $0.readDirectory(
+                    inode, after: cookie, limit: limit, withAttributes: withAttributes, now: $1)
+            }
+            if let known { return overlaid(known) { $0.map { $0.map { overlaid($0) } } } }
+            guard mayLease, case .granted = try delegator.lease(inode, for: .listing, deadline)
+            else {
+                break
+            }
         }
-        if let known { return overlaid(known) { $0.map { $0.map { overlaid($0) } } } }
         let query = MetadataQuery.readDirectory(
             inode, after: cookie, limit: limit, withAttributes: withAttributes)
         guard
             case .directory(let entries, let atEnd) = try metadata.query(
-                query, deadline(cancellation))
+                query, deadline)
         else { throw .io }
         return overlaid((entries, atEnd)) {
             delegations.amended($0.map { $0.map { overlaid($0) } })
@@ -409,7 +457,6 @@ extension FileSystem {
         else { throw .io }
         return value
     }
-    private static let capability = Array("security.capability".utf8)
 
     /// The `security.capability` attribute, or nil. The kernel requests it before each write, so
     /// its absence is cached for an open file until the file changes.
@@ -423,7 +470,7 @@ extension FileSystem {
             )
         if isAbsent { return nil }
         do throws(FileError) {
-            return try extendedAttribute(inode, Self.capability, cancellation)
+            return try extendedAttribute(inode, ExtendedAttribute.capability, cancellation)
         } catch {
             guard error == .noAttribute else { throw error }
             node?.state.withLock {
@@ -438,7 +485,7 @@ extension FileSystem {
     ) throws(FileError) {
         guard try capability(inode, cancellation) != nil else { return }
         do throws(FileError) {
-            try removeExtendedAttribute(inode, Self.capability, cancellation)
+            try removeExtendedAttribute(inode, ExtendedAttribute.capability, cancellation)
         } catch {
             guard error == .noAttribute else { throw error }
         }

@@ -21,10 +21,10 @@ final class OpenTable: Sendable {
         }
     }
     private static let mostLost = 4_096
-    private let masters: MasterSession
+    private let leases: LeaseCache
     private let known = Monitor(State(), rank: .table)
 
-    init(masters: MasterSession) { self.masters = masters }
+    init(leases: LeaseCache) { self.leases = leases }
 
     func isOpen(_ inode: InodeID) -> Bool { known.withLock { $0.nodes[inode] != nil } }
     func node(_ inode: InodeID) -> OpenInode? { known.withLock { $0.nodes[inode] } }
@@ -101,7 +101,7 @@ final class OpenTable: Sendable {
         release(node)
     }
     /// Removes a file that has no references and no unsettled writes, and notifies the leader.
-    func release(_ node: OpenInode) {
+    func release(_ node: OpenInode, isUrgent: Bool = false) {
         let opens = known.withLock { known -> Int in
             node.state.withLock { state -> Int in
                 guard state.handles.users == 0, state.buffer.isClean,
@@ -117,6 +117,6 @@ final class OpenTable: Sendable {
                 return state.handles.takeOpens()
             }
         }
-        for _ in 0..<opens { masters.post(.close(node.inode), session: node.session) }
+        for _ in 0..<opens { leases.close(node.inode, in: node.session, isUrgent: isUrgent) }
     }
 }

@@ -38,6 +38,7 @@ final class RecallListener: Sendable {
         if try delegations.make(.unlock(ranges), deadline) != nil { return }
         // The file may have been closed and opened again since.
         try data.flusher.settle(table.node(node.inode) ?? node, deadline)
+        metadata.fileDelegations.hurry()
         _ = try metadata.change(.unlock(ranges), session: session, deadline)
     }
 
@@ -56,7 +57,9 @@ final class RecallListener: Sendable {
 
     private func run() {
         while !ending.isCancelled {
-            let session = held.waitForWork { delegations.watched }
+            let session = held.waitForWork {
+                delegations.isEnabled ? delegations.session : metadata.masters.liveSession
+            }
             held.retryUnlocks { hold in
                 (try? release([hold.whole], hold.node, hold.session, nextDeadline)) != nil
             }
@@ -68,21 +71,24 @@ final class RecallListener: Sendable {
             let deadline = nextDeadline
             let asked = BootClock.now()
             let reply = try? metadata.query(
-                .wanted(delegations.backlog, leader: delegations.leader),
+                .wanted(delegations.backlog, leader: metadata.leases.leader),
                 session: session, deadline)
             var wanted: [InodeID] = []
             if case .wanted(let inodes, let shared, let leader)? = reply {
                 wanted = inodes
                 // A new leader delays changes until the next poll shows that the client follows it.
-                if leader == delegations.leader || registerWriters(session) {
-                    delegations.applyRecalls(leader, shared, asked: asked, session)
+                if leader == metadata.leases.leader || registerWriters(session) {
+                    metadata.leases.applyRecalls(leader, shared, asked: asked, session)
                 }
             } else if case .flush(let inodes)? = reply {
                 flush(inodes, session)
             } else {
                 held.pauseBeforeRetry()
             }
-            returnUnknown(delegations.recall(wanted.filter { !held.hasRight($0) }), session)
+            delegations.recall(wanted)
+            metadata.fileDelegations.recall(
+                wanted.filter(metadata.fileDelegations.contains)
+                    + delegations.unknown(wanted.filter { !held.hasRight($0) }))
             let leaving = held.recall(wanted, isOpen: table.isOpen)
             for inode in leaving { releaseAppendRight(inode) }
         }
@@ -110,23 +116,15 @@ final class RecallListener: Sendable {
     /// its request for each file that is not confirmed.
     private func flush(_ inodes: [InodeID], _ session: ClientSession) {
         let deadline = nextDeadline
-        data.invalidations.dropPages(
-            of: inodes.filter { table.node($0)?.state.withLock { $0.handles.mappers > 0 } ?? false }
-        )
+        let mapped = inodes.filter { inode in
+            table.node(inode)?.state.withLock { $0.handles.mappers > 0 && $0.size > 0 } ?? false
+        }
+        data.invalidations.dropPages(of: mapped)
         let flushed = inodes.filter { inode in
             table.node(inode).map { (try? data.flusher.settle($0, deadline)) != nil } ?? true
         }
         _ = try? metadata.query(
             .flushed(flushed), session: session, Deadline(Limits.requestTimeout))
-    }
-
-    /// Returns delegations that were granted in a reply that was lost.
-    private func returnUnknown(_ directories: [InodeID], _ session: ClientSession) {
-        guard !directories.isEmpty else { return }
-        let deadline = nextDeadline
-        // If this fails, the leader repeats the recall.
-        _ = try? metadata.change(
-            .unlock(directories.map(FileLock.names)), session: session, deadline)
     }
 
     /// Releases an append right once no local append uses it.

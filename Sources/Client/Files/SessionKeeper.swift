@@ -18,6 +18,8 @@ struct SessionKeeper: Sendable {
     private let accesses: AccessTimes
     /// Orphans that were unused at the last renewal.
     private var suspects: [InodeID] = []
+    /// Orphans that the kernel has forgotten, but whose writes or sizes are still being committed.
+    private var unsettled: [InodeID] = []
     /// The value of `leaderChanges` when all open files were last registered.
     private var registeredLeader = 0
     private var masters: MasterSession { metadata.masters }
@@ -45,10 +47,14 @@ struct SessionKeeper: Sendable {
         }
     }
 
-    private func releaseForgotten() {
-        let forgotten = references.takeReleases(atMost: Self.releases)
-        guard !forgotten.isEmpty else { return }
-        let unused = delegations.releaseOrphans(forgotten).filter { !table.isOpen($0) }
+    private mutating func releaseForgotten() {
+        let forgotten = references.takeReleases(atMost: Self.releases - unsettled.count)
+        guard !forgotten.isEmpty || !unsettled.isEmpty else { return }
+        var unused = unsettled.filter { !references.isRetained($0) }
+        unused += delegations.releaseOrphans(forgotten)
+        let firstOpen = unused.partition(by: table.isOpen)
+        unsettled = Array(unused[firstOpen...].prefix(Self.releases / 2))
+        unused.removeSubrange(firstOpen...)
         guard !unused.isEmpty, let session = masters.liveSession else { return }
         // If this fails, `renew` finds the orphans again.
         _ = try? metadata.change(
@@ -76,6 +82,9 @@ struct SessionKeeper: Sendable {
             if !released.isEmpty {
                 let deadline = Deadline(Limits.sessionRenewal)
                 _ = try metadata.change(.releaseOrphans(released), session: session, deadline)
+            }
+            if delegations.isEnabled {
+                try masters.learnFormat(session, Deadline(Limits.requestTimeout))
             }
             try accesses.send(through: metadata, session)
             return isReopened

@@ -1,5 +1,5 @@
-// Directories that are delegated to this client (K1), and read-only caches of shared ones (K17).
-// Changes to delegated directories are applied locally, and sent to the masters in a journal.
+// Directories that are delegated to this client (K1). Changes to them are applied locally, and sent
+// to the masters in a journal.
 //
 // Invariants:
 //  1. The lock is held only for one step of the pure core.
@@ -19,7 +19,6 @@ import Wire
 final class DelegationCache: Sendable {
     private struct State {
         var core = DelegatedTree()
-        var copies = DirectoryCopies(of: .none)
         /// The session that holds the delegations and the journal.
         var session: ClientSession?
         /// The journal thread is waiting for work.
@@ -27,7 +26,7 @@ final class DelegationCache: Sendable {
         var isClosed = false
         /// The number of journal entries that were lost with their sessions.
         var lost = 0
-        /// Requests in flight that may grant a delegation.
+        /// Requests in flight that create a delegated directory.
         var pendingGrants = 0
         /// Calls inside `remotely`. No new one starts while `isAcquiring`.
         var remoteCalls = 0
@@ -38,12 +37,11 @@ final class DelegationCache: Sendable {
     /// Journal entries are batched for this long, unless a call waits for them.
     private static let pace = Interval.milliseconds(50)
     /// A directory is acquired only if all remote calls end within this time.
-    private static let drainTimeout = Interval.milliseconds(5)
+    private static let drainTimeout = Interval.milliseconds(20)
 
     private let masters: MasterSession
     private let routes: SetRoutes
     private let state = Monitor(State(), rank: .table)
-    private let pendingOpens = PendingOpens()
     private let ending = Cancellation()
     /// Whether the client uses delegations.
     let isEnabled: Bool
@@ -192,11 +190,22 @@ final class DelegationCache: Sendable {
         state.withLock { $0.session.flatMap { $0.isDead ? nil : $0 } }
     }
 
-    func isWorthHaving(_ directory: InodeID, uses: Int) -> Bool {
-        withCore { core, now in core.isWorthHaving(directory, uses: uses, now: now) } ?? false
+    /// The session, if it may request existing directories and files.
+    var grantSession: ClientSession? {
+        state.withLock { state in
+            guard let session = state.session, session.supportsGrants, !session.isDead else {
+                return nil
+            }
+            return state.core.isOff ? nil : session
+        }
     }
-    func wish(for change: Change) -> InodeID? {
-        withCore { core, now in core.wish(for: change, now: now) }
+    /// Waits until the journal has a session. Errors: interrupted, timedOut.
+    func awaitSession(_ deadline: Deadline) throws(FileError) {
+        if isEnabled { try state.wait(deadline) { $0.session?.isDead == false ? () : nil } }
+    }
+    /// Reads the state of the delegations. Returns nil if there is no live session.
+    func inspect<Value>(_ body: (borrowing DelegatedTree) -> Value?) -> Value? {
+        withCore { core, _ in body(core) }
     }
 
     /// Runs a change or an open at the masters. No directory is acquired while `body` runs, but one
@@ -214,27 +223,23 @@ final class DelegationCache: Sendable {
         return try body()
     }
 
-    /// Acquires an existing directory through `ask`, if no remote call is in progress.
-    func acquire(_ ask: (ClientSession) -> (Attributes, DirectoryContent)?) -> Bool {
-        let isFirst = state.withLock { state in
-            defer { state.isAcquiring = true }
-            return !state.isAcquiring
-        }
-        guard isFirst else { return false }
+    /// Runs `body`, which adds or removes directory content, while no remote call is in progress.
+    /// Returns nil if that moment does not come soon.
+    @discardableResult func exclusively<Value>(_ body: (ClientSession) -> Value) -> Value? {
+        guard state.withLock({ !exchange(&$0.isAcquiring, with: true) }) else { return nil }
         defer { state.update { $0.isAcquiring = false } }
         let session = state.wait(atMost: Self.drainTimeout) { state -> ClientSession? in
-            guard state.remoteCalls == 0, let session = state.session, !session.isDead else {
-                return nil
-            }
-            state.pendingGrants += 1
-            return session
+            state.remoteCalls == 0 && state.session?.isDead == false ? state.session : nil
         }
-        guard let session else { return false }
-        let got = ask(session)
-        return state.update { state in
-            state.pendingGrants -= 1
-            guard let got, state.session === session, !session.isDead else { return false }
-            state.core.granted(got.0, got.1, now: BootClock.now())
+        return session.map(body)
+    }
+    /// Changes the content from within `exclusively`. Returns false if the session has ended.
+    @discardableResult func update(
+        in session: ClientSession, _ body: (inout DelegatedTree, Instant) -> Void
+    ) -> Bool {
+        state.update { state in
+            guard state.session === session, !session.isDead else { return false }
+            body(&state.core, BootClock.now())
             return true
         }
     }
@@ -265,11 +270,21 @@ final class DelegationCache: Sendable {
     func enter(_ inode: InodeID) -> InodeID? { withCore { core, _ in core.enter(inode) } }
     /// Like `enter`. Also returns the time for which the kernel may cache the reply.
     func enterWithTTL(_ inode: InodeID) -> (directory: InodeID, ttl: Interval)? {
-        withLeasedCore { core, now in core.enter(inode).map { ($0, core.belief(now: now)) } }
+        withLeasedCore { core, now in
+            guard let ttl = core.home(of: inode).flatMap({ core.kernelTTL(in: $0, now: now) })
+            else {
+                return nil
+            }
+            return core.enter(inode).map { ($0, ttl) }
+        }
     }
     func leave(_ directory: InodeID, ttl: Interval = .zero) {
         let now = BootClock.now()
-        state.withLock { $0.core.leave(directory, now: now, belief: ttl) }
+        let isAwaited = state.withLock { state in
+            state.core.leave(directory, now: now, ttl: ttl)
+            return state.core.counts.leaving > 0
+        }
+        if isAwaited { state.wakeAll() }
     }
 
     /// Returns whether the close has deleted the file.
@@ -367,17 +382,14 @@ final class DelegationCache: Sendable {
     /// Records the first chunk that the masters have allocated for a file.
     func learn(_ layout: Layout) { if isEnabled { state.withLock { $0.core.learn(layout) } } }
 
-    /// Commits the journal entries, and returns the cached directories, that must precede a
-    /// request.
+    /// Commits the journal entries that must precede a request.
     func prepare(_ body: MetadataRequest.Body, _ deadline: Deadline) throws(FileError) {
         guard isEnabled else { return }
         switch body {
         case .change(.journal), .change(.reserve), .change(.openSession), .change(.renewSession),
             .change(.releaseOrphans), .change(.closeSession), .change(.access):
             return
-        case .change(let change):
-            try confirm(deadline)
-            if let session { returnCopies(session) { copies, _ in copies.drop(touchedBy: change) } }
+        case .change: try confirm(deadline)
         case .query(let query):
             let subjects = query.subjects
             guard !subjects.isEmpty else { return }
@@ -393,15 +405,20 @@ final class DelegationCache: Sendable {
                 begin(reportLoss)
                 continue
             }
-            let request = state.wait(atMost: .seconds(1)) { state -> Change? in
-                let request = state.core.nextRequest()
-                state.isIdle = request == nil
+            let request = state.wait(atMost: .seconds(1)) { state -> Change?? in
+                if state.isClosed { return .some(nil) }
+                guard let request = state.core.nextRequest() else {
+                    state.isIdle = true
+                    return nil
+                }
+                state.isIdle = false
                 return request
             }
-            guard let request else { continue }
+            guard case let request?? = request else { continue }
             do throws(FileError) {
                 let deadline = Deadline(at: nil, cancellation: ending)
                 let outcome = try masters.sendChange(request, session: session, deadline) {}
+                    .annotatedOutcome().outcome
                 if case .reserved(let reservation) = outcome {
                     routes.learn(reservation.sets)
                 }
@@ -417,7 +434,11 @@ final class DelegationCache: Sendable {
     private func begin(_ reportLoss: ([InodeID]) -> Void) {
         let end = BootClock.now() + Limits.requestTimeout
         do throws(FileError) {
-            resume(in: try masters.session(Deadline(at: end, cancellation: ending)), reportLoss)
+            let deadline = Deadline(at: end, cancellation: ending)
+            let session = try masters.session(deadline)
+            // After a failure, the next renewal asks again.
+            try? masters.learnFormat(session, deadline)
+            resume(in: session, reportLoss)
         } catch {
             if error == .accessDenied, state.withLock({ $0.session != nil }) {
                 clientLog.error("client key revoked or expired; remount with a valid key")
@@ -438,7 +459,6 @@ final class DelegationCache: Sendable {
         state.update { state in
             state.session = session
             state.core.begin(session?.id ?? .none)
-            state.copies = DirectoryCopies(of: session?.id ?? .none)
             state.lost += count
         }
     }
@@ -451,17 +471,15 @@ final class DelegationCache: Sendable {
 
     // MARK: Returning delegations
 
-    /// Starts to return recalled directories. Returns those that this client neither holds nor is
-    /// about to be granted.
-    func recall(_ directories: [InodeID]) -> [InodeID] {
-        state.update { state in
-            let unknown = state.core.recall(directories, now: BootClock.now())
-            return state.pendingGrants > 0 ? [] : unknown
-        }
+    /// Starts to return the recalled directories that this client holds.
+    func recall(_ directories: [InodeID]) {
+        if !directories.isEmpty { state.update { $0.core.recall(directories) } }
     }
-    func dismiss(unusedFor interval: Interval) {
-        state.withLock { $0.core.dismiss(unusedSince: BootClock.now() + interval * -1) }
+    /// The inodes that this client neither holds as directories nor is about to be granted.
+    func unknown(_ inodes: [InodeID]) -> [InodeID] {
+        state.withLock { $0.pendingGrants > 0 ? [] : $0.core.unknown(inodes) }
     }
+    func recallIdle() { state.withLock { $0.core.recallIdle(now: BootClock.now()) } }
     var backlog: Backlog {
         state.withLock { state in
             Backlog(
@@ -469,21 +487,32 @@ final class DelegationCache: Sendable {
                 lost: UInt32(clamping: state.lost))
         }
     }
-    /// Waits until a directory is to be returned, for at most `interval`.
-    func waitForLeaving(atMost interval: Interval) {
-        _ = state.wait(atMost: interval) { state -> Void? in
-            state.isClosed || state.core.counts.leaving > 0 ? () : nil
-        }
-        // The kernel's TTL may still be running, and its expiry wakes no thread.
-        _ = state.wait(atMost: .milliseconds(4)) { state -> Void? in
-            state.isClosed || !state.core.leaving(now: BootClock.now()).isEmpty ? () : nil
-        }
-    }
-    /// The directories to return, each with its open files that the leader does not know of.
-    var leaving: [(directory: InodeID, files: [InodeID])] {
-        withCore { core, now in
-            core.leaving(now: now).prefix(Limits.unlocks).map { ($0, core.openFiles(in: $0)) }
+    /// Waits until a directory is to be returned, for at most `interval`. Returns the recalled
+    /// directories that are still served.
+    func waitForRecalls(atMost interval: Interval) -> [InodeID] {
+        state.wait(atMost: interval) { state -> [InodeID]? in
+            if state.isClosed { return [] }
+            guard state.core.counts.leaving > 0, state.session?.isDead == false else { return nil }
+            let recalled = state.core.recalledDirectories
+            return recalled.isEmpty && state.core.leaving.isEmpty ? nil : recalled
         } ?? []
+    }
+    /// Stops serving directories. Returns all that can be returned now, each with its open files
+    /// that the leader does not know of.
+    func stopServing(_ directories: [InodeID]) -> [(
+        directory: InodeID, cachedUntil: Instant, files: [InodeID]
+    )] {
+        withCore { core, _ in
+            core.stopServing(directories)
+            return core.leaving.prefix(Limits.unlocks).map {
+                ($0.directory, $0.cachedUntil, core.openFiles(in: $0.directory))
+            }
+        } ?? []
+    }
+    /// Returns delegations in the journal's next batch. Returns false if no batch is pending.
+    func journalReturn(of directories: [InodeID], in session: ClientSession) -> Bool {
+        guard session.supportsGrants else { return false }
+        return state.withLock { $0.session === session && $0.core.journalReturn(of: directories) }
     }
     func home(of inode: InodeID) -> InodeID? {
         state.withLock { $0.core.knows(inode) ? $0.core.home(of: inode) : nil }
@@ -513,118 +542,4 @@ final class DelegationCache: Sendable {
     func note(_ accesses: [Access]) { state.withLock { $0.core.note(accesses) } }
     func handOver(_ inode: InodeID) { state.withLock { $0.core.handOver(inode) } }
     func didReturn(_ directories: [InodeID]) { state.update { $0.core.gave(directories) } }
-}
-
-// Read-only caches of shared directories (K17).
-extension DelegationCache {
-    // MARK: Queries
-
-    /// Answers from a cached directory. Nil: query the masters.
-    func askCopies<Value>(
-        _ body: (inout DirectoryCopies, Instant) -> Result<Value, FileError>?
-    ) throws(FileError) -> Value? {
-        guard isEnabled else { return nil }
-        let now = BootClock.now()
-        let result = state.withLock { state in
-            state.session?.isDead == false ? body(&state.copies, now) : nil
-        }
-        return try result?.get()
-    }
-
-    func askCopies<Value>(
-        about inode: InodeID, _ body: (FileTree) throws(FileError) -> Value
-    ) throws(FileError) -> Value? { try askCopies { $0.ask(about: inode, now: $1, body) } }
-
-    /// Opens a file of a cached directory, and notifies the leader asynchronously. Returns nil if
-    /// the open needs a request.
-    func openCopy(of inode: InodeID) -> (ClientSession, Attributes, Layout)? {
-        guard isEnabled else { return nil }
-        let now = BootClock.now()
-        return state.withLock { state in
-            guard let session = state.session, !session.isDead else { return nil }
-            guard
-                case .success((let attributes, let layout))? = state.copies.place(
-                    of: inode, now: now),
-                attributes.kind == .file
-            else { return nil }
-            let number = pendingOpens.begin()
-            // Sent under the lock, so that the directory cannot be returned first.
-            masters.post(.open(inode), session: session) { [pendingOpens] reply in
-                let isConfirmed = if case .outcome(.opened)? = reply { true } else { false }
-                pendingOpens.end(number, inode, isConfirmed: isConfirmed)
-            }
-            return (session, attributes, layout)
-        }
-    }
-    /// Returns false if the leader may not know all open files. It must then wait until the cached
-    /// directories expire.
-    private func awaitOpens(_ session: ClientSession) -> Bool {
-        let lost = pendingOpens.drain()
-        for inode in lost ?? [] {
-            let deadline = Deadline(Limits.requestTimeout)
-            guard (try? prepare(.query(.open(inode)), deadline)) != nil else { continue }
-            _ = try? masters.sendQuery(.open(inode), session: session, deadline)
-        }
-        return lost != nil
-    }
-
-    // MARK: Caching and returning
-
-    /// Caches a directory if that is worthwhile. `ask` fetches it, with the cache's number and the
-    /// leader's ballot.
-    func copy(
-        _ directory: InodeID,
-        _ ask: (ClientSession, _ number: UInt64, _ leader: UInt64) -> (
-            Attributes, DirectoryContent
-        )?
-    ) -> Bool {
-        let wish = state.withLock { state -> (ClientSession, UInt64, UInt64)? in
-            guard let session = state.session, !session.isDead,
-                state.core.isWorthCopying(directory, now: BootClock.now()),
-                let number = state.copies.wish(for: directory)
-            else { return nil }
-            return (session, number, state.copies.leader)
-        }
-        guard let (session, number, leader) = wish else { return false }
-        let found = ask(session, number, leader)
-        let isHere = state.withLock { state in
-            state.session === session
-                && state.copies.came(directory, number, found, now: BootClock.now())
-        }
-        if !isHere { masters.post(.unshare([directory], through: number), session: session) }
-        return isHere
-    }
-    func isWorthCopying(_ directory: Attributes) -> Bool {
-        state.withLock { $0.core.isWorthCopying(directory.inode, names: directory.size) }
-    }
-    /// The leadership under which directories are cached, or 0 if there is none.
-    var leader: UInt64 { state.withLock { $0.copies.leader } }
-    /// The session in which to poll for recalls, with or without cached directories.
-    var watched: ClientSession? { isEnabled ? session : masters.liveSession }
-    /// Applies the recalls of cached directories from a poll that was sent at `asked`.
-    func applyRecalls(
-        _ leader: UInt64, _ wanted: [InodeID], asked: Instant, _ session: ClientSession
-    ) {
-        if !isEnabled {
-            state.update { state in
-                guard state.session !== session else { return }
-                (state.session, state.copies) = (session, DirectoryCopies(of: session.id))
-            }
-        }
-        returnCopies(session) { copies, now in
-            copies.heard(leader, wanted, asked: asked, now: now)
-        }
-    }
-    /// Returns cached directories, after the leader has confirmed all opens made from them (K13).
-    private func returnCopies(
-        _ session: ClientSession, _ body: (inout DirectoryCopies, Instant) -> [InodeID]
-    ) {
-        let (gone, number) = state.withLock { state -> ([InodeID], UInt64) in
-            guard state.session === session else { return ([], 0) }
-            let gone = body(&state.copies, BootClock.now())
-            return (gone, state.copies.number)
-        }
-        guard !gone.isEmpty, awaitOpens(session) else { return }
-        masters.post(.unshare(gone, through: number), session: session)
-    }
 }

@@ -4,15 +4,23 @@
 // journal use `MasterSession` directly.
 
 import Base
+import Caching
+import Platform
+import Synchronization
 import Wire
 
 final class MetadataClient: Sendable {
     let masters: MasterSession
     let delegations: DelegationCache
+    let leases: LeaseCache
+    let fileDelegations = FileDelegations()
+    let policy = Mutex(GrantPolicy())
+    let changedDirectories = ChangedDirectories()
 
     init(masters: MasterSession, delegations: DelegationCache) {
         self.masters = masters
         self.delegations = delegations
+        leases = LeaseCache(masters: masters)
     }
 
     /// Sends a query in `session`, or in the live session if there is one.
@@ -27,31 +35,42 @@ final class MetadataClient: Sendable {
     func change(
         _ change: Change, session: ClientSession? = nil, _ deadline: Deadline
     ) throws(FileError) -> Outcome {
-        try masters.sendChange(change, session: session, deadline) { () throws(FileError) in
+        try reply(to: change, session: session, deadline).annotatedOutcome().outcome
+    }
+    /// The same, with the leader's whole reply.
+    func reply(to change: Change, session: ClientSession?, _ deadline: Deadline) throws(FileError)
+        -> MetadataReply
+    {
+        var parent: Attributes?
+        defer { changedDirectories.record(change, parent: parent) }
+        let reply = try masters.sendChange(change, session: session, deadline) {
+            () throws(FileError) in
             try delegations.prepare(.change(change), deadline)
+            for directory in leases.returnLeases(touchedBy: change) {
+                policy.withLock { $0.noteChange(in: directory, now: BootClock.now()) }
+            }
         }
+        if case .annotated(_, let notes) = reply { parent = notes.parent }
+        return reply
     }
 
     /// Sends a query whose reply is an `Outcome`.
     func outcome(
         of query: MetadataQuery, session: ClientSession? = nil, _ deadline: Deadline
     ) throws(FileError) -> Outcome {
-        guard case .outcome(let outcome) = try self.query(query, session: session, deadline)
-        else { throw .io }
-        return outcome
+        try self.query(query, session: session, deadline).annotatedOutcome().outcome
     }
 
     /// Opens a file at the leader. A writer waits until the other writers have flushed (K20).
     func open(_ inode: InodeID, forWriting: Bool, session: ClientSession, _ deadline: Deadline)
-        throws(FileError) -> (Attributes, Layout)
+        throws(FileError) -> (attributes: Attributes, layout: Layout, lacksCapability: Bool)
     {
         do throws(FileError) {
             let query: MetadataQuery = forWriting ? .openForWriting(inode) : .open(inode)
-            guard
-                case .opened(let attributes, let layout) = try outcome(
-                    of: query, session: session, deadline)
-            else { throw .io }
-            return (attributes, layout)
+            let (outcome, notes) = try self.query(query, session: session, deadline)
+                .annotatedOutcome()
+            guard case .opened(let attributes, let layout) = outcome else { throw .io }
+            return (attributes, layout, notes.lacksCapability)
         } catch {
             // A leader of an older release does not track writers.
             guard forWriting, error == .notSupported else { throw error }

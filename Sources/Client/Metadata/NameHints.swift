@@ -43,6 +43,10 @@ final class NameHints: Sendable {
 
     func parent(of inode: InodeID) -> InodeID? { place(of: inode)?.parent }
 
+    /// The directory whose delegation would cover an inode.
+    func home(of inode: InodeID) -> InodeID? {
+        state.withLock { $0.directories[inode] == nil ? $0.files[inode]?.parent : inode }
+    }
     /// The path for a message. It is relative if an ancestor is unknown.
     func path(of inode: InodeID) -> String {
         var names: [String] = []

@@ -9,6 +9,7 @@ import Synchronization
 final class ClientSession: Sendable {
     let id: SessionID
     private let dead = Atomic<Bool>(false)
+    private let format = Atomic<UInt16>(0)
     private let alive = Atomic<Int64>(0)
     private let leaseEnd = Atomic<Int64>(0)
     /// The sequence numbers of its changes.
@@ -20,6 +21,10 @@ final class ClientSession: Sendable {
     /// The session has ended at the masters, which execute none of its requests any more.
     var isDead: Bool { dead.load(ordering: .acquiring) }
     func die() { dead.store(true, ordering: .releasing) }
+    /// Whether all masters support leases and delegations in batches, and delegations of files.
+    var supportsGrants: Bool { format.load(ordering: .relaxed) >= CellFacts.grantFormat }
+    func learn(format: UInt16) { self.format.max(format, ordering: .relaxed) }
+
     /// Whether the session cannot have expired yet. Delegations count only while this holds.
     func hasLease(at now: Instant) -> Bool {
         !isDead && now.nanoseconds < leaseEnd.load(ordering: .acquiring)

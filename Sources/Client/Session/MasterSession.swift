@@ -116,16 +116,16 @@ final class MasterSession: Sendable {
     }
 
     /// Sends a query asynchronously, if the leader is connected. `completion` receives the reply,
-    /// or nil.
+    /// or nil. A query that is not urgent waits up to 50 ms for the next request.
     func post(
-        _ query: MetadataQuery, session: ClientSession,
+        _ query: MetadataQuery, session: ClientSession, isUrgent: Bool = false,
         _ completion: @escaping @Sendable (MetadataReply?) -> Void = { _ in }
     ) {
         let connection = state.withLock { $0.connections[$0.masters.candidate] }
         guard let connection else { return completion(nil) }
         let request = MetadataRequest(session: session.id, query: query)
         connection.start(
-            request.frame(), timeout: Limits.requestTimeout, isUrgent: false,
+            request.frame(), timeout: Limits.requestTimeout, isUrgent: isUrgent,
             isLast: { _ in true },
             receive: { completion(try? self.decode($0.get(), in: session.id)) })
     }
@@ -135,7 +135,7 @@ final class MasterSession: Sendable {
     func sendChange(
         _ change: Change, session wanted: ClientSession?, _ deadline: Deadline,
         prepare: () throws(FileError) -> Void
-    ) throws(FileError) -> Outcome {
+    ) throws(FileError) -> MetadataReply {
         while true {
             let session: ClientSession
             if let wanted { session = wanted } else { session = try self.session(deadline) }
@@ -148,15 +148,14 @@ final class MasterSession: Sendable {
                 firstIncomplete: session.window.withLock { $0.first }, change: change)
             let sent = BootClock.now()
             let (reply, isRepeated) = try exchange(request, deadline)
-            guard case .outcome(let outcome) = reply else { throw .io }
-            switch outcome {
-            case .sessionDead:
+            switch reply {
+            case .outcome(.sessionDead):
                 session.die()
                 if wanted != nil || isRepeated { throw .io }
-            case .forgotten: throw .io
+            case .outcome(.forgotten): throw .io
             default:
                 session.live(at: sent)
-                return outcome
+                return reply
             }
         }
     }
@@ -192,10 +191,22 @@ final class MasterSession: Sendable {
     func renew(_ session: ClientSession, _ deadline: Deadline) throws(FileError) -> [InodeID] {
         let asked = BootClock.now()
         let reply = try sendChange(.renewSession, session: session, deadline) {}
-        guard case .orphans(let inodes, let time) = reply else { return [] }
+        guard case .outcome(.orphans(let inodes, let time)) = reply else { return [] }
         state.withLock { $0.time = (time, asked, BootClock.now()) }
         session.extendLease(from: asked)
         return inodes
+    }
+
+    /// Queries the format of the masters' log, which decides what the session may request.
+    func learnFormat(_ session: ClientSession, _ deadline: Deadline) throws(FileError) {
+        guard !session.supportsGrants else { return }
+        do throws(FileError) {
+            let reply = try sendQuery(.format, session: session, deadline)
+            if case .format(let format) = reply { session.learn(format: format) }
+        } catch {
+            // The leader runs an older release.
+            guard error == .notSupported else { throw error }
+        }
     }
 
     /// Updates the membership, so that the client can follow a replacement of all masters (M17).
@@ -218,7 +229,9 @@ extension MasterSession {
     private func exchange(
         _ request: MetadataRequest, _ deadline: Deadline
     ) throws(FileError) -> (reply: MetadataReply, isRepeated: Bool) {
-        let frame = request.frame()
+        var request = request
+        request.isExtended = true
+        var frame = request.frame()
         var retry = RetryPolicy(deadline: deadline.end)
         var overload = retry
         var isRepeated = false
@@ -240,17 +253,20 @@ extension MasterSession {
                 return (.outcome(.sessionDead), isRepeated)
             }
             guard connection.version >= request.version else { throw .notSupported }
+            if request.isExtended != (connection.version >= Hello.withDiagnostics) {
+                request.isExtended.toggle()
+                frame = request.frame()
+            }
             let reply: MetadataReply
             let since = BootClock.now()
             defer { SlowRequests.note(frame, to: master.address, since: since) }
             let timeout = deadline.bounded(Limits.requestTimeout)
             do throws(TransportError) {
-                let answer = try connection.call(
-                    frame, timeout: timeout, isCancelled: { deadline.isCancelled })
+                let answer = try call(request, frame, on: connection, timeout, deadline)
                 reply = try decode(answer, in: request.session)
             } catch {
                 if error == .cancelled { throw .interrupted }
-                if error == .timedOut, timeout <= Self.briefTimeout { throw .timedOut }
+                if error == .timedOut, timeout <= Limits.requestPark { throw .timedOut }
                 if error != .overloaded { isRepeated = true }
                 if case .closed = error { connection.close() }
                 logWait(master, "\(error)")
@@ -275,6 +291,34 @@ extension MasterSession {
             case .outcome(.failed(let error)): throw error
             default: return (reply, isRepeated)
             }
+        }
+    }
+
+    /// Makes one attempt. The leader may have parked a change, so a call that gives up withdraws
+    /// it. A cancelled call then waits briefly, to learn whether the change was executed first.
+    private func call(
+        _ request: MetadataRequest, _ frame: Frame, on connection: any ServerConnection,
+        _ timeout: Interval, _ deadline: Deadline
+    ) throws(TransportError) -> Frame {
+        guard request.isExtended, case .change = request.body, request.session != .none else {
+            return try connection.call(frame, timeout: timeout) { deadline.isCancelled }
+        }
+        var withdrawnAt: Instant?
+        func withdraw() {
+            withdrawnAt = BootClock.now()
+            let notice = MetadataRequest(session: request.session, query: .withdraw(request.number))
+            connection.start(
+                notice.frame(), timeout: Limits.requestTimeout, isUrgent: true,
+                isLast: { _ in true }, receive: { _ in })
+        }
+        do throws(TransportError) {
+            return try connection.call(frame, timeout: timeout) {
+                if withdrawnAt == nil, deadline.isCancelled { withdraw() }
+                return withdrawnAt.map { BootClock.now() - $0 >= Deadline.poll } ?? false
+            }
+        } catch {
+            if error == .timedOut { withdraw() }
+            throw error
         }
     }
 
@@ -381,6 +425,17 @@ extension Refused.Reason {
         switch self {
         case .version, .otherCell, .wrongKey: true
         case .overloaded, .badFrame, .duplicateIdentity: false
+        }
+    }
+}
+
+extension MetadataReply {
+    /// The outcome, with the leader's notes if it has added any. Errors: io (another reply).
+    func annotatedOutcome() throws(FileError) -> (outcome: Outcome, notes: ReplyNotes) {
+        switch self {
+        case .outcome(let outcome): (outcome, ReplyNotes())
+        case .annotated(let outcome, let notes): (outcome, notes)
+        default: throw .io
         }
     }
 }

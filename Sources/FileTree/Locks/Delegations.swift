@@ -10,6 +10,12 @@
 
 package import Base
 
+/// A directory or a file that is delegated to a session.
+package struct Delegation: Hashable, Sendable {
+    package let holder: SessionID
+    package let inode: InodeID
+}
+
 /// Whether the cell grants delegations, and the inode numbers reserved for journalled creates.
 /// A delegation itself is a `.names` entry of the `LockTable`.
 package struct Delegations: Sendable {
@@ -78,27 +84,30 @@ extension FileTree {
         }
     }
 
+    /// The delegation that covers an inode: that of its home, or that of the file itself.
+    package func delegation(over inode: InodeID) -> Delegation? {
+        if let holder = locks.fileHolder(of: inode) {
+            return Delegation(holder: holder, inode: inode)
+        }
+        guard locks.directoryCount > 0, let home = home(of: inode) else { return nil }
+        return obstacle(to: .names(of: home), of: .none).map {
+            Delegation(holder: $0.session, inode: home)
+        }
+    }
     /// The first delegation of another session that covers one of the inodes.
-    package func foreignDelegation(
-        over inodes: [InodeID], of session: SessionID
-    ) -> (session: SessionID, lock: FileLock)? {
-        guard locks.directoryCount > 0 else { return nil }
+    package func foreignDelegation(over inodes: [InodeID], of session: SessionID) -> Delegation? {
         for inode in inodes {
-            guard let home = home(of: inode) else { continue }
-            if let found = obstacle(to: .names(of: home), of: session) { return found }
+            if let found = delegation(over: inode), found.holder != session { return found }
         }
         return nil
     }
-
     /// The delegation that blocks a change. A directory that is moved, replaced or removed by name
     /// must not be delegated even to the same session, whose partial tree would miss the change.
-    package func obstacle(to change: Change, of session: SessionID) -> FileLock? {
-        guard locks.directoryCount > 0 else { return nil }
-        if let found = foreignDelegation(over: touched(by: change), of: session) {
-            return found.lock
-        }
+    package func obstacle(to change: Change, of session: SessionID) -> Delegation? {
+        guard locks.directoryCount > 0 || locks.openEndCount > 0 else { return nil }
+        if let found = foreignDelegation(over: touched(by: change), of: session) { return found }
         for inode in named(by: change) where home(of: inode) == inode {
-            if let found = obstacle(to: .names(of: inode), of: .none) { return found.lock }
+            if let found = delegation(over: inode) { return found }
         }
         return nil
     }
@@ -110,21 +119,52 @@ extension FileTree {
         return attributes(slot)
     }
 
-    /// The slot of a directory, if the directory can be delegated to the session.
+    /// The slot of a directory that a client of release 057c5a5 requests with a lock.
     func delegableSlot(_ request: FileLock, _ session: SessionID) throws(FileError) -> Int {
         let slot = try directorySlot(request.inode)
-        guard request.inode != .root, delegations.isEnabled == true,
-            inodes[slot].size <= Limits.heldNames,
-            !hasLocks(in: slot)
-        else { throw .notPermitted }
+        guard inodes[slot].size <= Limits.heldNames, isDelegable(slot) else { throw .notPermitted }
         guard locks.hasRoom(for: session) else { throw .noLocks }
         return slot
     }
-
-    /// Whether any file in the directory is locked.
+    private func isDelegable(_ slot: Int) -> Bool {
+        inodes.id(slot) != .root && delegations.isEnabled == true && !hasLocks(in: slot)
+    }
+    /// Whether a file in the directory may be locked. The check visits the entries or the locks,
+    /// and gives up if there are too many of both.
     private func hasLocks(in slot: Int) -> Bool {
         guard locks.locks.count > locks.directoryCount else { return false }
-        return directory(slot).entries.contains { locks.isLocked($0.inode) }
+        guard inodes[slot].size > Limits.heldNames else {
+            return directory(slot).entries.contains { locks.isLocked($0.inode) }
+        }
+        guard locks.locks.count <= 4 * Limits.heldNames else { return true }
+        let directory = inodes.id(slot)
+        return locks.locks.contains {
+            $0.lock.flavour != .names && home(of: $0.lock.inode) == directory
+        }
+    }
+    /// Whether the directory contains a file that is delegated by itself.
+    package func hasDelegatedFiles(in directory: InodeID) -> Bool {
+        locks.openEndCount > 0 && inodes(in: directory).contains { locks.fileHolder(of: $0) != nil }
+    }
+
+    /// Delegates those of the directories that are free. The session may hold some of them already,
+    /// if it has missed an earlier grant.
+    mutating func delegate(_ directories: [InodeID], to session: SessionID) throws(FileError)
+        -> Outcome
+    {
+        guard context.format >= CellFacts.grantFormat else { throw .notSupported }
+        var granted: [InodeID] = []
+        for directory in directories {
+            guard let slot = try? directorySlot(directory), isDelegable(slot),
+                obstacle(to: .names(of: directory), of: session) == nil
+            else { continue }
+            if !locks.isDelegated(directory, to: session) {
+                guard locks.hasRoom(for: session) else { break }
+                locks.add(HeldLock(session: session, lock: .names(of: directory)))
+            }
+            granted.append(directory)
+        }
+        return .delegated(granted)
     }
 
     // MARK: Journals

@@ -86,6 +86,13 @@ package struct LockTable: Sendable {
     func isDelegated(_ directory: InodeID, to session: SessionID) -> Bool {
         locks.contains(HeldLock.Key(.names(of: directory), session))
     }
+    /// The session to which a single file is delegated (K22).
+    func fileHolder(of file: InodeID) -> SessionID? {
+        guard openEndCount > 0, let end = obstacle(to: .end(of: file), of: .none) else {
+            return nil
+        }
+        return end.lock.isFileDelegation ? end.session : nil
+    }
     /// Whether any session has a lock on a file.
     func isLocked(_ file: InodeID) -> Bool {
         let first = FileLock(inode: file, flavour: .posix, owner: 0)

@@ -1,6 +1,7 @@
 // Open ends (K5). A client with a delegation can sync a file without reporting the new mtime or
 // size to the masters. The unreported data has no hole and lies in one chunk, so that chunk's
-// replica set can determine the size if the client is lost.
+// replica set can determine the size if the client is lost. The delegation of a single file (K22)
+// is an open end that blocks the file instead of its directory.
 //
 //   the end   event                                         next
 //   reported  the client syncs the file                     open: the client holds an `.end` lock
@@ -107,7 +108,9 @@ extension FileTree {
         guard locks.openEndCount > 0 else { return [] }
         var found: [CutOrder] = []
         for inode in locks.lockedInodes(of: session)
-        where isEndOpen(inode, by: session, isLonger: true) {
+        where isEndOpen(inode, by: session, isLonger: true)
+            || locks.lock(like: .file(inode), of: session)?.isExclusive == true
+        {
             // With a truncation pending, the set would report data that was truncated away.
             guard found.count < limit, chunks.cuts[inode] == nil, let end = knownEnd(of: inode),
                 isWanted(end.set)

@@ -45,6 +45,8 @@ extension Change {
                 ?? listFault(ranges.count, Limits.unlocks)
         case .access(let accesses):
             return accesses.isEmpty ? .invalid : listFault(accesses.count, Limits.accesses)
+        case .delegate(let directories, _):
+            return listFault(directories.count, Limits.grantedDirectories)
         case .reserve(let count): return count > Limits.reservedInodes ? .invalid : nil
         case .journal(let entries):
             return entries.isEmpty ? .invalid : listFault(entries.count, Limits.journalBatch)
@@ -95,10 +97,16 @@ extension Change {
         case .create, .link, .unlink, .removeDirectory, .rename, .setAttributes, .truncate, .extend,
             .allocate, .setExtendedAttribute, .removeExtendedAttribute, .releaseOrphans:
             true
-        case .lock(let request, _): request.flavour.isForJournals
+        case .lock(let request, _): request.flavour.isForJournals && !request.isFileDelegation
         case .unlock(let ranges): ranges.allSatisfy(\.flavour.isForJournals)
         default: false
         }
+    }
+    /// Whether the change only returns directory delegations. From log format 3 on, a journal may
+    /// contain such a change.
+    package var isDelegationReturn: Bool {
+        guard case .unlock(let ranges) = self else { return false }
+        return ranges.allSatisfy { $0.flavour == .names }
     }
 }
 

@@ -110,6 +110,7 @@ package struct FileTree: Sendable {
             return .done
         case .lock(let request, _): return try lock(request, by: session)
         case .unlock(let ranges): return try unlock(ranges, by: session)
+        case .delegate(let directories, _): return try delegate(directories, to: session)
         case .reserve(let count): return reserve(count, for: session)
         case .openSession, .renewSession, .closeSession, .operate, .journal: throw .invalid
         }

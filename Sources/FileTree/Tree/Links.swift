@@ -68,10 +68,11 @@ extension FileTree {
         if let inode = creation.inode {
             guard isReserved(inode, by: session) else { throw .invalid }
         }
-        if creation.isHeld {
-            guard creation.kind == .directory else { throw .invalid }
-            guard locks.hasRoom(for: session) else { throw .noLocks }
-        }
+        let delegatesFile =
+            creation.isHeld && creation.kind == .file && context.format >= CellFacts.grantFormat
+        let hasRoom = creation.isHeld && locks.hasRoom(for: session)
+        if creation.isHeld, !delegatesFile, creation.kind != .directory { throw .invalid }
+        if creation.isHeld, !delegatesFile, !hasRoom { throw .noLocks }
         var record = InodeRecord(generation: 0, kind: creation.kind)
         let inherited = inherit(creation, creation.kind == .symlink ? 0o777 : creation.mode)
         record.mode = inherited.mode
@@ -119,8 +120,10 @@ extension FileTree {
             targets.insert(SymlinkTarget(inode: inode, target: creation.target))
         }
         insertName(parent, creation.name, inode)
-        // A client that receives the delegation in this reply would not know the inherited ACLs.
-        if creation.isHeld, context.isReplay || inodes.isPartial || inherited.lists.isEmpty {
+        if delegatesFile {
+            if hasRoom { locks.add(HeldLock(session: session, lock: .file(inode))) }
+        } else if creation.isHeld, context.isReplay || inodes.isPartial || inherited.lists.isEmpty {
+            // A client that receives the delegation in this reply would not know inherited ACLs.
             locks.add(HeldLock(session: session, lock: .names(of: inode)))
         }
         return .created(attributes(slot), layout(slot, first: 0, count: 1))

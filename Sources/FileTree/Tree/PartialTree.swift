@@ -3,6 +3,7 @@
 //
 // Invariant: a partial tree matches the state that the masters will have once they have replayed
 // the journal. The exception is subdirectories that are not delegated: only their names are valid.
+// A large directory may also lack entries; its user must then know which names can be missing.
 
 package import Base
 
@@ -51,7 +52,7 @@ extension FileTree {
 
     /// One page of the entries after a cookie, with all that a client needs to serve them.
     package func content(
-        of directory: InodeID, after cookie: UInt64
+        of directory: InodeID, after cookie: UInt64, limit: Int = Limits.directoryPage
     ) throws(FileError) -> DirectoryContent {
         let names = self.directory(try directorySlot(directory))
         var page = DirectoryContent(
@@ -76,7 +77,7 @@ extension FileTree {
                 break
             }
             page.names.append(name)
-            if page.names.count == Limits.directoryPage {
+            if page.names.count == limit {
                 page.atEnd = entry.cookie + 1 == names.nextCookie
                 break
             }
@@ -84,7 +85,15 @@ extension FileTree {
         return page
     }
 
-    /// Adds a delegated directory with its entries.
+    /// At most `limit` entries, beginning with the one that has this name; none if it is absent.
+    package func content(of directory: InodeID, from name: [UInt8], limit: Int) throws(FileError)
+        -> DirectoryContent
+    {
+        let cookie = find(name, in: try directorySlot(directory))?.cookie ?? .max
+        return try content(of: directory, after: cookie - 1, limit: limit)
+    }
+
+    /// Adds a delegated directory with its entries. A large directory may come without them.
     package mutating func take(
         _ directory: Attributes, _ content: DirectoryContent, for session: SessionID
     ) {
@@ -99,7 +108,39 @@ extension FileTree {
                 cookie: name.entry.cookie, inode: attributes.inode, name: name.entry.name)
             _ = directories[place].restore(entry)
         }
-        inodes[slot].size = UInt64(directories[place].entries.count)
+        inodes[slot].size = directory.size
+    }
+
+    /// The number of a directory's entries that are in this tree.
+    package func residentCount(of inode: InodeID) -> Int {
+        (try? directorySlot(inode)).map { directory($0).entries.count } ?? 0
+    }
+    /// Adds an entry to a directory that lacks some. Its cookie differs from that of the masters.
+    package mutating func load(_ name: KnownName, into directory: InodeID) {
+        guard let slot = try? directorySlot(directory), let attributes = name.entry.attributes,
+            find(name.entry.name, in: slot) == nil
+        else { return }
+        take(attributes, name, in: directory)
+        directories[inodes[slot].auxiliary].insert(name.entry.name, attributes.inode)
+    }
+    /// Removes the files with one link and no lock among the oldest `count` entries of a directory,
+    /// except those in `kept`. The directory keeps its size. Returns the removed entries.
+    package mutating func evict(_ count: Int, from inode: InodeID, except kept: Set<InodeID>)
+        -> [(name: [UInt8], inode: InodeID)]
+    {
+        guard let slot = try? directorySlot(inode) else { return [] }
+        var evicted: [(name: [UInt8], inode: InodeID)] = []
+        for entry in Array(directory(slot).entries.prefix(count)) where !kept.contains(entry.inode)
+        {
+            guard let file = inodes.find(entry.inode), inodes[file].kind != .directory,
+                inodes[file].links == 1, !locks.isLocked(entry.inode)
+            else { continue }
+            directories[inodes[slot].auxiliary].remove(entry)
+            homes.forget(entry.inode, in: inode)
+            removeInode(entry.inode)
+            evicted.append((entry.name, entry.inode))
+        }
+        return evicted
     }
     private mutating func take(
         _ attributes: Attributes, _ name: KnownName, in directory: InodeID

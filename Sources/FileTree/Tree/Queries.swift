@@ -62,6 +62,27 @@ extension FileTree {
         return self.directory(slot).entries.map(\.inode)
     }
 
+    /// The subdirectories of a directory; empty if it has more than `Limits.grantedNames` entries.
+    package func subdirectories(of directory: InodeID) -> [InodeID] {
+        guard let slot = try? directorySlot(directory), inodes[slot].links > 2,
+            inodes[slot].size <= Limits.grantedNames
+        else { return [] }
+        return inodes(in: directory).filter { (try? directorySlot($0)) != nil }
+    }
+
+    /// The checksums of at most `limit` names after a cookie, and the last cookie if more follow.
+    package func checksums(of inode: InodeID, after cookie: UInt64, limit: Int) throws(FileError)
+        -> (checksums: [UInt32], next: UInt64?)
+    {
+        var (checksums, last) = ([UInt32](), min(cookie, .max - 1))
+        for entry in directory(try directorySlot(inode)).entries.elements(from: last + 1) {
+            if checksums.count == limit { return (checksums, last) }
+            checksums.append(Checksum(of: entry.name).value)
+            last = entry.cookie
+        }
+        return (checksums, nil)
+    }
+
     /// Throws stale or noAttribute.
     package func extendedAttribute(
         _ inode: InodeID, _ name: [UInt8]
@@ -131,9 +152,16 @@ extension FileTree {
             return [inode]
         case .extend(let files, _): return files.map(\.inode)
         case .lock(let request, _): return request.flavour == .names ? [] : [request.inode]
-        case .unlock(let ranges): return ranges.filter { $0.flavour != .names }.map(\.inode)
+        case .unlock(let ranges):
+            return ranges.filter { $0.flavour != .names && !$0.isFileDelegation }.map(\.inode)
         default: return []
         }
+    }
+
+    /// The inodes that a change makes it impossible to serve from a lease.
+    package func leasable(touchedBy change: Change) -> [InodeID] {
+        guard case .lock(let request, _) = change else { return touched(by: change) }
+        return request.flavour == .names || request.isFileDelegation ? [request.inode] : []
     }
 
     /// One path for each inode, empty if it has none within `limit` bytes. Scans each directory

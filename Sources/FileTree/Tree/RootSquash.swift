@@ -66,7 +66,7 @@ extension FileTree {
             return changes.flags != nil && changes.flags != flags
                 || !changes.isTouch && isOfRoot(inode)
         // Any write to a program removes its file capabilities.
-        case .removeExtendedAttribute(_, Array("security.capability".utf8)): return false
+        case .removeExtendedAttribute(_, ExtendedAttribute.capability): return false
         case .setExtendedAttribute(let inode, let name, _, _),
             .removeExtendedAttribute(let inode, let name):
             if isAccessList(name) { return isOfRoot(inode) }

@@ -1,7 +1,7 @@
 // The sessions that may hold buffered writes for each file (K20, K21).
 //
 // Before a session truncates a file or opens it for writing, the other writers must flush. The
-// leader answers the request with `retry` until they have.
+// leader parks the request until they have.
 //
 //   writer      event                             next
 //   idle        another session needs the file    recalled
@@ -44,6 +44,8 @@ struct FileWriters: Sendable {
     private var files: [InodeID: File] = [:]
     private var writers: [SessionID: Writer] = [:]
     private var lastNumber: UInt64 = 0
+    /// The number of times that a writer has flushed or left.
+    private(set) var releases: UInt64 = 0
 
     /// In ascending order.
     var sessions: [SessionID] { writers.keys.sorted() }
@@ -53,8 +55,12 @@ struct FileWriters: Sendable {
         files[inode, default: File()].writers[session] = lastNumber
     }
 
+    func contains(_ session: SessionID, in inode: InodeID) -> Bool {
+        files[inode]?.writers[session] != nil
+    }
     mutating func remove(_ session: SessionID, from inode: InodeID) {
         guard writers[session]?.files.remove(inode) != nil else { return }
+        releases += 1
         writers[session]?.recalled.remove(inode)
         files[inode]?.writers[session] = nil
         if files[inode]?.writers.isEmpty == true { files[inode] = nil }
@@ -76,15 +82,17 @@ struct FileWriters: Sendable {
     }
     mutating func suspectTail(_ inode: InodeID) { files[inode]?.cleanAtFence = nil }
 
-    /// Starts or continues a recall. Returns true while `session` must wait for other writers.
-    /// Without a `timeout`, it waits for a silent writer until that writer's session ends.
-    mutating func mustWait(
-        _ session: SessionID, for inode: InodeID, timeout: Interval?, now: Instant
-    ) -> Bool {
-        guard var file = files.removeValue(forKey: inode) else { return false }
+    /// Starts or continues a recall. Returns nil if `session` need not wait for other writers, or
+    /// else the writers that must be notified. Without a `timeout`, it waits for a silent writer
+    /// until that writer's session ends.
+    mutating func recall(
+        _ inode: InodeID, for session: SessionID, timeout: Interval?, now: Instant
+    ) -> [SessionID]? {
+        guard var file = files.removeValue(forKey: inode) else { return nil }
         defer { files[inode] = file }
         file.recalls = file.recalls.filter { now - $0.value.retried < Self.retryWindow }
         var recall: Recall
+        var unnotified: [SessionID] = []
         if let known = file.recalls.removeValue(forKey: session) {
             recall = known
         } else {
@@ -92,17 +100,23 @@ struct FileWriters: Sendable {
             let others = file.writers.keys.filter { $0 != session }.sorted()
             recall = Recall(started: now, retried: now, number: lastNumber, writers: others)
             for other in others { writers[other]?.recalled.insert(inode) }
+            unnotified = others
         }
         let number = recall.number
         recall.writers.removeAll { file.writers[$0, default: .max] >= number }
-        if recall.writers.isEmpty { return false }
+        if recall.writers.isEmpty { return nil }
         if let timeout, now - recall.started >= timeout {
             file.cleanAtFence = nil
-            return false
+            return nil
         }
         recall.retried = now
         file.recalls[session] = recall
-        return true
+        return unnotified
+    }
+    /// Whether a writer has not yet answered the session's recall.
+    func isWaiting(_ session: SessionID, for inode: InodeID) -> Bool {
+        guard let file = files[inode], let recall = file.recalls[session] else { return false }
+        return recall.writers.contains { file.writers[$0, default: .max] < recall.number }
     }
 
     func hasRecalls(for session: SessionID) -> Bool {
@@ -126,6 +140,7 @@ struct FileWriters: Sendable {
     /// The session has flushed these files since its last notification.
     mutating func confirm(_ inodes: [InodeID], by session: SessionID) {
         guard let writer = writers[session] else { return }
+        releases += 1
         let flushed = Set(inodes).intersection(writer.files)
         for inode in writer.notified where flushed.contains(inode) {
             files[inode]?.writers[session] = writer.notifiedNumber

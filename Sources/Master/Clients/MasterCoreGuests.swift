@@ -20,7 +20,7 @@ import Wire
 
 extension Purpose {
     /// The number of the client's own key.
-    var grant: UInt64 { if case .client(let address, _) = self { address.grant } else { 0 } }
+    var grant: UInt64 { if case .client(let address, _, _) = self { address.grant } else { 0 } }
 }
 
 extension MasterCore {
@@ -45,7 +45,7 @@ extension MasterCore {
     mutating func turnsAway(_ request: inout MetadataRequest, _ address: ReplyAddress) -> Bool {
         guard let key = metadata.keys.key(address.grant) else {
             let query = QueuedQuery(
-                address: address, session: request.session, query: .keys,
+                request: ClientRequest(address: address, message: request), query: .keys,
                 barrier: .init(rawValue: 0), isOfStranger: true)
             if (lead?.queries.count ?? 0) < Self.queueBound {
                 lead?.queries.append(query)
@@ -145,11 +145,13 @@ extension MasterCore {
         case .status, .map, .operations, .clients, .order, .snapshot, .part, .facts, .events, .cell:
             return .notPermitted
         case .lookup: wanted = .search
-        case .readDirectory: wanted = .read
-        case .share, .content: wanted = [.read, .search]
+        case .lease(let wish): wanted = wish.name.isEmpty ? .read : .search
+        case .readDirectory, .checksums: wanted = .read
+        case .share, .content, .entries: wanted = [.read, .search]
         case .attributes, .readLink, .extendedAttribute, .extendedAttributes, .layout, .open,
             .obstacle, .awaitLock, .look, .permits, .close, .opened, .unshare, .wanted, .sets,
-            .statistics, .masters, .keys, .report, .openForWriting, .writing, .flushed:
+            .statistics, .masters, .keys, .report, .openForWriting, .writing, .flushed, .downgrade,
+            .withdraw, .format:
             wanted = []
         }
         for inode in query.subjects {
@@ -160,6 +162,20 @@ extension MasterCore {
         }
         return key.squashesRoot && tellsOfRoot(query) ? .accessDenied : nil
     }
+    /// Whether the session's key, if it has one, lets it receive the content of a directory.
+    func mayRead(_ directory: InodeID, _ session: SessionID) -> Bool {
+        guard let key = metadata.keys.key(of: session) else {
+            return metadata.sessions.contains(session)
+        }
+        return refusal(of: .content(directory, after: 0), with: key, session) == nil
+    }
+    func reaches(_ inode: InodeID, _ session: SessionID) -> Bool {
+        guard let key = metadata.keys.key(of: session) else {
+            return metadata.sessions.contains(session)
+        }
+        return metadata.tree.reaches(inode, with: key, by: session)
+    }
+
     /// Whether the answer has an extended attribute that only root may read. A directory with one
     /// stays the masters'.
     private func tellsOfRoot(_ query: MetadataQuery) -> Bool {
@@ -171,10 +187,8 @@ extension MasterCore {
         switch query {
         case .extendedAttribute(let inode, let name):
             return isRoots(name, of: try? metadata.tree.attributes(of: inode))
-        case .content(let directory, let cookie):
-            guard let page = try? metadata.tree.content(of: directory, after: cookie) else {
-                return false
-            }
+        case .content, .entries:
+            guard let page = try? content(query) else { return false }
             return page.extended.contains { isRoots($0.name, of: nil) }
                 || page.names.contains { known in
                     known.extended.contains { isRoots($0.name, of: known.entry.attributes) }
@@ -202,10 +216,13 @@ extension MasterCore {
     // MARK: Permits
 
     /// Answers a change that was applied.
-    mutating func reply(_ outcome: Outcome, of action: Command.Action, toGuest to: ReplyAddress) {
+    mutating func reply(
+        _ answer: MetadataReply, _ outcome: Outcome, of action: Command.Action,
+        toGuest to: ReplyAddress
+    ) {
         guard case .client(let session, _, _, let change) = action else {
             if outcome == .failed(.accessDenied) { unpermitted += 1 }
-            return reply(outcome, to: to)
+            return reply(answer, to: to)
         }
         if case .failed(let error) = outcome,
             [.accessDenied, .notPermitted, .readOnly, .stale].contains(error),
@@ -217,7 +234,7 @@ extension MasterCore {
         let begun = change.begunFiles.compactMap {
             try? metadata.tree.layout($0, first: 0, count: 1).chunks.first?.chunk
         }
-        reply(withPermits(.outcome(outcome), also: begun, session, to), to: to)
+        reply(withPermits(answer, also: begun, session, to), to: to)
     }
 
     /// An answer with permits for the chunks that it names, which saves a guest the question.
@@ -230,9 +247,12 @@ extension MasterCore {
         let named: [LayoutChunk] =
             switch reply {
             case .outcome(.created(_, let layout)), .outcome(.opened(_, let layout)),
-                .outcome(.layout(let layout)):
+                .outcome(.layout(let layout)), .annotated(.created(_, let layout), _),
+                .annotated(.opened(_, let layout), _):
                 layout.chunks
             case .content(let page): page.names.flatMap { $0.layout?.chunks ?? [] }
+            case .granted(let grants, _):
+                grants.flatMap(\.content.names).flatMap { $0.layout?.chunks ?? [] }
             default: []
             }
         let permits = permits(for: named.map(\.chunk) + others, key, session)

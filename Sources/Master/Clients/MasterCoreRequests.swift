@@ -18,6 +18,8 @@ extension MasterCore {
     /// Changes that wait for their batch, and entries that are undecided at a time (S10, M7).
     static let queueBound = 8_192
     private static let batchesInFlight = 8
+    /// The entries that one miss in a partly cached directory fetches.
+    private static let loadedEntries = 64
     /// A change fits behind a batch that is nearly full, with the head of its command.
     private static let changeBytes = EntryBody.bound - Limits.entry - 64
 
@@ -39,7 +41,7 @@ extension MasterCore {
     mutating func receiveRequest(_ frame: Frame, from peer: Peer) {
         var address = ReplyAddress(peer: peer, request: frame.request)
         if case .client(let connection) = peer { address.grant = guests[connection] ?? 0 }
-        var request: MetadataRequest
+        let request: MetadataRequest
         do throws(DecodeError) {
             request = try MetadataRequest(frame)
         } catch {
@@ -52,22 +54,28 @@ extension MasterCore {
             let hint = paxos?.leaderHint(now: time.now)
             return reply(.notLeader(hint, located), to: address)
         }
-        if address.grant != 0, turnsAway(&request, address) { return }
-        switch request.body {
+        if case .change = request.body, frame.head.count > Self.changeBytes {
+            return reply(.failed(.listTooLong), to: address)
+        }
+        admit(ClientRequest(address: address, message: request))
+    }
+
+    /// Takes a request that is new or was parked.
+    mutating func admit(_ request: ClientRequest) {
+        var request = request
+        let address = request.address
+        if address.grant != 0, turnsAway(&request.message, address) { return }
+        switch request.message.body {
         case .query(.order(let order)): receiveOrder(order, from: address)
         case .query(.snapshot(let slot)): answerSnapshot(since: slot, to: address)
         case .query(.part(let mark, let part, let offset)):
             serve(mark, part, offset, to: .client(address))
         case .query(.awaitLock(let lock, let interval)):
             awaitLock(lock, atMost: interval, request.session, address)
-        case .query(let query): receiveQuery(query, request.session, address)
+        case .query(let query):
+            if !receiveNotice(query, request.session, address) { receiveQuery(query, request) }
         case .change(let change):
-            guard frame.head.count <= Self.changeBytes else {
-                return reply(.failed(.listTooLong), to: address)
-            }
-            if let refusal = refusal(of: request, change) ?? caution(against: change)
-                ?? turn(before: request)
-            {
+            if let refusal = refusal(of: request.message, change) ?? caution(against: change) {
                 // The data of a refused size update stays beyond the end of its file.
                 if case .extend(let files, _) = change {
                     for file in files { lead?.writers.suspectTail(file.inode) }
@@ -77,42 +85,60 @@ extension MasterCore {
             if (lead?.changes.count ?? 0) + (lead?.early.count ?? 0) >= Self.queueBound {
                 return reply(.failed(.busy), to: address)
             }
-            queue(QueuedChange(address: address, request: request, change: change))
+            queue(QueuedChange(request: request, change: change))
         }
     }
 
-    private mutating func receiveQuery(
+    /// Handles a query that only informs the leader, and so needs no read index. Returns false for
+    /// any other query.
+    private mutating func receiveNotice(
         _ query: MetadataQuery, _ session: SessionID, _ address: ReplyAddress
-    ) {
+    ) -> Bool {
+        switch query {
+        case .close(let inode): close(inode, by: session)
+        case .report(let report):
+            receive(report, session, address)
+            return true
+        case .writing(let inodes):
+            guard metadata.sessions.contains(session) else {
+                reply(.sessionDead, to: address)
+                return true
+            }
+            for inode in inodes where metadata.tree.knows(inode) { addWriter(session, to: inode) }
+        case .flushed(let inodes): lead?.writers.confirm(inodes, by: session)
+        case .opened(let inodes, let isAll): lead?.files.take(inodes, isAll: isAll, of: session)
+        case .unshare(let directories, let number):
+            lead?.shared.remove(directories, through: number, of: session)
+        case .withdraw(let number): withdraw(number, of: session)
+        default: return false
+        }
+        reply(.done, to: address)
+        return true
+    }
+
+    private mutating func receiveQuery(_ query: MetadataQuery, _ request: ClientRequest) {
+        let (session, address) = (request.session, request.address)
         guard (lead?.queries.count ?? 0) < Self.queueBound else {
             return reply(.failed(.busy), to: address)
         }
-        var barrier = PaxosTag(rawValue: 0)
-        switch query {
-        case .close(let inode):
-            close(inode, by: session)
-            return reply(.done, to: address)
-        case .report(let report): return receive(report, session, address)
-        case .writing(let inodes):
-            guard metadata.sessions.contains(session) else {
-                return reply(.sessionDead, to: address)
+        var queued = QueuedQuery(request: request, query: query, barrier: PaxosTag(rawValue: 0))
+        if case .lease(let wish) = query {
+            guard let leases = beginLeases(wish, request) else { return }
+            if leases.isEmpty, wish.name.isEmpty {
+                return reply(.held(.none, .names(of: wish.directory)), to: address)
             }
-            for inode in inodes where metadata.tree.knows(inode) { addWriter(session, to: inode) }
-            return reply(.done, to: address)
-        case .flushed(let inodes):
-            lead?.writers.confirm(inodes, by: session)
-            return reply(.done, to: address)
+            if !wish.name.isEmpty {
+                queued.query = .lookup(parent: wish.directory, name: wish.name)
+            }
+            queued.leases = leases
+        }
+        var barrier = queued.barrier
+        switch queued.query {
         case .lookup(let parent, let name):
             let place = NamePlace(parent: parent, name: name)
             lead?.lookups.record(.name(place), by: session, now: time.now)
             // A removal that is already proposed does not list this session as a holder.
             if lead?.names[place] != nil { barrier = lead?.removalTag ?? barrier }
-        case .opened(let inodes, let isAll):
-            lead?.files.take(inodes, isAll: isAll, of: session)
-            return reply(.done, to: address)
-        case .unshare(let directories, let number):
-            lead?.shared.remove(directories, through: number, of: session)
-            return reply(.done, to: address)
         case .open(let inode), .openForWriting(let inode):
             guard metadata.sessions.contains(session) else {
                 return reply(.sessionDead, to: address)
@@ -127,14 +153,15 @@ extension MasterCore {
         case .share(let inode, let number, let leader):
             let isShared =
                 leader == lead?.shared.leader
-                && lead?.shared.add(inode, number: number, of: session, now: time.now) ?? false
+                && lead?.leasePauses.isPaused(inode, now: time.now) == false
+                && lead?.shared.add(inode, number: number, of: session) == true
             guard isShared else { return reply(.held(.none, .names(of: inode)), to: address) }
-            // What was proposed before does not wait for it.
             barrier = lead?.batches.last?.tag ?? barrier
         default: break
         }
-        lead?.queries.append(
-            QueuedQuery(address: address, session: session, query: query, barrier: barrier))
+        // Changes that were proposed earlier do not wait for a lease.
+        queued.barrier = queued.leases.isEmpty ? barrier : lead?.batches.last?.tag ?? barrier
+        lead?.queries.append(queued)
     }
 
     private mutating func close(_ inode: InodeID?, by session: SessionID) {
@@ -210,25 +237,38 @@ extension MasterCore {
     private mutating func answer(_ query: QueuedQuery) {
         var query = query
         let (session, address) = (query.session, query.address)
-        if address.grant != 0, let answer = answer(guest: &query) {
+        if let granted = query.leases.isEmpty ? nil : finishLeases(query.leases, of: session) {
+            noteLookup(query.query, by: session)
+            reply(withPermits(granted, session, address), to: address)
+        } else if address.grant != 0, let answer = answer(guest: &query) {
             close(query.query.openedFile, by: session)
             reply(answer, to: address)
         } else if case .wanted(let backlog, _) = query.query {
-            watch(session, backlog, address)
-        } else if isForeign(query.query, for: session) {
-            guard let entry = delegatedEntry(query) else { return refuse(query) }
-            reply(.delegated(entry), to: address)
+            holdPoll(session, backlog, address)
+        } else if let conflict = recallConflict(to: query.query, for: session) {
+            if let entry = delegatedEntry(query) { return reply(.delegated(entry), to: address) }
+            close(query.query.openedFile, by: session)
+            park(query.request, behind: conflict)
         } else if case .openForWriting(let inode) = query.query,
-            awaitsWriters(of: inode, for: session, timeout: Limits.shareTerm)
+            awaitsWriters(of: inode, query.request, timeout: Limits.shareTerm)
         {
-            refuse(query)
+            close(inode, by: session)
         } else {
             var answer = answer(query.query, by: session)
             if case .events(let events) = answer, let version = versions[address.peer] {
                 answer = .events(events.filter { Hello.version(ofFormat: $0.format) <= version })
             }
+            if query.request.message.isExtended { answer = extendedReply(answer) }
             reply(withPermits(answer, session, address), to: address)
         }
+    }
+
+    /// A session that has found a file may be about to open it (K13).
+    private mutating func noteLookup(_ query: MetadataQuery, by session: SessionID) {
+        guard case .lookup(let parent, let name) = query,
+            let found = try? metadata.tree.lookup(parent, name), found.kind != .directory
+        else { return }
+        lead?.lookups.record(.inode(found.inode), by: session, now: time.now)
     }
 
     private mutating func answer(
@@ -239,8 +279,13 @@ extension MasterCore {
                 let found = metadata.tree.obstacle(to: wish, of: session)
                 return .outcome(found.map { .held($0.session, $0.lock) } ?? .done)
             }
-            // What it changed there by itself may be still to come.
-            if case .share(let inode, _, _) = query, metadata.tree.isHeld(inode, by: session) {
+            if case .downgrade(let leases, let leader) = query {
+                return .outcome(downgrade(leases, leader: leader, of: session))
+            }
+            if case .share(let inode, _, _) = query,
+                metadata.tree.isHeld(inode, by: session)
+                    || metadata.tree.hasDelegatedFiles(in: inode)
+            {
                 return .outcome(.held(session, .names(of: inode)))
             }
             if let inode = query.openedFile, metadata.tree.isForeignOrphan(inode, for: session) {
@@ -248,11 +293,7 @@ extension MasterCore {
             }
             let result = try result(of: query, by: session)
             if case .openForWriting(let inode) = query { addWriter(session, to: inode) }
-            if case .lookup = query, case .outcome(.entry(let found)) = result,
-                found.kind != .directory
-            {
-                lead?.lookups.record(.inode(found.inode), by: session, now: time.now)
-            }
+            noteLookup(query, by: session)
             return withoutForeign(result, session)
         } catch {
             close(query.openedFile, by: session)
@@ -294,8 +335,13 @@ extension MasterCore {
         case .layout(let inode, let first, let count):
             let layout = try metadata.tree.layout(inode, first: first, count: count)
             return .outcome(.layout(resolve(layout)))
-        case .content(let inode, let cookie):
-            return .content(try metadata.tree.content(of: inode, after: cookie))
+        case .content, .entries: return .content(try content(query))
+        case .checksums(let inode, let cookie):
+            let page = try metadata.tree.checksums(
+                of: inode, after: cookie, limit: NameChecksums.pageLength)
+            return .checksums(NameChecksums(checksums: page.checksums, next: page.next))
+        case .lease(let wish): return .outcome(.held(.none, .names(of: wish.directory)))
+        case .format: return .format(metadata.format)
         case .share(let inode, _, _):
             return .outcome(.entry(try metadata.tree.attributes(ofShared: inode)))
         case .look(let files): return .outcome(.extended(files.map { look($0, by: session) }))
@@ -303,7 +349,6 @@ extension MasterCore {
             let count = UInt32(Limits.chunksPerAllocation)
             let layout = try metadata.tree.layout(inode, first: 0, count: count)
             return .outcome(.opened(try metadata.tree.attributes(of: inode), resolve(layout)))
-        case .close, .opened: return .outcome(.done)
         case .sets(let sets):
             return .sets(sets.compactMap { metadata.cluster.setView($0, isUp: isUp) })
         case .statistics: return knowsSpace ? .statistics(statistics) : .outcome(.retry)
@@ -312,9 +357,9 @@ extension MasterCore {
         case .operations: return .operations(operations)
         case .clients(let last):
             var clients = metadata.clients(after: last)
-            for watch in lead?.locks.watches ?? [] {
-                let index = clients.firstIndex { $0.session == watch.session }
-                if let index { clients[index].backlog = watch.backlog }
+            for index in clients.indices {
+                clients[index].backlog =
+                    lead?.recalls.backlog(of: clients[index].session) ?? clients[index].backlog
             }
             return .clients(clients)
         case .masters: return .masters(mastersView)
@@ -324,10 +369,20 @@ extension MasterCore {
         case .events(let last): return .events(metadata.events.page(after: last))
         case .cell(let query): return .cell(answer(query))
         case .order, .snapshot, .part, .awaitLock, .wanted, .obstacle, .unshare, .report, .writing,
-            .flushed:
+            .flushed, .close, .opened, .withdraw, .downgrade:
             preconditionFailure("handled elsewhere")
         }
     }
+    /// The result of a `content` or an `entries` query.
+    func content(_ query: MetadataQuery) throws(FileError) -> DirectoryContent {
+        switch query {
+        case .content(let inode, let cookie): try metadata.tree.content(of: inode, after: cookie)
+        case .entries(let inode, let name):
+            try metadata.tree.content(of: inode, from: name, limit: Self.loadedEntries)
+        default: throw .invalid
+        }
+    }
+
     func resolve(_ layout: Layout) -> Layout { metadata.cluster.resolve(layout, isUp: isUp) }
 
     // MARK: Changes
@@ -377,31 +432,50 @@ extension MasterCore {
     /// The leader's own commands go first: they are few, and others wait for them.
     private mutating func nextCommand() -> (action: Command.Action, purpose: Purpose)? {
         if let own = proposals.next() { return own }
-        while let change = lead?.takeChange() {
-            if let refusal = use(against: change.request) ?? earlyOutcome(of: change) {
-                reply(refusal, to: change.address)
+        while var queued = lead?.takeChange() {
+            guard mayPropose(&queued) else { continue }
+            guard let action = prepare(queued) else {
+                reply(.retry, to: queued.address)
                 continue
             }
-            if let action = prepare(change) {
-                var opener: SessionID?
-                if case .create(let creation) = change.change, creation.kind == .file,
-                    creation.isOpen
-                {
-                    opener = change.request.session
-                }
-                return (action, .client(change.address, opener: opener))
+            var opener: SessionID?
+            switch queued.change {
+            case .create(let creation) where creation.kind == .file && creation.isOpen:
+                opener = queued.request.session
+            case .unlock(let ranges): handOver(ranges, of: queued.request.session)
+            default: break
             }
-            reply(.retry, to: change.address)
+            let isExtended = queued.request.message.isExtended
+            return (action, .client(queued.address, opener: opener, isExtended: isExtended))
         }
         return nil
+    }
+
+    /// Returns false if the change has been answered, parked or put into the lock queue instead.
+    private mutating func mayPropose(_ queued: inout QueuedChange) -> Bool {
+        let session = queued.request.session
+        if let conflict = recallLeases(before: queued) {
+            park(queued.request, behind: conflict)
+            return false
+        }
+        if let change = restrictingGrants(of: queued) {
+            queued.change = change
+        } else if !metadata.sessions.isSettled(session, queued.request.message.number) {
+            reply(.held(.none, .names(of: .root)), to: queued.address)
+            return false
+        }
+        if let conflict = recallConflict(to: queued.change, for: session) {
+            park(queued.request, behind: conflict)
+            return false
+        }
+        return !enqueueIfBlocking(queued) && !interceptsTruncation(queued)
     }
 
     /// Adds to a change what only the leader can choose (M13); nil: it can't be done now.
     private mutating func prepare(_ queued: QueuedChange) -> Command.Action? {
         var change = queued.change
         if queued.address.grant != 0, !isBelievable(change) { return nil }
-        let session = queued.request.session
-        if isForeign(change, for: session) { return nil }
+        let (session, message) = (queued.request.session, queued.request.message)
         let unreachable = lead?.reports.unreachable(from: session) ?? []
         switch change {
         case .openSession(let nonce, let label): return .openSession(nonce: nonce, label: label)
@@ -425,8 +499,7 @@ extension MasterCore {
         default: break
         }
         return .client(
-            queued.request.session, number: queued.request.number,
-            firstIncomplete: queued.request.firstIncomplete, change)
+            session, number: message.number, firstIncomplete: message.firstIncomplete, change)
     }
 
     /// The sessions that may have the named file open, or may be about to open it (K13).
@@ -455,6 +528,8 @@ extension Leadership {
         taken += 1
         return changes[taken - 1]
     }
+    /// Queues changes ahead of all that are not yet taken.
+    mutating func putFirst(_ first: [QueuedChange]) { changes.insert(contentsOf: first, at: taken) }
     /// Removes what was taken, all at once: the queue may be long.
     fileprivate mutating func dropTaken() {
         changes.removeFirst(taken)
@@ -482,8 +557,8 @@ extension Command.Action {
     fileprivate var isRemoval: Bool {
         guard case .client(_, _, _, let change) = self else { return false }
         switch change {
-        case .unlink, .rename: return true
-        case .lock(let wish, _): return wish.flavour == .names
+        case .unlink, .rename, .delegate: return true
+        case .lock(let wish, _): return wish.flavour == .names || wish.isFileDelegation
         default: return false
         }
     }

@@ -1,5 +1,5 @@
-// Directories that a session has for itself (K1): whoever else needs what is in one comes again
-// when it was given back, for which the leader asks.
+// Conflicts between clients. A request that meets a delegation (K1, K22), a lease (K17) or buffered
+// writes (K20) recalls them, and is parked until they are released (K23).
 
 import Base
 import FileTree
@@ -7,74 +7,90 @@ import MasterState
 import Node
 import Wire
 
-/// Who used directories at the masters lately.
-struct DirectoryUses: Sendable {
-    private struct Use: Sendable {
-        var session: SessionID
-        var last: Instant
-        /// When another one did so last.
-        var others: Instant?
-    }
-    /// Of more none is known.
-    private static let most = 65_536
-    private var uses: [InodeID: Use] = [:]
-
-    mutating func note(_ directory: InodeID, by session: SessionID, now: Instant) {
-        if uses.count >= Self.most { uses = [:] }
-        let known = uses[directory]
-        let others = known.flatMap { $0.session == session ? $0.others : $0.last }
-        uses[directory] = Use(session: session, last: now, others: others)
-    }
-    func isAlone(
-        _ session: SessionID, in directory: InodeID, for interval: Interval, now: Instant
-    ) -> Bool {
-        guard let use = uses[directory] else { return true }
-        let others = use.session == session ? use.others : use.last
-        return others.map { now - $0 >= interval } ?? true
-    }
-}
-
 extension MasterCore {
-    /// Whether a question is about what another session may be changing by itself.
-    mutating func isForeign(_ query: MetadataQuery, for session: SessionID) -> Bool {
+    // MARK: Finding and recalling conflicts
+
+    /// Recalls the delegation of another session that covers the subject of a query.
+    mutating func recallConflict(to query: MetadataQuery, for session: SessionID) -> Conflict? {
         var touched = query.subjects
         switch query {
         case .lookup(let parent, let name):
             if let found = try? metadata.tree.lookup(parent, name) { touched.append(found.inode) }
-        case .obstacle: return false
+        case .obstacle: return nil
         default: break
         }
-        noteUse(of: touched, by: session)
-        return recall(over: touched, for: session)
+        return recall(metadata.tree.foreignDelegation(over: touched, of: session))
     }
-    /// The same of a change.
-    mutating func isForeign(_ change: Change, for session: SessionID) -> Bool {
-        noteUse(of: metadata.tree.touched(by: change), by: session)
-        guard let right = metadata.tree.obstacle(to: change, of: session) else {
-            return isCopied(change)
+    /// Recalls the delegation or the leases that a change would violate.
+    mutating func recallConflict(to change: Change, for session: SessionID) -> Conflict? {
+        if let found = recall(metadata.tree.obstacle(to: change, of: session)) { return found }
+        var conflict: Conflict?
+        for inode in metadata.tree.leasable(touchedBy: change) {
+            guard let directory = metadata.tree.home(of: inode) else { continue }
+            conflict = recallLeases(of: directory, for: session) ?? conflict
         }
-        recall(.names(of: right.inode), for: session)
-        return true
-    }
-    /// Whether a change touches what others may read from copies: they are told.
-    private mutating func isCopied(_ change: Change) -> Bool {
-        var isCopied = false
-        for directory in copied(by: change).compactMap(metadata.tree.home(of:)) {
-            if lead?.shared.delays(directory, now: time.now) ?? false { isCopied = true }
-        }
-        if isCopied { lead?.wakeWatches(time.now) }
-        return isCopied
+        return conflict
     }
 
-    /// The inodes of a change that clients may know from copies.
-    private func copied(by change: Change) -> [InodeID] {
-        guard case .lock(let wish, _) = change else { return metadata.tree.touched(by: change) }
-        return wish.flavour == .names ? [wish.inode] : []
+    @discardableResult mutating func recall(_ delegation: Delegation?) -> Conflict? {
+        guard let delegation else { return nil }
+        if lead?.recalls.add(delegation.inode, of: delegation.holder) == true,
+            metadata.tree.home(of: delegation.inode) == delegation.inode
+        {
+            lead?.delegationPauses.noteRecall(of: delegation.inode, now: time.now)
+        }
+        return .delegation(delegation)
+    }
+    mutating func recallLeases(of directory: InodeID, for session: SessionID) -> Conflict? {
+        guard let (holders, until) = lead?.shared.recall(directory) else { return nil }
+        for holder in holders { lead?.recalls.notify(holder) }
+        if !holders.isEmpty { lead?.leasePauses.noteRecall(of: directory, now: time.now) }
+        if time.now < until { return .leases(directory, until: until) }
+        let end = lead?.shared.kernelLeaseEnd(of: directory, beside: session, now: time.now)
+        return end.map { .kernelLease(until: $0) }
     }
 
-    /// Takes a change into the queue. Those that may touch copies wait while nobody knows of these.
+    // MARK: Parking
+
+    /// Parks a request. If that is not possible, its client must retry.
+    mutating func park(_ request: ClientRequest, behind conflict: Conflict) {
+        guard lead?.parked.add(request, behind: conflict, now: time.now) != true else { return }
+        reply(.retry, to: request.address)
+    }
+
+    /// Admits the parked requests again whose conflicts are gone or whose time is over.
+    mutating func resumeParked() {
+        let releases =
+            metadata.tree.locks.releases &+ (lead?.shared.releases ?? 0)
+            &+ (lead?.writers.releases ?? 0)
+        guard let due = dueParked(releases: releases) else { return }
+        for request in lead?.parked.remove(due, releases: releases) ?? [] { admit(request) }
+    }
+    @inline(never) private func dueParked(releases: UInt64) -> [Bool]? {
+        lead?.parked.due(releases: releases, now: time.now) { conflict in
+            switch conflict {
+            case .delegation(let held): metadata.tree.delegation(over: held.inode) == held
+            case .leases(let directory, _): lead?.shared.isLeased(directory, now: time.now) == true
+            case .kernelLease: true
+            case .writers(let inode, let session):
+                lead?.writers.isWaiting(session, for: inode) == true
+            }
+        }
+    }
+
+    /// Drops a change that its client has abandoned, unless it is proposed already.
+    mutating func withdraw(_ number: RequestNumber, of session: SessionID) {
+        for address in lead?.withdraw(number, of: session) ?? [] {
+            reply(.failed(.interrupted), to: address)
+        }
+    }
+
+    /// Takes a change into the queue. If it may touch leases, it waits until a new leader knows
+    /// all of them.
     mutating func queue(_ change: QueuedChange) {
-        if lead?.shared.isUnknown(now: time.now) ?? false, !copied(by: change.change).isEmpty {
+        if lead?.shared.isUnknown(now: time.now) ?? false,
+            !metadata.tree.leasable(touchedBy: change.change).isEmpty
+        {
             lead?.early.append(change)
         } else {
             lead?.changes.append(change)
@@ -88,52 +104,82 @@ extension MasterCore {
         lead?.early = []
     }
 
-    private mutating func noteUse(of inodes: [InodeID], by session: SessionID) {
-        guard metadata.tree.delegations.isEnabled == true else { return }
-        for inode in inodes {
-            guard let home = metadata.tree.home(of: inode) else { continue }
-            lead?.uses.note(home, by: session, now: time.now)
+    // MARK: Polls for recalls
+
+    /// Holds a session's poll until there is a new recall.
+    mutating func holdPoll(_ session: SessionID, _ backlog: Backlog, _ address: ReplyAddress) {
+        var wait = lead?.shared.hasReader(session) == true ? Limits.sharePark : Limits.lockPark
+        if !recalled(from: session).isEmpty || lead?.shared.wanted(of: session).isEmpty == false
+            || lead?.writers.hasRecalls(for: session) == true
+        {
+            wait = RecallQueue.turn * 2
+        }
+        if lead?.shared.isFollowed(by: session) == false { lead?.recalls.notify(session) }
+        let replaced = lead?.recalls.hold(address, backlog, of: session, until: time.now + wait)
+        if let replaced { reply(.retry, to: replaced.address) }
+    }
+
+    mutating func answerPolls() {
+        for (session, address) in lead?.recalls.takeDue(now: time.now) ?? [] {
+            let inodes = Array(recalled(from: session).prefix(Limits.unlocks))
+            let shared = lead?.shared.wanted(of: session) ?? []
+            let isQuiet = inodes.isEmpty && shared.isEmpty
+            if let files = lead?.writers.notify(session, repeats: isQuiet), !files.isEmpty {
+                reply(.flush(files), to: address)
+                if !isQuiet { lead?.recalls.notify(session) }
+            } else {
+                let leader = lead?.shared.leader ?? 0
+                reply(.wanted(inodes, shared: shared, leader: leader), to: address)
+            }
         }
     }
 
-    private mutating func recall(over inodes: [InodeID], for session: SessionID) -> Bool {
-        guard let found = metadata.tree.foreignDelegation(over: inodes, of: session) else {
-            return false
+    /// A new grant must not inherit the recall of an earlier one.
+    mutating func forgetRecalls(after change: Change, _ outcome: Outcome, of session: SessionID) {
+        switch (change, outcome) {
+        case (_, .delegated(let directories)): lead?.recalls.remove(directories, of: session)
+        case (.lock(let lock, _), .opened) where lock.flavour != .posix && lock.flavour != .flock:
+            lead?.recalls.remove([lock.inode], of: session)
+        default: break
         }
-        recall(.names(of: found.lock.inode), for: session)
-        return true
+    }
+    /// The recalled delegations and append rights that the session still holds.
+    private mutating func recalled(from session: SessionID) -> [InodeID] {
+        var (held, released) = ([InodeID](), [InodeID]())
+        for inode in lead?.recalls.inodes(of: session) ?? [] {
+            let append = FileLock(inode: inode, flavour: .append, owner: 0)
+            let delegation = metadata.tree.delegation(over: inode)
+            let isHeld =
+                delegation?.holder == session && delegation?.inode == inode
+                || metadata.tree.locks.hasLock(like: append, session)
+            if isHeld { held.append(inode) } else { released.append(inode) }
+        }
+        lead?.recalls.remove(released, of: session)
+        return held
     }
 
-    /// Why a session does not get a directory for itself that is there already: others have files
-    /// of it open, or may have.
-    mutating func use(against request: MetadataRequest) -> Outcome? {
-        let session = request.session
-        guard case .change(.lock(let wish, _)) = request.body, wish.flavour == .names,
-            !metadata.sessions.isSettled(session, request.number)
-        else { return nil }
-        let unknown = lead?.files.unknown(now: time.now) ?? []
-        guard let lead else { return nil }
-        if unknown.contains(where: { $0 != session }) { return .held(.none, wish) }
-        let isAlone = lead.uses.isAlone(
-            session, in: wish.inode, for: configuration.aloneTime, now: time.now)
-        if !isAlone || lead.shared.isShared(wish.inode, beside: session) {
-            return .held(.none, wish)
-        }
-        guard lead.files.sessions.contains(where: { $0 != session }) else { return nil }
-        let isOpen = metadata.tree.inodes(in: wish.inode).contains { inode in
-            lead.files.holders(of: inode).contains { $0 != session }
-        }
-        return isOpen ? .held(.none, wish) : nil
-    }
+    // MARK: Replies that need not wait
 
     /// Answers the lookup of a directory that is delegated to another session without waiting for
     /// the recall. The caller's kernel locks the parent directory during a lookup.
     func delegatedEntry(_ query: QueuedQuery) -> Attributes? {
         guard case .lookup(let parent, let name) = query.query,
             versions[query.address.peer, default: .max] >= Hello.withDiagnostics,
-            metadata.tree.foreignDelegation(over: [parent], of: query.session) == nil
+            metadata.tree.foreignDelegation(over: [parent], of: query.session) == nil,
+            let found = try? metadata.tree.lookup(parent, name), found.kind == .directory
         else { return nil }
-        return try? metadata.tree.lookup(parent, name)
+        return found
+    }
+    /// Removes the attributes of entries that are delegated to other sessions from a listing. The
+    /// client queries those separately.
+    func withoutForeign(_ reply: MetadataReply, _ session: SessionID) -> MetadataReply {
+        guard case .directory(var entries, let atEnd) = reply else { return reply }
+        for index in entries.indices where entries[index].attributes != nil {
+            if metadata.tree.foreignDelegation(over: [entries[index].inode], of: session) != nil {
+                entries[index].attributes = nil
+            }
+        }
+        return .directory(entries, atEnd: atEnd)
     }
 
     // MARK: Writers of shared files
@@ -148,43 +194,48 @@ extension MasterCore {
         lead?.writers.add(session, to: inode)
     }
 
-    /// Recalls the buffered writes of other sessions; true until they are flushed (K20).
-    mutating func awaitsWriters(of inode: InodeID, for session: SessionID, timeout: Interval? = nil)
+    /// Recalls the buffered writes of other sessions, and parks the request until they are flushed
+    /// (K20). Returns false if the request can proceed.
+    mutating func awaitsWriters(of inode: InodeID, _ request: ClientRequest, timeout: Interval?)
         -> Bool
     {
         // A new leader learns of the writers when it learns of the directory leases.
-        if lead?.shared.isUnknown(now: time.now) == true { return true }
-        guard lead?.writers.mustWait(session, for: inode, timeout: timeout, now: time.now) == true
+        if lead?.shared.isUnknown(now: time.now) == true {
+            reply(.retry, to: request.address)
+            return true
+        }
+        let session = request.session
+        guard
+            let writers = lead?.writers.recall(inode, for: session, timeout: timeout, now: time.now)
         else { return false }
-        lead?.wakeWatches(time.now)
+        for writer in writers { lead?.recalls.notify(writer) }
+        park(request, behind: .writers(inode, session))
         return true
     }
-
-    /// The answer to a truncation that needs no log entry, or must not have one yet.
-    mutating func earlyOutcome(of queued: QueuedChange) -> Outcome? {
+    /// Answers a truncation that needs no log entry, or parks one that must not have one yet.
+    /// Returns false if the change can proceed.
+    mutating func interceptsTruncation(_ queued: QueuedChange) -> Bool {
         let session = queued.request.session
         guard case .truncate(let inode, let size) = queued.change,
-            !metadata.sessions.isSettled(session, queued.request.number)
-        else { return nil }
+            !metadata.sessions.isSettled(session, queued.request.message.number)
+        else { return false }
         if size == Change.currentSize {
-            if metadata.format < 3 { return .failed(.notSupported) }
             let append = FileLock(inode: inode, flavour: .append, owner: 0)
-            if lead?.writers.isTailClean(inode, fence: metadata.sessions.fenceVersion) == true,
-                metadata.tree.obstacle(to: append, of: session) == nil
-            {
-                return .done
+            let isClean =
+                lead?.writers.isTailClean(inode, fence: metadata.sessions.fenceVersion) == true
+                && metadata.tree.obstacle(to: append, of: session) == nil
+            if metadata.format < 3 || isClean {
+                lead?.locks.finish(append, of: session)
+                reply(metadata.format < 3 ? .failed(.notSupported) : .done, to: queued.address)
+                return true
             }
         }
-        return awaitsWriters(of: inode, for: session) ? .retry : nil
+        return awaitsWriters(of: inode, queued.request, timeout: nil)
     }
-
-    /// Records who writes to a file or directory, after a client's change was applied.
+    /// Records who writes to a file, after a client's change was applied.
     mutating func trackWriters(_ action: Command.Action, _ outcome: Outcome, from peer: Peer) {
         guard case .client(let session, _, _, let change) = action else { return }
         switch (change, outcome) {
-        case (_, .created(let directory, _)) where directory.kind == .directory:
-            // The creator uses it under a delegation, without further requests.
-            noteUse(of: [directory.inode], by: session)
         case (_, .created(let file, _)):
             guard versions[peer, default: .max] >= Hello.withDiagnostics,
                 lead?.files.holders(of: file.inode).contains(session) == true
@@ -201,18 +252,6 @@ extension MasterCore {
             }
         default: break
         }
-    }
-
-    /// Names without the attributes of directories that others have: those are asked for one by
-    /// one.
-    func withoutForeign(_ reply: MetadataReply, _ session: SessionID) -> MetadataReply {
-        guard case .directory(var entries, let atEnd) = reply else { return reply }
-        for index in entries.indices where entries[index].kind == .directory {
-            if metadata.tree.foreignDelegation(over: [entries[index].inode], of: session) != nil {
-                entries[index].attributes = nil
-            }
-        }
-        return .directory(entries, atEnd: atEnd)
     }
 
     /// Where a client may have new files begin.

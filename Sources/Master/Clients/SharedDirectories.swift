@@ -1,21 +1,22 @@
-// Directories that clients read from copies of their own (K17): a change waits until every copy of
-// what it touches was given back, or can't be used any more.
+// The leases of directories (K17). A change waits until each lease on what it touches is returned
+// or has expired.
 //
-//   the client                           the leader
-//   asks for a copy                      counts it from then on, and answers when all is applied
-//                                        that was proposed before
-//   has heard from this leader within    lets no change happen there, and says in the answer to
-//   `Limits.shareTerm`                   the client's next `wanted` which copies are in the way
-//   gives a copy back, or was not heard  goes on
-//   for longer
+//   the client                            the leader
+//   requests a lease                      counts it from then on, and replies once all earlier
+//                                         proposals are applied
+//   has polled within `Limits.shareTerm`  delays changes, and recalls the lease in its next reply
+//   returns the lease, or falls silent    lets the changes proceed
+//   downgrades a delegation               delays the changes of other sessions while the client's
+//                                         kernel may cache the directory
 //
 // Invariants:
-//  1. A client is heard with each `wanted` of its, and each answer to one has all copies that were
-//     in the way before: a client that was silent for long learns of them before it relies on any.
-//  2. A new leader knows of no copies: it changes nothing until all older sessions have said that
-//     they have only its own, or their time is over.
+//  1. Each reply to a poll lists all recalled leases, so a client that was silent learns of them
+//     before it relies on a lease again.
+//  2. A new leader knows no leases. It delays all changes until every older session has confirmed
+//     that it has none from an earlier leader, or until those have expired.
 
 import Base
+import Wire
 
 /// See the head of this file.
 struct SharedDirectories: Sendable {
@@ -33,32 +34,25 @@ struct SharedDirectories: Sendable {
         /// Those that are in the way of changes.
         var wanted: Set<InodeID> = []
     }
-    /// A directory that is changed again and again is not copied for a while.
-    private struct Pause: Sendable {
-        var until: Instant
-        var length: Interval
-    }
     /// A clock may run slower than another by this part of a term.
     private static let margin = Limits.shareTerm / 20
-    private static let longestPause: Int64 = 60
-    private static let mostPauses = 65_536
 
     /// What clients call this leadership.
     let leader: UInt64
     private var shares: [InodeID: [Share]] = [:]
     private var readers: [SessionID: Reader] = [:]
-    private var pauses: [InodeID: Pause] = [:]
+    private var kernelLeases: [InodeID: (session: SessionID, until: Instant)] = [:]
+    private var nextSweep = Instant.zero
+    /// The number of leases that have ended.
+    private(set) var releases: UInt64 = 0
     /// Sessions that may rely on what a leader before this one gave them, and until when.
     private var silent: Set<SessionID>
     let silentUntil: Instant
-    private let pause: Interval
 
-    /// `pause`: the shortest time without new copies of a directory that was changed.
-    init(leader: UInt64, older: [SessionID], pause: Interval, now: Instant) {
+    init(leader: UInt64, older: [SessionID], now: Instant) {
         self.leader = leader
         silent = Set(older)
         silentUntil = now + Limits.shareTerm + Self.margin
-        self.pause = pause
     }
 
     /// A client said whose copies it has.
@@ -81,10 +75,7 @@ struct SharedDirectories: Sendable {
     }
 
     /// Whether the session may have a copy, which counts from now on.
-    mutating func add(
-        _ directory: InodeID, number: UInt64, of session: SessionID, now: Instant
-    ) -> Bool {
-        if let pause = pauses[directory], now < pause.until { return false }
+    mutating func add(_ directory: InodeID, number: UInt64, of session: SessionID) -> Bool {
         guard let reader = readers[session], reader.directories.count < Limits.copies,
             !has(session, directory, newerThan: number)
         else { return false }
@@ -110,38 +101,53 @@ struct SharedDirectories: Sendable {
         shares[directory]?.contains { $0.session == session && $0.number > number } ?? false
     }
     private mutating func remove(_ session: SessionID, from directory: InodeID) {
+        releases += 1
         shares[directory]?.removeAll { $0.session == session }
         if shares[directory]?.isEmpty ?? false { shares[directory] = nil }
     }
 
-    /// Whether others than a session have copies.
-    func isShared(_ directory: InodeID, beside session: SessionID) -> Bool {
-        shares[directory]?.contains { $0.session != session } ?? false
+    func isLeased(_ directory: InodeID, to session: SessionID) -> Bool {
+        readers[session]?.directories.contains(directory) ?? false
     }
+    /// Whether any client may rely on a lease of the directory.
+    func isLeased(_ directory: InodeID, now: Instant) -> Bool {
+        shares[directory]?.contains { now < readers[$0.session]?.until ?? now } ?? false
+    }
+
+    /// The session's kernel caches a directory for at most `Limits.kernelTTL` and a tick.
+    mutating func add(_ lease: KernelLease, of session: SessionID, now: Instant) {
+        if now >= nextSweep {
+            kernelLeases = kernelLeases.filter { now < $0.value.until }
+            nextSweep = now + Limits.shareTerm
+        }
+        let remaining = max(.zero, min(lease.remaining, Limits.kernelTTL * 9 / 8))
+        let until = max(now + remaining * 21 / 20, kernelLeases[lease.directory]?.until ?? now)
+        kernelLeases[lease.directory] = (session, until)
+    }
+    /// The end of another session's kernel lease. A kernel sees the changes that it makes itself.
+    func kernelLeaseEnd(of directory: InodeID, beside session: SessionID, now: Instant) -> Instant?
+    {
+        guard !kernelLeases.isEmpty, let lease = kernelLeases[directory] else { return nil }
+        return lease.session != session && now < lease.until ? lease.until : nil
+    }
+
     /// Whether nobody can say yet who has copies.
     func isUnknown(now: Instant) -> Bool { !silent.isEmpty && now < silentUntil }
 
-    /// Whether a change of a directory has to wait. If so, or if it had to if others were heard,
-    /// they are told.
-    mutating func delays(_ directory: InodeID, now: Instant) -> Bool {
-        guard let found = shares[directory] else { return false }
-        var isDelayed = false
-        var isNews = false
-        for share in found {
-            guard let reader = readers[share.session] else { continue }
-            if now < reader.until { isDelayed = true }
-            if readers[share.session]?.wanted.insert(directory).inserted ?? false { isNews = true }
+    /// Recalls all leases of a directory. Returns the sessions for which that is new, and the time
+    /// at which the leases expire unless their holders poll again.
+    mutating func recall(_ directory: InodeID) -> (sessions: [SessionID], until: Instant) {
+        var (sessions, until) = ([SessionID](), Instant.zero)
+        for share in shares[directory] ?? [] {
+            until = max(until, readers[share.session]?.until ?? until)
+            if recall(directory, from: share.session) { sessions.append(share.session) }
         }
-        if isNews { noteChange(directory, now) }
-        return isDelayed
+        return (sessions, until)
     }
-    private mutating func noteChange(_ directory: InodeID, _ now: Instant) {
-        if pauses.count >= Self.mostPauses { pauses = [:] }
-        var length = pause
-        if let last = pauses[directory], now < last.until + last.length {
-            length = min(last.length * 2, pause * Self.longestPause)
-        }
-        pauses[directory] = Pause(until: now + length, length: length)
+    /// Recalls one lease. Returns false if it is recalled already, or does not exist.
+    mutating func recall(_ directory: InodeID, from session: SessionID) -> Bool {
+        isLeased(directory, to: session)
+            && readers[session]?.wanted.insert(directory).inserted ?? false
     }
 
     func hasReader(_ session: SessionID) -> Bool {

@@ -56,8 +56,8 @@ package struct MasterConfiguration: Sendable {
     package var trashTime: Interval
     /// A disk that delays writes gets nothing new for so long (C21).
     package var grayPause: Interval
-    /// A client gets a directory that is there already if no other used it for so long (K1).
-    package var aloneTime: Interval
+    /// The shortest time without new leases of a directory after a recall; see `GrantPauses`.
+    package var grantPause: Interval
     /// How often it looks whether disks are equally full, and what is worth a plan, in bytes.
     package var balancePause: Interval
     package var balanceBytes: UInt64
@@ -80,7 +80,7 @@ package struct MasterConfiguration: Sendable {
         rootMode: UInt16 = 0o755,
         rootUser: UInt32 = 0, rootGroup: UInt32 = 0,
         repairDelay: Interval = Limits.repairDelay, trashTime: Interval = Limits.trashTime,
-        grayPause: Interval = Limits.grayPause, aloneTime: Interval = .seconds(60),
+        grayPause: Interval = Limits.grayPause, grantPause: Interval = .seconds(1),
         balancePause: Interval = Limits.balancePause, balanceBytes: UInt64 = Limits.balanceBytes,
         snapshotEntries: UInt64 = Limits.snapshotEntries,
         snapshotBytes: UInt64 = Limits.snapshotBytes, spaceHeadroom: UInt64 = 1 << 30
@@ -101,7 +101,7 @@ package struct MasterConfiguration: Sendable {
         self.repairDelay = repairDelay
         self.trashTime = trashTime
         self.grayPause = grayPause
-        self.aloneTime = aloneTime
+        self.grantPause = grantPause
         self.balancePause = balancePause
         self.balanceBytes = balanceBytes
         self.snapshotEntries = snapshotEntries
@@ -237,7 +237,7 @@ package struct MasterCore: NodeCore, Sendable {
         }
         var wake = log.wakeTime
         if let paxos, !isFrozen { wake = min(wake, paxos.wakeTime) }
-        if let leader = lead?.wakeTime { wake = min(wake, leader) }
+        if let leader = lead?.wakeTime { wake = min(wake, max(leader, time.now)) }
         // Timers of hosts may not reach to the end of time.
         return min(wake, time.now + .seconds(60))
     }
@@ -288,11 +288,13 @@ package struct MasterCore: NodeCore, Sendable {
         carryOut(.tick(time.wall))
         notePlace()
         supervise()
-        goOverLocks()
+        resumeParked()
+        serveLocks()
         startReads()
         callForSnapshot()
         endWaiting()
         propose()
+        answerPolls()
         sendOrders()
         advanceAudit()
         makeSnapshot()
@@ -498,10 +500,8 @@ package struct MasterCore: NodeCore, Sendable {
         let sessions = metadata.sessions.views.map(\.id)
         lead = Leadership(
             now: time.now, time: max(metadata.time, time.wall), sessions: sessions,
-            shared: SharedDirectories(
-                leader: ballot.mark, older: sessions, pause: configuration.aloneTime / 60,
-                now: time.now),
-            fences: metadata.sessions.fenceVersion)
+            shared: SharedDirectories(leader: ballot.mark, older: sessions, now: time.now),
+            grantPause: configuration.grantPause, fences: metadata.sessions.fenceVersion)
         servers = ServerTable(metadata.cluster.serverRecords.map(\.id))
         // Open sets come first, so that new chunks have a place before the table is complete.
         for set in metadata.cluster.openSetIDs.suffix(Limits.reportedSets) {

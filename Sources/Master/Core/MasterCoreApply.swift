@@ -58,7 +58,7 @@ extension MasterCore {
         else { return }
         for command in batch.commands {
             release(command)
-            if case .client(let address, _) = command.purpose { reply(.retry, to: address) }
+            if case .client(let address, _, _) = command.purpose { reply(.retry, to: address) }
         }
         lead?.isDirty = true
     }
@@ -85,7 +85,7 @@ extension MasterCore {
     ) {
         release(command)
         switch command.purpose {
-        case .client(let address, let opener):
+        case .client(let address, let opener, let isExtended):
             if case .created(let attributes, _) = outcome, let opener {
                 lead?.files.open(attributes.inode, by: opener)
             }
@@ -95,20 +95,22 @@ extension MasterCore {
                 if case .session(let session, _) = outcome { noteHost(of: session, address) }
             case .client(let session, _, _, .renewSession): noteHost(of: session, address)
             case .client(let session, _, _, .closeSession): lead?.end(session)
-            case .client(let session, _, _, .lock(let wish, _)):
-                var isHeld = false
-                if case .held = outcome { isHeld = true }
-                endTurn(of: wish, session, isGranted: !isHeld)
-            case .client(let session, _, _, .truncate(let inode, _)):
-                truncated(inode, by: session, outcome)
             case .client(_, _, _, .operate(.allow)), .client(_, _, _, .operate(.revoke)),
                 .client(_, _, _, .operate(.renewKey)):
                 for server in servers.states where server.isUp { orders.owe(server.id) }
             default: break
             }
             oweFences()
-            let answer = told(outcome)
-            guard address.grant == 0 else { return reply(answer, of: action, toGuest: address) }
+            let outcome = told(outcome)
+            var answer = MetadataReply.outcome(outcome)
+            if case .client(let session, _, _, let change) = action {
+                leaveLockQueue(after: change, outcome, of: session)
+                forgetRecalls(after: change, outcome, of: session)
+                if isExtended { answer = extendedReply(outcome, to: change, by: session) }
+            }
+            guard address.grant == 0 else {
+                return reply(answer, outcome, of: action, toGuest: address)
+            }
             reply(answer, to: address)
         case .register(let server):
             lead?.lastRegistration = time.now

@@ -24,7 +24,7 @@ struct ReplyAddress: Hashable, Sendable {
 /// Why a command was proposed.
 enum Purpose: Hashable, Sendable {
     /// `opener`: the session that has the created file open.
-    case client(ReplyAddress, opener: SessionID?)
+    case client(ReplyAddress, opener: SessionID?, isExtended: Bool)
     case register(ServerID)
     case createSet
     case changeEpoch(SetID)
@@ -46,9 +46,12 @@ struct NamePlace: Hashable, Sendable {
 
 /// A change that was not proposed yet.
 struct QueuedChange: Sendable {
-    var address: ReplyAddress
-    var request: MetadataRequest
+    var request: ClientRequest
     var change: Change
+    /// It has had its turn in the `LockQueue`.
+    var isServed = false
+
+    var address: ReplyAddress { request.address }
 }
 
 /// A command that was proposed.
@@ -60,13 +63,17 @@ struct Submitted: Hashable, Sendable {
 
 /// A question that waits for its read index.
 struct QueuedQuery: Sendable {
-    var address: ReplyAddress
-    var session: SessionID
+    var request: ClientRequest
     var query: MetadataQuery
     /// To be answered after this batch was applied.
     var barrier: PaxosTag
     /// It stands for a request with a key that this leader did not know: only that is answered.
     var isOfStranger = false
+    /// The leases that the reply is to grant.
+    var leases: [InodeID] = []
+
+    var address: ReplyAddress { request.address }
+    var session: SessionID { request.session }
 }
 
 /// The log's time as its leader has it (M14): it goes on with CLOCK_BOOTTIME, from where it was
@@ -133,11 +140,14 @@ struct Leadership: Sendable {
     /// The remote host of each session that was opened or renewed under this leader.
     var sessionHosts: [SessionID: String] = [:]
     var locks = LockQueue()
+    var parked = ParkedRequests()
+    var recalls = RecallQueue()
     var reports = ClientReports()
     var writers = FileWriters()
     var lookups = RecentLookups()
     var writes: RecentWrites
-    var uses = DirectoryUses()
+    var leasePauses: GrantPauses
+    var delegationPauses: GrantPauses
     var shared: SharedDirectories
     /// How many commands are on their way that make a name.
     var names: [NamePlace: Int] = [:]
@@ -169,8 +179,11 @@ struct Leadership: Sendable {
 
     init(
         now: Instant, time: Timestamp, sessions: [SessionID], shared: SharedDirectories,
-        fences: UInt64
+        grantPause: Interval, fences: UInt64
     ) {
+        leasePauses = GrantPauses(first: grantPause, unit: grantPause)
+        // A single recall usually means that a directory moves from one client to another.
+        delegationPauses = GrantPauses(first: .zero, unit: grantPause / 8)
         since = now
         clock = LeaderClock(time: time, at: now)
         files = OpenFiles(older: sessions, now: now)
@@ -186,7 +199,8 @@ struct Leadership: Sendable {
 
     /// When the leader needs its next turn.
     var wakeTime: Instant {
-        var wake = min(nextRound, locks.wake, audit.wakeTime ?? nextRound)
+        var wake = min(nextRound, audit.wakeTime ?? nextRound)
+        wake = min(wake, locks.wakeTime, parked.wakeTime, recalls.wakeTime)
         if isDirty { wake = min(wake, earliestRound + .milliseconds(1)) }
         return early.isEmpty ? wake : min(wake, shared.silentUntil)
     }
@@ -195,9 +209,10 @@ struct Leadership: Sendable {
     var allWaiters: [ReplyAddress] {
         let inBatches = batches.flatMap(\.commands).map(\.purpose)
         return (changes + early).map(\.address) + queries.map(\.address)
-            + reads.flatMap(\.queries).map(\.address) + locks.waiters
+            + reads.flatMap(\.queries).map(\.address) + parked.waiters + recalls.waiters
+            + locks.waiting.compactMap(\.waiter?.address)
             + inBatches.compactMap { purpose in
-                if case .client(let address, _) = purpose { address } else { nil }
+                if case .client(let address, _, _) = purpose { address } else { nil }
             }
     }
 
@@ -206,13 +221,31 @@ struct Leadership: Sendable {
         changes.removeAll { $0.address.peer == .client(connection) }
         early.removeAll { $0.address.peer == .client(connection) }
         queries.removeAll { $0.address.peer == .client(connection) }
-        locks.forget(connection)
+        _ = locks.remove { $0.address.peer == .client(connection) }
+        _ = parked.remove { $0.address.peer == .client(connection) }
+        recalls.forget(connection)
+    }
+
+    /// Removes a change that is not proposed yet. Returns where its attempts expect their replies.
+    mutating func withdraw(_ number: RequestNumber, of session: SessionID) -> [ReplyAddress] {
+        func isMeant(_ request: ClientRequest) -> Bool {
+            guard case .change = request.message.body else { return false }
+            return request.session == session && request.message.number == number
+        }
+        // A queued change could still be parked.
+        let queued = (changes + early).map(\.request).filter(isMeant)
+        changes.removeAll { isMeant($0.request) }
+        early.removeAll { isMeant($0.request) }
+        let waiters = locks.remove {
+            if case .change(let queued) = $0 { isMeant(queued.request) } else { false }
+        }
+        return (queued + parked.remove(where: isMeant)).map(\.address) + waiters.map(\.address)
     }
 
     /// Sessions for which the leader keeps soft state; may contain duplicates.
     var trackedSessions: [SessionID] {
         let lists = [files.sessions, shared.sessions, reports.sessions, writers.sessions]
-        return Array(lists.joined()) + sessionHosts.keys.sorted()
+        return Array(lists.joined()) + recalls.sessions + sessionHosts.keys.sorted()
     }
 
     /// The session ended.
@@ -221,6 +254,7 @@ struct Leadership: Sendable {
         shared.end(session)
         reports.remove(session)
         writers.end(session)
+        recalls.end(session)
         sessionHosts[session] = nil
     }
 
@@ -305,6 +339,12 @@ struct OpenFiles: Sendable {
         drop(session)
         older.removeAll { $0 == session }
     }
+    func isOpen(_ inode: InodeID) -> Bool { holders[inode] != nil }
+    /// Whether some open file matches; true without a search if more than `count` are open.
+    func mayContain(atMost count: Int, _ matches: (InodeID) -> Bool) -> Bool {
+        holders.count > count || holders.keys.contains(where: matches)
+    }
+
     /// Sessions that have the file open, in ascending order.
     func holders(of inode: InodeID) -> [SessionID] { holders[inode]?.map(\.session) ?? [] }
 

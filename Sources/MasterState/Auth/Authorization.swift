@@ -41,6 +41,11 @@ extension FileTree {
         case .extend(let files, let numbers):
             return .extend(
                 masking(files, without: .write, with: key, by: session), numbers: numbers)
+        case .delegate(let directories, let names):
+            let allowed = directories.filter {
+                (try? permitted(.lock(.names(of: $0)), with: key, by: session)) != nil
+            }
+            return .delegate(allowed, names: names)
         case .lock(let request, _): touched = [request.inode]
         // The entries of a journal are checked one by one.
         case .journal, .create, .link, .unlink, .removeDirectory, .rename, .setAttributes,

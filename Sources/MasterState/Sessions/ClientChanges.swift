@@ -98,7 +98,9 @@ extension MasterState {
     }
 
     private mutating func replay(_ entry: JournalEntry, by session: SessionID) -> Outcome {
-        guard entry.change.isForJournals, tree.mayExecute(entry.change, by: session) else {
+        let isReturn = entry.change.isDelegationReturn && format >= CellFacts.grantFormat
+        guard entry.change.isForJournals || isReturn, tree.mayExecute(entry.change, by: session)
+        else {
             return .failed(.notPermitted)
         }
         let context = ChangeContext(

@@ -26,6 +26,10 @@ final class DirectoryHandle: KernelHandle, Sendable {
         var atEnd = false
     }
     let ahead = Mutex(Ahead())
+    /// Whether the previous read has returned the last entry, and ended at `offset`.
+    func isFinished(at offset: UInt64) -> Bool {
+        offset > 2 && ahead.withLock { $0.atEnd && $0.entries.isEmpty && $0.offset == offset }
+    }
 
     /// A sequence of consecutive reads.
     private struct Run {
@@ -205,6 +209,8 @@ extension FuseOperations {
                     end = entry.cookie
                 }
                 handle.gave(given, upTo: end)
+                let atEnd = page.atEnd && given == page.entries.count
+                handle.ahead.withLock { $0 = .init(offset: end, atEnd: atEnd) }
                 request.reply(bytes: UnsafeRawBufferPointer(rebasing: room[..<names.used]))
             }
         }
@@ -214,7 +220,8 @@ extension FuseOperations {
         _ handle: DirectoryHandle, _ number: fuse_ino_t, _ offset: UInt64,
         _ cancellation: Cancellation
     ) throws(FileError) -> Bool {
-        try handle.hasMore(behind: offset) { () throws(FileError) in
+        if handle.isFinished(at: offset) { return false }
+        return try handle.hasMore(behind: offset) { () throws(FileError) in
             do throws(FileError) {
                 return try fileSystem.attributes(inode(number), cancellation).size
             } catch {

@@ -24,6 +24,13 @@ final class FuseOperations: Sendable {
     /// The size of the largest read or write request.
     static let maxTransfer = 1 << 20
 
+    /// The length of the kernel's clock tick, which is the resolution of its coarse clocks.
+    private static let tick: Interval = {
+        var resolution = timespec()
+        clock_getres(CLOCK_MONOTONIC_COARSE, &resolution)
+        return Interval(nanoseconds: Int64(resolution.tv_nsec))
+    }()
+
     let fileSystem: FileSystem
     /// The directory that is mounted.
     let root: InodeID
@@ -94,6 +101,11 @@ final class FuseOperations: Sendable {
     }
 
     func getattr(_ request: FuseRequest, _ number: fuse_ino_t) {
+        // The client caches these attributes in place of the kernel, and for no longer.
+        if let found = fileSystem.attributesAfterChange(of: inode(number), maxAge: Self.tick * 2) {
+            directories.note(found)
+            return request.reply(found, stored: found.size, ttl: .zero)
+        }
         let found = request.attempt { (cancellation) throws(FileError) in
             let found = try attributes(number, cancellation)
             return (found, storedBytes(of: found, cancellation))

@@ -86,6 +86,18 @@ package enum MetadataQuery: Hashable, Sendable {
     case writing([InodeID])
     /// -> done; confirms a `flush` reply
     case flushed([InodeID])
+    /// -> granted; or else the result of the lookup, or held for a listing
+    case lease(LeaseRequest)
+    /// -> done: other sessions' changes wait for these times; held: another leadership is in force
+    case downgrade([KernelLease], leader: UInt64)
+    /// -> done; a parked change with this number fails as interrupted, and is not executed
+    case withdraw(RequestNumber)
+    /// -> format: that of the masters' log
+    case format
+    /// -> checksums: of the names after a cookie
+    case checksums(InodeID, after: UInt64)
+    /// -> content: the entry with this name and a few that follow it; none if the name is absent
+    case entries(InodeID, from: [UInt8])
 
     /// The file that the query opens.
     package var openedFile: InodeID? {
@@ -101,8 +113,10 @@ package enum MetadataQuery: Hashable, Sendable {
         case .lookup(let inode, _), .attributes(let inode), .readLink(let inode),
             .readDirectory(let inode, _, _, _), .extendedAttribute(let inode, _),
             .extendedAttributes(let inode), .layout(let inode, _, _), .open(let inode),
-            .share(let inode, _, _), .content(let inode, _), .openForWriting(let inode):
+            .share(let inode, _, _), .content(let inode, _), .openForWriting(let inode),
+            .checksums(let inode, _), .entries(let inode, _):
             [inode]
+        case .lease(let request): [request.directory]
         case .look(let files): files.map(\.inode)
         case .obstacle(let lock), .awaitLock(let lock, _): [lock.inode]
         case .permits(let chunks): chunks.map(\.inode)
@@ -127,6 +141,9 @@ package struct MetadataRequest: Message {
     /// The session's oldest change without an answer (M12).
     package var firstIncomplete: RequestNumber
     package var body: Body
+    /// The client accepts annotated replies, and withdraws a change that it abandons. The leader
+    /// parks only such requests. Requires `Hello.withDiagnostics`.
+    package var isExtended = false
 
     /// A question.
     package init(session: SessionID, query: MetadataQuery) {
@@ -141,7 +158,9 @@ package struct MetadataRequest: Message {
         case .query(.facts), .query(.events): Hello.withFacts
         case .query(.keys), .query(.permits): Hello.withKeys
         case .query(.cell), .query(.report), .query(.openForWriting), .query(.writing),
-            .query(.flushed), .change(.truncate(_, Change.currentSize)):
+            .query(.flushed), .change(.truncate(_, Change.currentSize)), .query(.lease),
+            .query(.downgrade), .query(.withdraw), .query(.format), .query(.checksums),
+            .query(.entries), .change(.delegate):
             Hello.withDiagnostics
         case .change(.operate(let operation)): Hello.version(ofFormat: operation.format)
         default: Hello.versions.lowerBound
@@ -211,6 +230,12 @@ package enum MetadataReply: Message {
     /// Answers `lookup` for a directory that is delegated to another session. The inode number
     /// and the kind are current; the other attributes may be stale.
     case delegated(Attributes)
+    /// Leases or delegations, and the locations of some of their files' replica sets.
+    case granted([DirectoryGrant], sets: [SetView])
+    /// An outcome with notes, for an extended request.
+    case annotated(Outcome, ReplyNotes)
+    case format(UInt16)
+    case checksums(NameChecksums)
 }
 
 /// What one master knows of all of them.

@@ -60,7 +60,8 @@ extension MetadataReply {
         case .content(let content):
             writer.write(30 as UInt8)
             content.encode(into: &writer)
-        case .facts, .events, .keys, .permits, .permitted, .cell, .grant, .flush, .delegated:
+        case .facts, .events, .keys, .permits, .permitted, .cell, .grant, .flush, .delegated,
+            .granted, .annotated, .format, .checksums:
             encodeNewer(into: &writer)
         }
     }
@@ -95,6 +96,20 @@ extension MetadataReply {
         case .delegated(let attributes):
             writer.write(39 as UInt8)
             attributes.encode(into: &writer)
+        case .granted(let grants, let sets):
+            writer.write(40 as UInt8)
+            writer.writeList(grants) { $1.encode(into: &$0) }
+            writer.writeList(sets) { $1.encode(into: &$0) }
+        case .annotated(let outcome, let notes):
+            writer.write(41 as UInt8)
+            outcome.encode(into: &writer)
+            notes.encode(into: &writer)
+        case .format(let format):
+            writer.write(42 as UInt8)
+            writer.write(format)
+        case .checksums(let page):
+            writer.write(43 as UInt8)
+            page.encode(into: &writer)
         default: preconditionFailure("coded above")
         }
     }
@@ -183,6 +198,17 @@ extension MetadataReply {
         case 37: self = .grant(try SpaceGrant(from: &reader))
         case 38: self = .flush(try reader.readIdentifiers(bound: Limits.openFiles))
         case 39: self = .delegated(try Attributes(from: &reader))
+        case 40:
+            self = .granted(
+                try reader.readList(bound: Limits.grantedDirectories) {
+                    (reader) throws(DecodeError) in try DirectoryGrant(from: &reader)
+                },
+                sets: try reader.readList(bound: Limits.reportedSets) {
+                    (reader) throws(DecodeError) in try SetView(from: &reader)
+                })
+        case 41: self = .annotated(try Outcome(from: &reader), try ReplyNotes(from: &reader))
+        case 42: self = .format(try reader.read())
+        case 43: self = .checksums(try NameChecksums(from: &reader))
         default: throw .invalid(field: "metadata reply", value: UInt64(tag))
         }
     }

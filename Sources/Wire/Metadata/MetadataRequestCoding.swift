@@ -8,11 +8,14 @@ extension MetadataRequest {
     static let changeTag: UInt8 = 64
     /// Where the tag is: behind session and numbers.
     static let tagOffset = 24
+    /// A byte of this value precedes the tag of an extended request.
+    static let extendedTag: UInt8 = 65
 
     package func encode(into writer: inout ByteWriter) {
         writer.write(session)
         writer.write(number)
         writer.write(firstIncomplete)
+        if isExtended { writer.write(Self.extendedTag) }
         switch body {
         case .query(let query):
             query.encode(into: &writer)
@@ -25,7 +28,9 @@ extension MetadataRequest {
         session = try reader.read()
         number = try reader.read()
         firstIncomplete = try reader.read()
-        let tag = try reader.read(UInt8.self)
+        var tag = try reader.read(UInt8.self)
+        isExtended = tag == Self.extendedTag
+        if isExtended { tag = try reader.read() }
         body =
             if tag == Self.changeTag {
                 .change(try Change(from: &reader))
@@ -102,6 +107,31 @@ extension MetadataQuery {
         case .sets(let sets):
             writer.write(10 as UInt8)
             writer.writeList(sets) { $0.write($1) }
+        default: encodeOfGrants(into: &writer)
+        }
+    }
+
+    private func encodeOfGrants(into writer: inout ByteWriter) {
+        switch self {
+        case .lease(let request):
+            writer.write(37 as UInt8)
+            request.encode(into: &writer)
+        case .downgrade(let leases, let leader):
+            writer.write(38 as UInt8)
+            writer.writeList(leases) { $1.encode(into: &$0) }
+            writer.write(leader)
+        case .withdraw(let number):
+            writer.write(39 as UInt8)
+            writer.write(number)
+        case .format: writer.write(40 as UInt8)
+        case .checksums(let inode, let cookie):
+            writer.write(41 as UInt8)
+            writer.write(inode)
+            writer.write(cookie)
+        case .entries(let inode, let name):
+            writer.write(42 as UInt8)
+            writer.write(inode)
+            writer.writeBytes(name)
         default: encodeOfCell(into: &writer)
         }
     }
@@ -232,6 +262,22 @@ extension MetadataQuery {
         case 34: self = .openForWriting(try reader.read())
         case 35: self = .writing(try reader.readIdentifiers(bound: Limits.openFiles))
         case 36: self = .flushed(try reader.readIdentifiers(bound: Limits.openFiles))
+        default: try self.init(grantTag: tag, from: &reader)
+        }
+    }
+
+    private init(grantTag tag: UInt8, from reader: inout ByteReader) throws(DecodeError) {
+        switch tag {
+        case 37: self = .lease(try LeaseRequest(from: &reader))
+        case 38:
+            self = .downgrade(
+                try reader.readList(bound: Limits.unlocks) { (reader) throws(DecodeError) in
+                    try KernelLease(from: &reader)
+                }, leader: try reader.read())
+        case 39: self = .withdraw(try reader.read())
+        case 40: self = .format
+        case 41: self = .checksums(try reader.read(), after: try reader.read())
+        case 42: self = .entries(try reader.read(), from: try reader.readName())
         default: throw .invalid(field: "metadata query", value: UInt64(tag))
         }
     }

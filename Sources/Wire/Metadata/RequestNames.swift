@@ -10,20 +10,21 @@ package enum RequestNames {
         "extendedAttributes", "layout", "open", "close", "sets", "statistics", "status", "map",
         "operations", "masters", "order", "snapshot", "part", "obstacle", "awaitLock", "wanted",
         "look", "clients", "content", "opened", "share", "unshare", "facts", "events", "keys",
-        "permits", "cell", "report", "openForWriting", "writing", "flushed",
+        "permits", "cell", "report", "openForWriting", "writing", "flushed", "lease",
+        "downgrade", "withdraw", "format", "checksums", "entries",
     ]
     package static let changes = [
         "", "create", "link", "unlink", "removeDirectory", "rename", "setAttributes", "truncate",
         "", "allocate", "setExtendedAttribute", "removeExtendedAttribute", "renewSession",
         "releaseOrphans", "closeSession", "operate", "extend", "lock", "unlock", "openSession", "",
-        "reserve", "journal", "access",
+        "reserve", "journal", "access", "delegate",
     ]
     /// Of all requests; the number of one is its place here.
     package static let all = ["other", "read", "write", "copy"] + queries + changes
 
     /// Whether such a request waits on purpose, until there is something to tell.
     package static func isPatient(_ name: String) -> Bool {
-        name == "wanted" || name == "awaitLock"
+        name == "wanted" || name == "awaitLock" || name == "lock"
     }
 
     /// The number of a request.
@@ -32,13 +33,13 @@ package enum RequestNames {
         case .readRequest, .pageRequest: return 1
         case .writeRequest: return 2
         case .copyRequest: return 3
-        case .metadataRequest where frame.head.count > MetadataRequest.tagOffset:
-            let tag = frame.head[MetadataRequest.tagOffset]
-            let hasMore = frame.head.count > MetadataRequest.tagOffset + 1
-            guard tag == MetadataRequest.changeTag, hasMore else {
+        case .metadataRequest:
+            var tags = frame.head.dropFirst(MetadataRequest.tagOffset)
+            if tags.first == MetadataRequest.extendedTag { tags.removeFirst() }
+            guard let tag = tags.popFirst() else { return 0 }
+            guard tag == MetadataRequest.changeTag, let found = tags.first else {
                 return tag < queries.count ? 4 + Int(tag) : 0
             }
-            let found = frame.head[MetadataRequest.tagOffset + 1]
             // Both are `create`.
             let change = found == Creation.longTag ? 1 : found
             return change < changes.count ? 4 + queries.count + Int(change) : 0

@@ -1,0 +1,172 @@
+// When a client requests leases (K17) and delegations (K1).
+//
+//  - The first read of a directory requests a lease, and the second change a delegation.
+//  - Each request to the masters pays for `namesPerRequest` transferred entries, so a large
+//    directory is granted only after more use. A listing pays for the whole directory.
+//  - A client that lists a directory and then its child is walking a tree. Its requests then cover
+//    the following directories too.
+
+package import Base
+
+package struct GrantPolicy: Sendable {
+    /// A read of a directory.
+    package enum Read: Sendable {
+        case lookup([UInt8])
+        case listing, attributes
+    }
+    /// Counts changes. Refused requests are repeated at doubling intervals.
+    private struct Changes {
+        private(set) var count = 0
+        private var next = 2
+
+        /// Returns whether a request is due.
+        mutating func add(_ weight: Int) -> Bool {
+            count += weight
+            guard count >= next else { return false }
+            next = count + min(count, 256)
+            return true
+        }
+    }
+    private struct Use {
+        var last: Instant
+        var reads = 0
+        var changes = Changes()
+        var changedAt: Instant?
+        /// A lookup has found the directory delegated to another client.
+        var isRecalled = false
+        /// The top directory of the walk that has reached this one, and when it did.
+        var walk: (top: InodeID, at: Instant)?
+    }
+    private struct Walk {
+        /// The directories that it has recently listed or leased.
+        var directories: [InodeID] = []
+        var changes = Changes()
+    }
+
+    private static let namesPerRequest = 128
+    /// A program takes its next step within this time; a person does not.
+    private static let step = Interval.seconds(1)
+    private static let memory = Interval.seconds(5)
+    private static let capacity = 65_536
+    private static let mostWalks = 256
+
+    private var uses: [InodeID: Use] = [:]
+    private var walks: [InodeID: Walk] = [:]
+
+    package init() {}
+
+    private mutating func update<Value>(
+        _ directory: InodeID, _ now: Instant, _ body: (inout Use) -> Value
+    ) -> Value {
+        if uses.count >= Self.capacity { uses = [:] }
+        var use =
+            uses[directory].flatMap { now - $0.last < Self.memory ? $0 : nil } ?? Use(last: now)
+        use.last = now
+        defer { uses[directory] = use }
+        return body(&use)
+    }
+
+    /// Records a page of a listing, wherever it came from.
+    package mutating func noteListing(
+        of directory: InodeID, isFirstPage: Bool, subdirectories: [InodeID], now: Instant
+    ) {
+        let top = update(directory, now) { use in
+            let top = use.walk.flatMap { now - $0.at < Self.memory ? $0.top : nil } ?? directory
+            use.walk = (top, now)
+            return top
+        }
+        if isFirstPage {
+            // A repeated walk finds its directories leased, and would not learn of them in advance.
+            if top == directory { walks[top]?.changes = Changes() }
+            add([directory], toWalk: top)
+        }
+        for child in subdirectories { update(child, now) { $0.walk = (top, now) } }
+    }
+    private mutating func add(_ directories: [InodeID], toWalk top: InodeID) {
+        if walks.count >= Self.mostWalks, walks[top] == nil { walks = [:] }
+        walks[top, default: Walk()].directories += directories
+        if walks[top]?.directories.count ?? 0 > 2 * Limits.grantedDirectories {
+            walks[top]?.directories.removeFirst(Limits.grantedDirectories)
+        }
+    }
+
+    /// Counts a read that needs the masters. Returns the lease to request with it, if any.
+    package mutating func lease(for directory: InodeID, _ read: Read, now: Instant)
+        -> (names: Int, isWalk: Bool)?
+    {
+        // The attributes of a recalled directory wait for its return, so its lease costs no time.
+        // A walk requests its leases with the listing, in a batch.
+        if case .attributes = read, uses[directory].map({ $0.isRecalled && $0.walk == nil }) != true
+        {
+            return nil
+        }
+        return update(directory, now) { use in
+            use.isRecalled = false
+            if case .listing = read {
+                let isWalk = use.walk.map { $0.top != directory && now - $0.at < Self.step }
+                return (Limits.heldNames, isWalk ?? false)
+            }
+            // The next change of this client would end the lease again.
+            if let changedAt = use.changedAt, now - changedAt < Self.step { return nil }
+            use.reads += 1
+            return (min(use.reads * Self.namesPerRequest, Limits.heldNames), false)
+        }
+    }
+    /// The first of the leased directories was requested; the others follow it in its walk.
+    package mutating func noteLeases(_ directories: [InodeID], now: Instant) {
+        guard let first = directories.first else { return }
+        let walk = update(first, now) { use in
+            use.reads = 0
+            return use.walk
+        }
+        guard let top = walk?.top, directories.count > 1 else { return }
+        // The walk has left most of its earlier directories behind.
+        let recent = walks[top]?.directories.suffix(16) ?? []
+        walks[top]?.directories = Array(recent)
+        add(directories, toWalk: top)
+        for directory in directories { update(directory, now) { $0.walk = (top, now) } }
+    }
+    /// A lookup has found the directory delegated to another client, and has started its recall.
+    package mutating func noteRecall(of directory: InodeID, now: Instant) {
+        update(directory, now) { $0.isRecalled = true }
+    }
+    /// A change of this client has ended its lease of the directory, or would end one.
+    package mutating func noteChange(in directory: InodeID, now: Instant) {
+        update(directory, now) { $0.changedAt = now }
+    }
+
+    /// Counts a change that needs the masters; an urgent one counts twice. Returns the delegations
+    /// to request before it, if any.
+    package mutating func delegations(for directory: InodeID, isUrgent: Bool, now: Instant)
+        -> (directories: [InodeID], names: Int)?
+    {
+        noteChange(in: directory, now: now)
+        guard directory != .root else { return nil }
+        let weight = isUrgent ? 2 : 1
+        let (isDue, count, top) = update(directory, now) { use in
+            let top = use.walk.flatMap { now - $0.at < Self.memory ? $0.top : nil }
+            return (use.changes.add(weight), use.changes.count, top)
+        }
+        let isWalkDue = top.flatMap { walks[$0]?.changes.add(weight) } ?? false
+        guard isDue || isWalkDue else { return nil }
+        let walked = top.flatMap { walks[$0]?.directories } ?? []
+        var seen: Set<InodeID> = [directory, .root]
+        let others = walked.suffix(Limits.grantedDirectories - 1).filter {
+            seen.insert($0).inserted
+        }
+        let names = max(count * Self.namesPerRequest, walked.isEmpty ? 0 : Limits.heldNames)
+        return ([directory] + others, names)
+    }
+    /// The first of the delegated directories was requested.
+    package mutating func noteDelegations(_ directories: [InodeID]) {
+        guard let first = directories.first else { return }
+        if let top = uses[first]?.walk?.top, let walk = walks[top] {
+            // The refused directories are requested again, at doubling intervals.
+            let granted = Set(directories)
+            let refused = walk.directories.filter { !granted.contains($0) }
+            walks[top]?.directories = refused
+            if granted.count > refused.count { walks[top]?.changes = Changes() }
+        }
+        for directory in directories { uses[directory]?.changes = Changes() }
+    }
+}

@@ -1,0 +1,104 @@
+// The base of scenarios in which two real clients act out one story with random timing.
+
+import Base
+import Client
+import Node
+import Store
+import Wire
+
+class StoryScenario: WorldObserver, @unchecked Sendable {
+    typealias Program = PromisesProgram
+    static let second = Interval.seconds(1)
+    static let servers = 3
+
+    let world: World
+    private let title: String
+    let masters: Int
+    let writer: Program
+    let observer: Program
+    var random: SeededRandom
+    var chaos: Chaos?
+    var reached: Set<String> = []
+
+    init(title: String, isFull: Bool = false, random: inout SeededRandom) {
+        self.title = title
+        masters = random.chance(1, of: 2) ? 1 : 3
+        var sizes = ReplicasScenario.Sizes(isFull: false, random: &random)
+        (sizes.drift, sizes.segment, sizes.checkpoint) = (0, 512 << 10, 1 << 20)
+        sizes.scrub = ScrubConfiguration(
+            period: Limits.scrubPeriod, bytesPerSecond: Limits.scrubRate)
+        if isFull { (sizes.capacity, sizes.spaceHeadroom) = (10 << 20, 1 << 20) }
+        var nodes = ReplicasScenario.masterNodes(masters, goal: 3, sizes, &random)
+        for number in 0..<Self.servers {
+            nodes.append(
+                ReplicasScenario.chunkServer(
+                    number, place: nodes.count, masters: masters, sizes, &random
+                ).0)
+        }
+        let world = World(nodes: nodes, clients: 2, random: &random)
+        let addresses = ReplicasScenario.addresses(masters)
+        let options = ClientOptions(
+            label: "program", cacheBytes: 1 << 20, writeBufferBytes: 4 << 20, usesJournal: true)
+        let programs = (0..<2).map { number in
+            let process = SimProcess(
+                number: number, world: world, masters: addresses, options: options, random: &random)
+            return Program(process, random: &random)
+        }
+        (self.world, writer, observer) = (world, programs[0], programs[1])
+        self.random = random.fork()
+        world.observer = self
+        world.describeFrame = ReplicasScenario.describe
+    }
+
+    var probes: [String] { (reached + [title]).sorted() }
+
+    /// Starts the servers and connects both clients.
+    func begin(connectingAfter delay: Interval = .zero) {
+        for node in world.nodes { world.start(node) }
+        if delay > .zero { wait(delay) }
+        for program in [writer, observer] { start(program) { $0.connect() } }
+        wait(.seconds(4))
+    }
+    func end() { for program in [writer, observer] { program.process.end() } }
+
+    // MARK: Running programs
+
+    func start(_ program: Program, _ body: @escaping @Sendable (Program) throws -> Void) {
+        program.run { [self] in
+            do { try body(program) } catch { expect(false, "errors", "\(error)") }
+        }
+    }
+
+    func perform(_ program: Program, _ body: @escaping @Sendable (Program) throws -> Void) {
+        guard world.failure == nil else { return }
+        start(program, body)
+        finish(program)
+    }
+
+    func finish(_ program: Program) {
+        let deadline = world.now + .seconds(90)
+        while !program.isIdle, world.failure == nil {
+            expect(world.now < deadline, "liveness", "\(program.state) does not finish")
+            wait(.milliseconds(5))
+        }
+    }
+
+    func wait(_ interval: Interval) { world.run(until: world.now + interval) }
+    func waitRandomly(upTo milliseconds: Int) {
+        wait(.milliseconds(Int64(random.below(milliseconds))))
+    }
+
+    func expect(_ holds: Bool, _ check: String, _ detail: @autoclosure () -> String) {
+        if !holds { world.fail(check, "\(title): \(detail())") }
+    }
+
+    func stepped(_ node: SimNode) {}
+    func sends(_ node: SimNode, _ frame: Frame, to peer: Peer) {}
+    func fault(_ number: Int) { chaos?.perform(number) }
+    func halted(_ node: SimNode, _ reason: String) {
+        guard let chaos, reason.contains("disk(") else {
+            return world.fail("halt", "\(node.name): \(reason)")
+        }
+        chaos.restart(node)
+    }
+}
