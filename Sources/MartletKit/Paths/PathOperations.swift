@@ -147,6 +147,7 @@ extension CallerContext {
         if found.kind == .directory, recursive { try empty(found.inode, path.text) }
         try attempt(path.text) { () throws(FileError) in
             try unlink(path.name, found.kind, in: parent)
+            try fileSystem.syncNames()
         }
     }
 
@@ -155,7 +156,7 @@ extension CallerContext {
         try fileSystem.unlink(parent, name)
     }
 
-    /// Removes the contents of a directory, the entries of each page in parallel.
+    /// Removes the contents of a directory, in parallel while each removal needs the masters.
     private func empty(_ directory: InodeID, _ path: String) throws(MartletError) {
         while true {
             let page = try attempt(path) { () throws(FileError) in
@@ -170,7 +171,7 @@ extension CallerContext {
             for entry in page.entries where entry.kind == .directory {
                 try empty(entry.inode, "\(path)/\(entry.name.name)")
             }
-            let failures = inParallel(page.entries, threads: 8) { entry -> MartletError? in
+            @Sendable func remove(_ entry: DirectoryEntry) -> MartletError? {
                 do throws(FileError) {
                     if !credentials.isPrivileged {
                         try requireChange(in: directory, of: try find(entry.name, in: directory))
@@ -182,7 +183,16 @@ extension CallerContext {
                         ? nil : MartletError(file: error, "\(path)/\(entry.name.name)")
                 }
             }
-            if let failure = failures.compactMap({ $0 }).first { throw failure }
+            // The first removals acquire the delegation of the directory, if that is possible.
+            var rest = page.entries[...]
+            while rest.startIndex < 2 || fileSystem.isDelegated(directory),
+                let entry = rest.popFirst()
+            {
+                if let failure = remove(entry) { throw failure }
+            }
+            if let failure = inParallel(Array(rest), threads: 8, remove).compactMap(\.self).first {
+                throw failure
+            }
             if page.atEnd { return }
         }
     }

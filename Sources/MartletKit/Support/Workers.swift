@@ -23,11 +23,16 @@ package final class JobQueue<Job: Sendable>: Sendable {
     package func finish() { state.update { $0.isFinished = true } }
 
     /// The oldest job; nil when there are no more.
-    package func take() -> Job? {
+    package func take() -> Job? { take(atMost: 1) { _ in true }?.first }
+
+    /// The oldest job. If it `isSmall`, the small jobs that follow it come with it.
+    func take(atMost count: Int, isSmall: (Job) -> Bool) -> [Job]? {
         defer { state.wakeAll() }
-        return state.wait { state -> Job?? in
-            if let job = state.jobs.popFirst() { return .some(job) }
-            return state.isFinished ? .some(nil) : .none
+        return state.wait { state -> [Job]?? in
+            guard !state.jobs.isEmpty else { return state.isFinished ? .some(nil) : .none }
+            let count = max(1, state.jobs.prefix(count).prefix(while: isSmall).count)
+            defer { state.jobs.removeFirst(count) }
+            return Array(state.jobs.prefix(count))
         }
     }
 }

@@ -55,12 +55,9 @@ final class Download {
     }
 
     func run(_ sources: [RemotePath], to target: DownloadTarget) {
-        let workers = ThreadGroup(count: options.jobs) { [downloader, queue, progress] in
-            while let job = queue.take() {
-                if progress.isStopped { continue }
-                do throws(MartletError) { try downloader.copy(job) } catch {
-                    progress.fail(job.remote, error)
-                }
+        let workers = ThreadGroup(count: options.jobs) { [downloader, queue, options] in
+            while let jobs = queue.take(atMost: options.batchLength, isSmall: \.isSmall) {
+                downloader.copy(jobs)
             }
         }
         for source in sources { addTop(source, target.path, target.stream, target.isInto) }
@@ -72,7 +69,7 @@ final class Download {
             do throws(MartletError) {
                 // After a failure, the first path may hold old or partial content.
                 if failed.contains(first.remote) {
-                    try downloader.copy(job)
+                    downloader.copy([job])
                 } else {
                     try downloader.link(first.local, to: job)
                 }
@@ -80,9 +77,9 @@ final class Download {
                 progress.fail(job.remote, error)
             }
         }
-        for parent in parents { finish(parent) }
+        let written = parents.sorted { $0.lexicographicallyPrecedes($1) } + directories.map(\.local)
+        _ = inParallel(written, threads: options.jobs) { [progress] in Self.finish($0, progress) }
         for directory in directories.reversed() {
-            finish(directory.local)
             if !progress.isStopped {
                 downloader.setAttributes(of: directory.local, directory.attributes)
             }
@@ -90,7 +87,7 @@ final class Download {
     }
 
     /// Removes abandoned temporary files from a directory, and makes its entries durable.
-    private func finish(_ directory: [UInt8]) {
+    private static func finish(_ directory: [UInt8], _ progress: TransferProgress) {
         TemporaryName.clean(directory)
         let code = LocalFile.sync(directory: directory)
         if code != 0 {

@@ -1,4 +1,4 @@
-// The download of one file.
+// The download of single files. Small ones go in batches that share the local commit.
 //
 //   temporary name ─► written, zeros left out ─► read back ─► times, mode ─► synced ─► renamed
 //
@@ -20,6 +20,9 @@ struct DownloadJob: Sendable {
     var descriptor: Int32?
     /// The caller named this destination; the walk of a tree did not find it.
     var isNamed = false
+
+    /// A named destination may be a pipe, or a file that is locked while it is overwritten.
+    var isSmall: Bool { !isNamed && attributes.size <= TransferOptions.smallFile }
 }
 
 /// Downloads files. Several threads use it at once.
@@ -30,8 +33,30 @@ struct FileDownloader: Sendable {
     private var fileSystem: FileSystem { caller.fileSystem }
     private static let step = 1 << 20
 
-    /// Copies the content of a file unless the local file is unchanged.
-    func copy(_ job: DownloadJob) throws(MartletError) {
+    /// Copies files unless the local files are unchanged. They are synced after all are written, so
+    /// the local file system can commit them together.
+    func copy(_ jobs: [DownloadJob]) {
+        var written: [(job: DownloadJob, writer: LocalFileWriter)] = []
+        for job in jobs where !progress.isStopped {
+            do throws(MartletError) {
+                if let writer = try write(job) { written.append((job, writer)) }
+            } catch {
+                progress.fail(job.remote, error)
+            }
+        }
+        if written.count > 1 { for (_, writer) in written { writer.startWriteBack() } }
+        for (job, writer) in written where !progress.isStopped {
+            do throws(MartletError) {
+                try writer.finish()
+                progress.count(.file)
+            } catch {
+                progress.fail(job.remote, error)
+            }
+        }
+    }
+
+    /// Returns the complete local file, unless nothing is left to do for the job.
+    private func write(_ job: DownloadJob) throws(MartletError) -> LocalFileWriter? {
         let target: LocalTarget
         if let descriptor = job.descriptor {
             target = .stream(descriptor)
@@ -45,10 +70,13 @@ struct FileDownloader: Sendable {
                 try LocalStream.write(
                     bytes, to: file, job.local.name, isStopped: { progress.isStopped })
             }
+            progress.count(.file)
+            return nil
         case .file(let path, let current):
             if options.skipUnchanged, let current, isSame(current, job.attributes) {
                 setAttributes(of: path, job.attributes)
-                return progress.count(.skipped, bytesSkipped: job.attributes.size)
+                progress.count(.skipped, bytesSkipped: job.attributes.size)
+                return nil
             }
             let writer = try LocalFileWriter.open(
                 path, replacing: current, isNamed: job.isNamed, progress)
@@ -60,9 +88,8 @@ struct FileDownloader: Sendable {
             }
             if options.verify { try Self.check(whole, writer.file, path) }
             setAttributes(of: writer.place, fresh)
-            try writer.finish()
+            return writer
         }
-        progress.count(.file)
     }
 
     private func isSame(_ current: stat, _ attributes: Attributes) -> Bool {
@@ -189,7 +216,7 @@ struct FileDownloader: Sendable {
         // Content that was written to a device cannot be linked.
         guard let first = LocalFile.real(first), let status = LocalFile.status(first),
             status.st_mode & S_IFMT == S_IFREG
-        else { return try copy(job) }
+        else { return copy([job]) }
         let current = LocalFile.status(job.local, followLast: false)
         let isPresent = current.map { FileKey($0) } == FileKey(status)
         if !isPresent {

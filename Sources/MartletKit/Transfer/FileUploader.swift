@@ -1,4 +1,4 @@
-// The upload of one file.
+// The upload of single files. Small ones go in batches that share the flush.
 //
 //   open, read ─► temporary name ─► flushed ─► read back ─► times, mode ─► renamed
 //
@@ -50,9 +50,59 @@ struct FileUploader: Sendable {
         return changes
     }
 
-    /// Copies the content of a file, pipe or device unless it is unchanged. Returns the copy's
-    /// inode.
-    func copy(_ source: LocalSource, to place: RemotePlace) throws(MartletError) -> InodeID {
+    /// A copy that is written under its temporary name, and still open.
+    private struct Staged {
+        let job: UploadJob
+        let remote: OpenFile
+        let temporary: [UInt8]
+        let changes: AttributeChanges
+        var extents: [ChecksummedRange] = []
+        var size: UInt64 = 0
+        var hasSourceChanged = false
+    }
+
+    /// Copies files, pipes or devices unless they are unchanged. The files share their flush.
+    func copy(_ jobs: [UploadJob], recordingIn uploaded: Uploaded) {
+        let buffer = UnsafeMutableRawBufferPointer.allocate(byteCount: Self.step, alignment: 4_096)
+        defer { buffer.deallocate() }
+        var staged: [Staged] = []
+        for job in jobs where !progress.isStopped {
+            do throws(MartletError) {
+                if let copy = try stage(job, buffer) {
+                    staged.append(copy)
+                } else if let existing = job.place.existing {
+                    uploaded.set(
+                        FileKey(job.status), .init(inode: existing.inode, place: job.place))
+                }
+            } catch {
+                progress.fail(job.source.name, error)
+            }
+        }
+        let flushed = Result { () throws(FileError) in
+            try fileSystem.flushTogether(staged.map(\.remote), progress.cancellation)
+        }
+        if options.verify {
+            for copy in staged where copy.job.isSmall && copy.size > 0 {
+                fileSystem.prefetch(
+                    copy.remote, count: min(Int(copy.size), TransferOptions.smallFile))
+            }
+        }
+        for copy in staged {
+            let job = copy.job
+            do throws(MartletError) {
+                try finish(copy, flushed, buffer)
+                uploaded.set(FileKey(job.status), .init(inode: copy.remote.inode, place: job.place))
+            } catch {
+                progress.fail(job.source.name, error)
+            }
+        }
+    }
+
+    /// Writes the content under a temporary name. Returns nil if the existing copy is up to date.
+    private func stage(_ job: UploadJob, _ buffer: UnsafeMutableRawBufferPointer)
+        throws(MartletError) -> Staged?
+    {
+        let (source, place) = (job.source, job.place)
         let file = try source.open()
         defer { close(file) }
         var status = stat()
@@ -66,20 +116,65 @@ struct FileUploader: Sendable {
             try Self.check(existing, place.name)
             if isFile, options.skipUnchanged, caller.owns(existing), isSame(existing, status) {
                 try skip(existing, status, source.name)
-                return existing.inode
+                return nil
             }
         }
         let temporary = TemporaryName.next()
-        let reader = ContentReader(
+        let (remote, _) = try attempt("cannot upload \(source.name)") { () throws(FileError) in
+            try fileSystem.create(
+                place.parent, temporary, mode: 0o600, user: caller.credentials.user,
+                group: caller.credentials.group, exclusive: true,
+                options: OpenOptions(read: true, write: true), progress.cancellation)
+        }
+        var copy = Staged(
+            job: job, remote: remote, temporary: temporary,
+            changes: isFile ? changes(for: status) : newFile)
+        var reader = ContentReader(
             file: file, name: source.name, size: isFile ? UInt64(status.st_size) : 0,
             progress: progress)
-        let inode = try store(reader, in: place.parent, temporary)
-        try attempt("cannot upload \(source.name)") { () throws(FileError) in
-            try publish(inode, temporary, at: place, isFile ? changes(for: status) : newFile)
+        do throws(MartletError) {
+            copy.extents = try send(&reader, to: remote, buffer)
+        } catch {
+            discard(copy)
+            throw error
+        }
+        copy.size = reader.offset
+        copy.hasSourceChanged = isFile && hasChanged(file, since: status)
+        return copy
+    }
+
+    /// Verifies a flushed copy and publishes it.
+    private func finish(
+        _ copy: Staged, _ flushed: Result<Void, FileError>, _ buffer: UnsafeMutableRawBufferPointer
+    ) throws(MartletError) {
+        let (name, remote) = (copy.job.source.name, copy.remote)
+        do throws(MartletError) {
+            try attempt("cannot upload \(name)") { () throws(FileError) in
+                try flushed.get()
+                try fileSystem.flush(remote, progress.cancellation)
+                guard (copy.extents.last?.end ?? 0) < copy.size else { return }
+                _ = try fileSystem.setAttributes(
+                    remote.inode, AttributeChanges(), size: copy.size, progress.cancellation)
+            }
+            if options.verify { try check(copy.extents, name, remote, buffer) }
+        } catch {
+            discard(copy)
+            throw error
+        }
+        fileSystem.release(remote)
+        try attempt("cannot upload \(name)") { () throws(FileError) in
+            try publish(remote.inode, copy.temporary, at: copy.job.place, copy.changes)
         }
         progress.count(.file)
-        if isFile { warnOfChange(file, status, source.name) }
-        return inode
+        if copy.hasSourceChanged {
+            Warnings.report("\(name) changed during the upload; upload it again")
+        }
+    }
+
+    /// A copy that cannot be removed now is removed by a later upload, as an abandoned file.
+    private func discard(_ copy: Staged) {
+        try? fileSystem.unlink(copy.job.place.parent, copy.temporary)
+        fileSystem.release(copy.remote)
     }
 
     /// Gives a copy its attributes and its final name. A failure removes the copy.
@@ -118,12 +213,10 @@ struct FileUploader: Sendable {
         return changes
     }
 
-    private func warnOfChange(_ file: Int32, _ status: stat, _ name: String) {
+    private func hasChanged(_ file: Int32, since status: stat) -> Bool {
         var now = stat()
-        guard fstat(file, &now) == 0,
-            now.st_size != status.st_size || Timestamp(now.st_mtim) != Timestamp(status.st_mtim)
-        else { return }
-        Warnings.report("\(name) changed during the upload; upload it again")
+        guard fstat(file, &now) == 0 else { return false }
+        return now.st_size != status.st_size || Timestamp(now.st_mtim) != Timestamp(status.st_mtim)
     }
 
     private func isSame(_ existing: Attributes, _ status: stat) -> Bool {
@@ -144,38 +237,6 @@ struct FileUploader: Sendable {
             }
         }
         progress.count(.skipped, bytesSkipped: UInt64(status.st_size))
-    }
-
-    /// Writes the content under a temporary name, and reads it back.
-    private func store(
-        _ reader: ContentReader, in parent: InodeID, _ name: [UInt8]
-    ) throws(MartletError) -> InodeID {
-        let (remote, _) = try attempt("cannot upload \(reader.name)") { () throws(FileError) in
-            try fileSystem.create(
-                parent, name, mode: 0o600, user: caller.credentials.user,
-                group: caller.credentials.group, exclusive: true,
-                options: OpenOptions(read: true, write: true), progress.cancellation)
-        }
-        defer { fileSystem.release(remote) }
-        let buffer = UnsafeMutableRawBufferPointer.allocate(byteCount: Self.step, alignment: 4_096)
-        defer { buffer.deallocate() }
-        do throws(MartletError) {
-            var reader = reader
-            let extents = try send(&reader, to: remote, buffer)
-            try attempt("cannot upload \(reader.name)") { () throws(FileError) in
-                try fileSystem.flush(remote, progress.cancellation)
-                if (extents.last?.end ?? 0) < reader.offset {
-                    _ = try fileSystem.setAttributes(
-                        remote.inode, AttributeChanges(), size: reader.offset, progress.cancellation
-                    )
-                }
-            }
-            if options.verify { try check(extents, reader.name, remote, buffer) }
-        } catch {
-            try? fileSystem.unlink(parent, name)
-            throw error
-        }
-        return remote.inode
     }
 
     /// Sends the content without its holes.

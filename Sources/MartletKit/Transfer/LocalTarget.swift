@@ -102,6 +102,9 @@ final class LocalFileWriter {
     /// The path on which to set attributes.
     var place: [UInt8] { temporary ?? path }
 
+    /// Asks the kernel to write the file out now. If it does not, `finish` does all the work.
+    func startWriteBack() { _ = posix_fadvise(file, 0, 0, POSIX_FADV_DONTNEED) }
+
     /// Syncs the complete file and gives it its name.
     func finish() throws(MartletError) {
         guard fsync(file) == 0 else { throw MartletError(errno: errno, path.name) }

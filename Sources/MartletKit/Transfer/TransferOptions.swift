@@ -22,6 +22,10 @@ public struct TransferOptions: Sendable {
         self.jobs = jobs
     }
 
+    /// Each job copies up to this many small files as one batch, which shares its syncs.
+    var batchLength: Int { max(1, 256 / jobs) }
+    static let smallFile = 128 << 10
+
     func validate() throws(MartletError) {
         if !(1...64).contains(jobs) { throw MartletError(.usage, "jobs must be from 1 to 64") }
     }

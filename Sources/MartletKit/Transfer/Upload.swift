@@ -5,10 +5,14 @@ import Client
 import Glibc
 
 /// A local object and its destination in the cell.
-private struct UploadJob: Sendable {
+struct UploadJob: Sendable {
     var source: LocalSource
     var status: stat
     var place: RemotePlace
+
+    var isSmall: Bool {
+        status.st_mode & S_IFMT == S_IFREG && status.st_size <= TransferOptions.smallFile
+    }
 }
 
 /// An additional hard link to a file that another job uploads.
@@ -73,19 +77,17 @@ final class Upload {
         finishLinks()
         finishDirectories()
         for parent in parents { TemporaryName.clean(parent, as: caller) }
+        do throws(FileError) {
+            try fileSystem.syncNames(progress.cancellation)
+        } catch {
+            progress.stop(MartletError(file: error, "cannot store the upload; run it again"))
+        }
     }
 
     private func startWorkers() -> ThreadGroup {
-        ThreadGroup(count: options.jobs) { [uploader, queue, uploaded, progress] in
-            while let job = queue.take() {
-                if progress.isStopped { continue }
-                do throws(MartletError) {
-                    let inode = try uploader.copy(job.source, to: job.place)
-                    uploaded.set(
-                        FileKey(job.status), Uploaded.Copy(inode: inode, place: job.place))
-                } catch {
-                    progress.fail(job.source.name, error)
-                }
+        ThreadGroup(count: options.jobs) { [uploader, queue, uploaded, options] in
+            while let jobs = queue.take(atMost: options.batchLength, isSmall: \.isSmall) {
+                uploader.copy(jobs, recordingIn: uploaded)
             }
         }
     }

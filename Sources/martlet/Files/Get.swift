@@ -32,7 +32,7 @@ struct Get: ParsableCommand {
         let target = try DownloadTarget(
             paths[paths.count - 1].pathBytes, sources: sources.count, allowsStream: true)
         let display = TransferDisplay(transfer)
-        try display.run(on: try cell.open("get")) { cell in
+        try display.run(on: try cell.open("get", forTrees: transfer.recursive)) { cell in
             try cell.download(sources, to: target, transfer.options, display.progress)
         }
         // Standard output must carry nothing but the file.

@@ -33,7 +33,7 @@ struct Put: ParsableCommand {
             try LocalSource(named: $0.pathBytes, keepsLinks: transfer.recursive)
         }
         let display = TransferDisplay(transfer)
-        try display.run(on: try cell.open("put")) { cell in
+        try display.run(on: try cell.open("put", forTrees: transfer.recursive)) { cell in
             var options = transfer.options
             options.streamMode = UInt16(0o666 & ~LocalFile.creationMask)
             try cell.upload(sources, to: target, options, display.progress)

@@ -17,7 +17,7 @@ struct Remove: ParsableCommand {
 
     mutating func run() throws {
         let paths = try paths.map(RemotePath.init(_:))
-        let cell = try cell.open("rm")
+        let cell = try cell.open("rm", forTrees: recursive)
         defer { cell.disconnect() }
         for path in paths {
             let found: FileInfo

@@ -34,19 +34,31 @@ struct CellOptions: ParsableArguments {
 
     /// Connects within the deadline; the caller closes the connection. With `forFiles`, a client
     /// key is sufficient.
-    func admin(_ label: String, forFiles: Bool = false) throws(MartletError) -> Admin {
+    func admin(_ label: String, forFiles: Bool = false, usesJournal: Bool = false)
+        throws(MartletError) -> Admin
+    {
         let address = try address()
         try address.resolveHosts(within: interval)
         // The key file may be a pipe, which can be read only once.
         let target = forFiles ? try address.target() : try target()
         KeyFile.follow(address.keyPath, target.keys, of: target.cell)
-        let options = ClientOptions(label: "martlet \(label)", deadline: interval)
+        let options = ClientOptions(
+            label: "martlet \(label)", deadline: interval, usesJournal: usesJournal)
         return Admin(try Self.connect(to: target, options), of: target)
     }
 
-    /// Connects for a file command.
-    func open(_ label: String) throws(MartletError) -> Cell {
-        Cell(try admin(label, forFiles: true).fileSystem, as: .commandLine)
+    /// Connects for a file command. A command that works on trees uses delegations and leases, as a
+    /// mount does; it must sync before it reports success.
+    func open(_ label: String, forTrees: Bool = false) throws(MartletError) -> Cell {
+        let fileSystem = try admin(label, forFiles: true, usesJournal: forTrees).fileSystem
+        do throws(FileError) {
+            try fileSystem.awaitJournal()
+        } catch {
+            fileSystem.close()
+            throw MartletError(file: error, "cannot open a session")
+        }
+        if forTrees { Memory.keepFreed() }
+        return Cell(fileSystem, as: .commandLine)
     }
 
     static func connect(
