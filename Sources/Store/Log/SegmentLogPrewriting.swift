@@ -27,6 +27,8 @@ struct Prewriting: Sendable {
     /// A quiet log writes no zeros before this time.
     var next = Instant.zero
     var isUnderWay = false
+    /// On a hard disk, each write costs readers a seek, so a quiet log takes larger steps.
+    var isRotational = false
     /// The bytes of the last group with records; nil if zeros were written since.
     var lastLength: Int?
 }
@@ -56,7 +58,8 @@ extension SegmentLog {
         prewriting.next = now + Limits.prewritePause
         prewriting.lastLength = nil
         let from = max(segment.written, segment.offset)
-        let count = min(Prewriting.step, size - from)
+        let isLarge = prewriting.isRotational && now >= lastGroup + Prewriting.quietTime
+        let count = min(isLarge ? Limits.diskWrite : Prewriting.step, size - from)
         open?.written = from + count
         prewriting.isUnderWay = true
         let whole = Array(repeating: Self.zeros, count: count / Self.zeros.count)

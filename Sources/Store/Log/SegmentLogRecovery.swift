@@ -64,6 +64,7 @@ extension SegmentLog {
     package mutating func start(_ inventory: DiskInventory) -> [LogOutput] {
         precondition(phase == .new, "a log starts once")
         capacity = inventory.capacity
+        prewriting.isRotational = inventory.kind == .rotational
         files = SegmentTable(inventory.files)
         let size = Superblock.copies * Superblock.copySize
         if inventory.files.contains(where: { $0.file == .superblock }) {
