@@ -272,7 +272,8 @@ package struct DiskStore: Sendable {
         }
         // Two checkpoints have to find room beside the segments.
         let share = DiskInventory(
-            files: inventory.files, capacity: inventory.capacity / 100 * Self.percent)
+            files: inventory.files, capacity: inventory.capacity / 100 * Self.percent,
+            kind: inventory.kind)
         limit = inventory.limit
         indexLimit = configuration.index.limit(for: inventory)
         reads.scheduler = ReadScheduler(inventory.kind)
