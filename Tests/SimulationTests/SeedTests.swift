@@ -88,7 +88,7 @@ private func expectNoFailure(
         "Seeds that found something once",
         arguments: [
             ("masters", 583), ("masters", 2_004_545), ("masters", 2_004_897), ("full", 600_139),
-            ("replicas", 3_000_076),
+            ("replicas", 3_000_076), ("promises", 9_000_252),
         ])
     func once(_ scenario: String, _ seed: Int) async throws {
         let result = try await simulate(["--scenario", scenario, "--seed", "\(seed)"])

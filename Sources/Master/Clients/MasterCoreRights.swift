@@ -219,6 +219,8 @@ extension MasterCore {
         guard case .truncate(let inode, let size) = queued.change,
             !metadata.sessions.isSettled(session, queued.request.message.number)
         else { return false }
+        // A silent writer may be dead, so the tail counts as clean only after all have flushed.
+        if awaitsWriters(of: inode, queued.request, timeout: nil) { return true }
         if size == Change.currentSize {
             let append = FileLock(inode: inode, flavour: .append, owner: 0)
             let isClean =
@@ -230,7 +232,7 @@ extension MasterCore {
                 return true
             }
         }
-        return awaitsWriters(of: inode, queued.request, timeout: nil)
+        return false
     }
     /// Records who writes to a file, after a client's change was applied.
     mutating func trackWriters(_ action: Command.Action, _ outcome: Outcome, from peer: Peer) {
