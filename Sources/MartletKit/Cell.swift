@@ -37,10 +37,11 @@ public final class Cell: Sendable {
     /// - Parameters:
     ///   - credentials: The user whose permissions are checked, and who owns new files.
     ///   - label: The name of this client in `martlet client list`, at most 200 bytes.
-    ///   - timeout: How long this call, and each later request, waits for the cell.
+    ///   - timeout: How long this call, and each later request, waits for the cell. A request may
+    ///     have to wait 30 s for the files of a client that has crashed.
     public static func connect(
         to location: Location, as credentials: Credentials = .process,
-        label: String = "MartletKit", timeout: Duration = .seconds(30)
+        label: String = "MartletKit", timeout: Duration = .seconds(60)
     ) throws(MartletError) -> Cell {
         guard timeout > .zero, timeout < .seconds(1_000_000_000) else {
             throw MartletError(.usage, "the timeout must be positive and below 10^9 seconds")

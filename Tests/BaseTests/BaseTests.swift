@@ -43,6 +43,7 @@ import Testing
         #expect(Limits.sessionTerm >= Limits.sessionRenewal * 3)
         #expect(Limits.serverSilence >= Limits.serverHeartbeat * 4)
         #expect(Limits.commandDeadline > Limits.requestTimeout)
+        #expect(Limits.fileDeadline > Limits.sessionTerm + Limits.sessionRenewal)
         #expect(Limits.retryFirst < Limits.retryLast)
         #expect(Limits.commitBeacon < Limits.serverHeartbeat)
     }

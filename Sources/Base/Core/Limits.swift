@@ -305,6 +305,8 @@ package enum Limits {
     package static let requestTimeout = Interval.seconds(2)
     /// A command-line request gives up after this (exit 6), unless it is told otherwise.
     package static let commandDeadline = Interval.seconds(30)
+    /// The default deadline of a file operation, which may wait for a dead client's session to end.
+    package static let fileDeadline = sessionTerm + commandDeadline
     /// Time between two tries, at the start.
     package static let retryFirst = Interval.milliseconds(10)
     /// Time between two tries, at the most.

@@ -42,6 +42,7 @@ package final class FileSystem: Sendable {
     let reporter: Reporter
     private let recalls: RecallListener
     private let timeout: Interval?
+    private let fileTimeout: Interval?
     private let threads = BackgroundThreads()
     private let isStarted = Atomic<Bool>(false)
 
@@ -86,7 +87,7 @@ package final class FileSystem: Sendable {
         locks = FileLocks(metadata: metadata, data: data, recalls: recalls)
         kernelCache = KernelCache(
             delegations: delegations, data: data, table: table, references: references)
-        timeout = options.deadline
+        (timeout, fileTimeout) = (options.deadline, options.fileDeadline)
     }
 
     /// Finds the leader. Must succeed before any other call, and may be retried.
@@ -202,7 +203,7 @@ package final class FileSystem: Sendable {
     }
 
     func deadline(_ cancellation: Cancellation?) -> Deadline {
-        Deadline(timeout, cancellation)
+        Deadline(fileTimeout, cancellation)
     }
 
     /// Describes the changes that were lost after their calls had succeeded; nil if none were.

@@ -60,6 +60,8 @@ package struct ClientOptions: Sendable {
     package var writeBufferBytes: Int
     /// Operations give up with `FileError.timedOut` after this; nil waits for ever (hard mount).
     package var deadline: Interval?
+    /// Replaces `deadline` for file operations.
+    package var fileDeadline: Interval?
     /// Whether the client requests directory delegations and journals its changes (K1).
     package var usesJournal: Bool
     package var accessRule: AccessRule
@@ -72,6 +74,7 @@ package struct ClientOptions: Sendable {
         self.cacheBytes = cacheBytes
         self.writeBufferBytes = writeBufferBytes
         self.deadline = deadline
+        fileDeadline = deadline
         self.usesJournal = usesJournal
         self.accessRule = accessRule
     }

@@ -20,17 +20,24 @@ struct CellOptions: ParsableArguments {
     var cell: String?
     @Option(help: "The key file; a cell folder contains one. Defaults to MARTLET_KEY.")
     var key: String?
-    @Option(help: "Timeout for each request to the cell, in seconds.")
-    var deadline: Double = Limits.commandDeadline.seconds
+    @Option(
+        help: """
+            Timeout for each request to the cell, in seconds. Defaults to \
+            \(Limits.commandDeadline.wholeSeconds), and to \(Limits.fileDeadline.wholeSeconds) \
+            for operations on files.
+            """)
+    var deadline: Double?
 
-    func validate() throws { try Self.check(deadline: deadline) }
+    func validate() throws { if let deadline { try Self.check(deadline: deadline) } }
     static func check(deadline: Double) throws {
         if !(deadline > 0 && deadline < 1e9) {
             throw ValidationError("--deadline must be a positive number of seconds")
         }
     }
 
-    var interval: Interval { Interval(nanoseconds: Int64(deadline * 1e9)) }
+    var interval: Interval {
+        deadline.map { Interval(nanoseconds: Int64($0 * 1e9)) } ?? Limits.commandDeadline
+    }
 
     /// Connects within the deadline; the caller closes the connection. With `forFiles`, a client
     /// key is sufficient.
@@ -42,8 +49,9 @@ struct CellOptions: ParsableArguments {
         // The key file may be a pipe, which can be read only once.
         let target = forFiles ? try address.target() : try target()
         KeyFile.follow(address.keyPath, target.keys, of: target.cell)
-        let options = ClientOptions(
+        var options = ClientOptions(
             label: "martlet \(label)", deadline: interval, usesJournal: usesJournal)
+        if deadline == nil { options.fileDeadline = Limits.fileDeadline }
         return Admin(try Self.connect(to: target, options), of: target)
     }
 
