@@ -1,6 +1,9 @@
 // A mutex with a condition variable, which the Synchronization module lacks.
 //
-// Invariant: no thread holds a lock while it waits for the network or for another thread.
+// Invariants:
+//  1. No thread holds a lock while it waits for the network or for another thread.
+//  2. Threads are woken after the unlock. A woken thread often preempts the one that woke it, and
+//     would block on the lock at once.
 
 package import Base
 import Glibc
@@ -50,8 +53,8 @@ extension Interval {
     ) throws(Failure) -> Result {
         condition.lock()
         defer {
-            condition.broadcast()
             condition.unlock()
+            condition.broadcast()
         }
         return try body(&state)
     }
@@ -59,8 +62,9 @@ extension Interval {
     /// Changes the state. `body` returns the number of waiting threads to wake.
     @inlinable package func change(_ body: (inout State) -> Int) {
         condition.lock()
-        defer { condition.unlock() }
-        for _ in 0..<body(&state) { condition.signal() }
+        let count = body(&state)
+        condition.unlock()
+        for _ in 0..<count { condition.signal() }
     }
 
     /// Wakes all waiting threads.

@@ -37,8 +37,9 @@ final class Waiter<Value: Sendable>: @unchecked Sendable {
         pthread_mutex_lock(mutex)
         let late = lateValue
         if late == nil { values.append(value) }
-        if isWaiting { pthread_cond_signal(condition) }
+        let mustWake = isWaiting
         pthread_mutex_unlock(mutex)
+        if mustWake { withExtendedLifetime(self) { _ = pthread_cond_signal(condition) } }
         late?(value)
     }
     /// Nobody will wait any more: values that are there or still come go to `late`.
