@@ -197,6 +197,7 @@ final class FilesProgram: SimProgram, @unchecked Sendable {
             do throws(FileError) {
                 let (file, attributes) = try files.open(
                     found.inode, options: OpenOptions(read: true, write: write, append: append))
+                files.prefetchIfSmall(file)
                 return (file, attributes.size)
             } catch {
                 // Another one has its name now.

@@ -96,6 +96,7 @@ final class PromisesProgram: SimProgram, @unchecked Sendable {
             sleep(delay)
             let file = try files.open(inode, options: OpenOptions(read: true)).0
             defer { files.release(file) }
+            files.prefetchIfSmall(file)
             return try read(file)
         } catch FileError.notFound {
             return nil

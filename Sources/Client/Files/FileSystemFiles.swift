@@ -6,6 +6,8 @@ import Platform
 import Wire
 
 extension FileSystem {
+    private static let prefetchedFiles = 128
+
     /// Creates and opens a file, or opens the existing one unless `exclusive`. An empty name
     /// creates an anonymous file, which is deleted with its last handle unless `link` names it.
     /// Errors: exists, isDirectory, notFound, noSpace.
@@ -341,6 +343,13 @@ extension FileSystem {
     /// Starts to fetch the first `count` bytes of a file, for a `read` that follows soon.
     package func prefetch(_ file: OpenFile, count: Int) {
         data.reader.fetch(FileBlock.spans(at: 0, count: count).map(\.block), of: file.node)
+    }
+    /// Starts to fetch a file that its first `read` would fetch whole. The reply stays in memory
+    /// until it is read, so a client with many open files does without.
+    package func prefetchIfSmall(_ file: OpenFile) {
+        guard table.count <= Self.prefetchedFiles else { return }
+        let size = file.node.state.withLock { $0.size }
+        if size > 0, size <= ReadAhead.smallest { prefetch(file, count: Int(size)) }
     }
     private func flush(
         _ file: OpenFile, for sync: SyncScope?, _ deadline: Deadline

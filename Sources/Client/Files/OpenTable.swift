@@ -26,6 +26,7 @@ final class OpenTable: Sendable {
 
     init(leases: LeaseCache) { self.leases = leases }
 
+    var count: Int { known.withLock { $0.nodes.count } }
     func isOpen(_ inode: InodeID) -> Bool { known.withLock { $0.nodes[inode] != nil } }
     func node(_ inode: InodeID) -> OpenInode? { known.withLock { $0.nodes[inode] } }
     /// All open files, by ascending inode.

@@ -105,6 +105,9 @@ extension FuseOperations {
         // The kernel blocks write-back during a truncating open, so an invalidation could not end.
         if !options.truncate { fileSystem.kernelCache.finishInvalidations(of: opened.inode) }
         handle(opened, options, info)
+        if options.read, info.pointee.keep_cache == 0, info.pointee.flags & MARTLET_O_DIRECT == 0 {
+            fileSystem.prefetchIfSmall(opened)
+        }
         if !request.reply(open: info) { fileSystem.release(FileHandle.take(from: info).file) }
     }
 
