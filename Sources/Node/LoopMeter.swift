@@ -29,7 +29,7 @@ struct LoopMeter {
         let sync = slowSyncs.filter { $0.end > request.since }.map { $0.end - $0.since }.max()
         let disk = sync.map { "a write to this disk took \($0.nanoseconds / 1_000_000) ms" }
         return "slow: \(name) took \(time.nanoseconds / 1_000_000) ms: "
-            + (disk ?? "it waited for other replicas or in a queue; this disk was not slow")
+            + (disk ?? "it waited for a client, for replicas or in a queue; this disk was not slow")
     }
     mutating func began(_ effect: DiskEffect, at now: Instant) {
         switch effect {

@@ -21,7 +21,7 @@ struct ClientRequest: Sendable {
 }
 
 /// What a request waits for.
-enum Conflict: Hashable, Sendable {
+enum Conflict: Hashable, Sendable, CustomStringConvertible {
     case delegation(Delegation)
     /// Leases of a directory. They end by themselves at the given time.
     case leases(InodeID, until: Instant)
@@ -29,6 +29,16 @@ enum Conflict: Hashable, Sendable {
     case kernelLease(until: Instant)
     /// The other writers of a file, which a session needs flushed (K20).
     case writers(InodeID, SessionID)
+
+    var description: String {
+        switch self {
+        case .delegation(let held):
+            "session \(held.holder), to which inode \(held.inode) is delegated"
+        case .leases(let directory, _): "the clients that cache directory \(directory)"
+        case .kernelLease: "the kernel cache of another client"
+        case .writers(let inode, _): "the clients that have buffered writes to inode \(inode)"
+        }
+    }
 
     fileprivate var end: Instant {
         switch self {
@@ -45,11 +55,13 @@ struct ParkedRequests: Sendable {
         let wake: Instant
     }
     private static let bound = 4_096
+    private static let reportInterval = Interval.seconds(10)
 
     /// In order of arrival.
     private var entries: [Entry] = []
     /// The number of releases in the cell when the conflicts were last checked.
     private var releases: UInt64 = 0
+    private var nextReport = Instant.zero
     private(set) var wakeTime = Instant(nanoseconds: .max)
 
     var waiters: [ReplyAddress] { entries.map(\.request.address) }
@@ -65,6 +77,13 @@ struct ParkedRequests: Sendable {
         let entry = Entry(request: request, conflict: conflict, wake: min(until, conflict.end))
         entries.append(entry)
         wakeTime = min(wakeTime, entry.wake)
+        return true
+    }
+
+    /// Whether to log that a request was parked in vain. Limits the rate of such lines.
+    mutating func takeReport(for request: ClientRequest, now: Instant) -> Bool {
+        guard request.parkedUntil != nil, now >= nextReport else { return false }
+        nextReport = now + Self.reportInterval
         return true
     }
 
