@@ -33,6 +33,34 @@ import Testing
             ?? ""
     }
 
+    /// A mount of an older release and a new one take turns on the same files.
+    private func shareFiles(withOlder older: String, _ cell: Cell) throws {
+        let newer = cell.folder + "/newer"
+        try cell.mount(newer)
+        for seed in 1...4 {
+            let places = ["\(cell.folder)/local-\(seed)", "\(older)/\(seed),\(newer)/\(seed)"]
+            try run([sources + "/tools/check-alike", "\(seed)", "700"] + places, limit: 600)
+        }
+        try run(["bash", "-ec", Self.turns], environment: ["A": older, "B": newer], limit: 600)
+    }
+    private static let turns = """
+        count() {
+            for _ in {1..50}; do
+                flock $1/lock sh -c 'n=$(cat "$0"); echo $((n + 1)) >"$0"' $1/counter
+                echo line >>$1/log
+            done
+        }
+        echo 0 >$A/counter; touch $A/lock $A/log
+        count $A & first=$!; count $B; wait $first
+        [[ $(cat $A/counter $B/counter) == 100$'\\n'100 && $(wc -l <$B/log) == 100 ]]
+        for n in {1..10}; do
+            mkdir -p $A/job-$n/{a,b}; echo $n | tee $A/job-$n/{a,b}/input >/dev/null
+            cat $B/job-$n/*/input >$B/job-$n/output
+            [[ $(cat $A/job-$n/output) == $n$'\\n'$n ]]
+            rm -r $B/job-$n; swap=$A A=$B B=$swap
+        done
+        """
+
     @Test(
         "From an older release to this one, server by server: one short stall each",
         .enabled(if: Scenario.older != nil))
@@ -54,6 +82,7 @@ import Testing
             }
             #expect(try cell.martlet("status").output.contains("goal 3"))
             try cell.martlet("maintenance", "start", "chunkserver-1", "--for", "1s")
+            try shareFiles(withOlder: cell.mount, cell)
             // Mounts of the older release go on with the old key.
             try cell.martlet("key", "rotate")
             try run([Scenario.older ?? "", "ls", "/", "--cell", cell.path])
