@@ -18,7 +18,17 @@ import Testing
         #expect(policy.delegations(for: .root, isUrgent: true, now: .zero) == nil)
     }
 
-    @Test("Lookups pay for a lease by their number, and an own change suspends them for a second")
+    @Test("The first change in a directory that was just returned requests it again")
+    func returned() {
+        var policy = GrantPolicy()
+        policy.noteReturn(of: children, now: .zero)
+        let wish = policy.delegations(for: children[0], isUrgent: false, now: .zero)
+        #expect(wish?.directories == [children[0]])
+        let later = Instant.zero + .seconds(10)
+        #expect(policy.delegations(for: children[1], isUrgent: false, now: later) == nil)
+    }
+
+    @Test("Each lookup raises the size limit of a lease, and an own change suspends leases")
     func leases() {
         var policy = GrantPolicy()
         let budgets = (0..<3).map { _ in policy.lease(for: top, .lookup([]), now: .zero)?.names }
@@ -26,7 +36,8 @@ import Testing
         policy.noteChange(in: top, now: .zero)
         #expect(policy.lease(for: top, .lookup([]), now: .zero) == nil)
         #expect(policy.lease(for: top, .listing, now: .zero)?.names == Limits.heldNames)
-        #expect(policy.lease(for: top, .lookup([]), now: .zero + .seconds(1)) != nil)
+        let next = (0..<4).map { _ in policy.lease(for: top, .lookup([]), now: .zero)?.names }
+        #expect(next == [nil, nil, nil, 128])
     }
 
     @Test("The attributes of a recalled directory come with a lease, except in a walk")

@@ -40,15 +40,14 @@ import Wire
         #expect(group.query(.unshare([.root], through: 1), sessions[1]) == .outcome(.done))
         #expect(Self.isMade(group.ask(first, of: place)))
 
-        // What is changed again and again is not copied for a while.
+        // One recall does not pause the leases.
         let again = MetadataQuery.share(.root, number: 2, leader: leader)
-        #expect(
-            group.query(again, sessions[1]) == .outcome(.held(.none, .names(of: .root))))
-        group.run(milliseconds: 1_100)
         #expect(Self.isEntry(group.query(again, sessions[1])))
         // The copy of a client that is silent counts until its term is over.
         let second = Self.making("second", sessions[0], 3)
         #expect(group.ask(second, of: place) == .outcome(.retry))
+        let third = MetadataQuery.share(.root, number: 3, leader: leader)
+        #expect(group.query(third, sessions[1]) == .outcome(.held(.none, .names(of: .root))))
         group.run(milliseconds: 2_200)
         #expect(Self.isMade(group.ask(second, of: place)))
         let watch = MetadataRequest(

@@ -20,7 +20,7 @@ extension ReplicasScenario {
         var repairDelay: Interval
         var trashTime: Interval
         /// Of the masters, as in production unless a scenario is about it.
-        var grantPause = Interval.seconds(1)
+        var grantPause = Interval.milliseconds(125)
         var snapshotEntries = Limits.snapshotEntries
         var spaceHeadroom: UInt64 = 8 << 20
         var grayPause = Interval.milliseconds(250)

@@ -30,7 +30,7 @@ final class RightsScenario: Scenario, WorldObserver, @unchecked Sendable {
         var sizes = ReplicasScenario.Sizes(isFull: false, random: &random)
         sizes.drift = 100
         // Short pauses make grants and recalls frequent.
-        sizes.grantPause = .microseconds([100, 5_000, 200_000][random.below(3)])
+        sizes.grantPause = .microseconds([12, 600, 25_000][random.below(3)])
         sizes.snapshotEntries = 200
         let nodes = ReplicasScenario.masterNodes(Self.masters, goal: 3, sizes, &random)
         history = NameHistory(random: &random)

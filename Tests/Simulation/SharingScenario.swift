@@ -154,9 +154,7 @@ final class SharingScenario: StoryScenario, Scenario, @unchecked Sendable {
         makeTree()
         perform(observer) { [self] in try $0.walk(directories[0]) { _, _ in } }
         perform(writer) { [self] program in
-            try expectRequests(
-                ["lease": 2, "unlink": 1, "delegate": 1], ignoring: ["journal"], of: program
-            ) {
+            try expectRequests(["lease": 2, "delegate": 1], ignoring: ["journal"], of: program) {
                 try program.removeContent(of: directories[0])
             }
         }
@@ -256,7 +254,7 @@ final class SharingScenario: StoryScenario, Scenario, @unchecked Sendable {
 
     private func readClosedFiles() {
         perform(writer) { try $0.put(0, in: .root) }
-        perform(observer) { _ = try $0.get(0, in: .root) }
+        perform(observer) { [self] in try expectListedSize(of: 0, $0) }
         let new = Program.content(2, length: Program.content(0).count)
         perform(writer) { program in
             try program.put(0, new, in: .root)
@@ -267,14 +265,18 @@ final class SharingScenario: StoryScenario, Scenario, @unchecked Sendable {
         wait(.milliseconds(dies || random.chance(1, of: 2) ? 0 : 1_100))
         perform(observer) { [self] program in
             let start = world.now
-            for entry in try program.list(.root) where entry.name == Program.name(1) {
-                let size = try entry.attributes?.size ?? program.files.attributes(entry.inode).size
-                expect(size == Program.content(1).count, "closed-file", "listed with \(size) bytes")
-            }
+            try expectListedSize(of: 1, program)
             expect(try program.get(1, in: .root) == Program.content(1), "closed-file", "a new file")
             expect(try program.get(0, in: .root) == new, "closed-file", "an overwritten file")
             expect(dies || world.now - start < Self.promptly, "prompt", "\(world.now - start)")
         }
+    }
+
+    private func expectListedSize(of number: Int, _ program: Program) throws {
+        let sizes = try program.list(.root).filter { $0.name == Program.name(number) }.map {
+            try $0.attributes?.size ?? program.files.attributes($0.inode).size
+        }
+        expect(sizes == [UInt64(Program.content(number).count)], "closed-file", "listed: \(sizes)")
     }
 
     private func lookUpStalledFile() {
@@ -284,6 +286,8 @@ final class SharingScenario: StoryScenario, Scenario, @unchecked Sendable {
             try program.write([1], to: handles[0])
             try program.files.close(handles[0], by: 0)
         }
+        // After the wait, the stalled close acquires a delegation that write-back cannot end.
+        if random.chance(2, of: 3) { wait(Self.second) }
         for server in servers { world.crash(server, power: false) }
         start(writer) { [self] program in
             try program.write([2, 3], to: handles[0])

@@ -41,6 +41,8 @@ package enum Limits {
     package static let sharePark = shareTerm * 3 / 10
     /// The largest directory that a lease or a delegation transfers whole.
     package static let heldNames = 16_384
+    /// A larger directory is delegated with name checksums; this many cost as much as one entry.
+    package static let checksumsPerEntry = 32
     /// The names and the directories of one batch of leases or delegations.
     package static let grantedNames = 4_096
     package static let grantedDirectories = 1_024

@@ -1,8 +1,10 @@
 // When a client requests leases (K17) and delegations (K1).
 //
-//  - The first read of a directory requests a lease, and the second change a delegation.
-//  - Each request to the masters pays for `namesPerRequest` transferred entries, so a large
-//    directory is granted only after more use. A listing pays for the whole directory.
+//  - The first read of a directory requests a lease, and the second change a delegation. A
+//    delegation that was just returned counts as the first change.
+//  - A change of this client ends its lease, so it requests another only after a few more reads.
+//  - Each request to the masters raises the size limit of a grant by `namesPerRequest` entries, so
+//    a large directory is granted only after more use. A listing has no such limit.
 //  - A client that lists a directory and then its child is walking a tree. Its requests then cover
 //    the following directories too.
 
@@ -16,8 +18,10 @@ package struct GrantPolicy: Sendable {
     }
     /// Counts changes. Refused requests are repeated at doubling intervals.
     private struct Changes {
-        private(set) var count = 0
+        private(set) var count: Int
         private var next = 2
+
+        init(count: Int = 0) { self.count = count }
 
         /// Returns whether a request is due.
         mutating func add(_ weight: Int) -> Bool {
@@ -29,9 +33,9 @@ package struct GrantPolicy: Sendable {
     }
     private struct Use {
         var last: Instant
+        /// Negative after a change of this client.
         var reads = 0
         var changes = Changes()
-        var changedAt: Instant?
         /// A lookup has found the directory delegated to another client.
         var isRecalled = false
         /// The top directory of the walk that has reached this one, and when it did.
@@ -44,6 +48,8 @@ package struct GrantPolicy: Sendable {
     }
 
     private static let namesPerRequest = 128
+    /// The reads that a program may make in a directory just to prepare its next change there.
+    private static let readsPerChange = 4
     /// A program takes its next step within this time; a person does not.
     private static let step = Interval.seconds(1)
     private static let memory = Interval.seconds(5)
@@ -106,9 +112,8 @@ package struct GrantPolicy: Sendable {
                 let isWalk = use.walk.map { $0.top != directory && now - $0.at < Self.step }
                 return (Limits.heldNames, isWalk ?? false)
             }
-            // The next change of this client would end the lease again.
-            if let changedAt = use.changedAt, now - changedAt < Self.step { return nil }
             use.reads += 1
+            guard use.reads > 0 else { return nil }
             return (min(use.reads * Self.namesPerRequest, Limits.heldNames), false)
         }
     }
@@ -132,7 +137,14 @@ package struct GrantPolicy: Sendable {
     }
     /// A change of this client has ended its lease of the directory, or would end one.
     package mutating func noteChange(in directory: InodeID, now: Instant) {
-        update(directory, now) { $0.changedAt = now }
+        update(directory, now) { $0.reads = -Self.readsPerChange }
+    }
+
+    /// This client has returned delegations.
+    package mutating func noteReturn(of directories: [InodeID], now: Instant) {
+        for directory in directories {
+            update(directory, now) { ($0.reads, $0.changes) = (0, Changes(count: 1)) }
+        }
     }
 
     /// Counts a change that needs the masters; an urgent one counts twice. Returns the delegations

@@ -136,8 +136,9 @@ final class DirectoryDelegator: Sendable {
         let granted = delegations.exclusively { session -> [InodeID] in
             let wish = delegations.inspect { core -> Change? in
                 guard core.mayAcquire, !core.holds(directory) else { return nil }
-                // A directory that comes without its entries may have 32 times as many.
-                let limit = core.mayHoldPartial ? names : min(names, Limits.heldNames / 32)
+                // This limit excludes directories that would come with checksums only.
+                let whole = Limits.heldNames / Limits.checksumsPerEntry
+                let limit = core.mayHoldPartial ? names : min(names, whole)
                 return .delegate(wanted.filter { !core.holds($0) }, names: UInt32(clamping: limit))
             }
             do throws(FileError) {

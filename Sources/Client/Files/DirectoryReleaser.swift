@@ -3,8 +3,10 @@
 // downgraded to a kernel lease, so that only writers wait for that cache.
 
 import Base
+import Caching
 import Logging
 import Platform
+import Synchronization
 import Wire
 
 final class DirectoryReleaser: Sendable {
@@ -60,8 +62,11 @@ final class DirectoryReleaser: Sendable {
             _ = try metadata.change(unlock, session: session, deadline)
         }
         delegations.didReturn(directories)
+        metadata.policy.withLock { $0.noteReturn(of: directories, now: BootClock.now()) }
     }
 
+    /// Unlike a file's release, this waits for all buffered writes. In a delegated directory,
+    /// neither `close` nor an unlock has waited for them.
     private func settleFiles(in directories: [InodeID], _ deadline: Deadline) throws(FileError) {
         guard !directories.isEmpty else { return }
         let homes = Set(directories)

@@ -2,8 +2,8 @@
 
 import Base
 
-/// After a recall, a directory is not granted for a while. The pause doubles with each recall that
-/// follows the previous pause within that pause's length, or within `unit`.
+/// A single recall usually means that a directory passes to another client. If a second one follows
+/// soon, the directory is not granted for a pause, which doubles with each further prompt recall.
 struct GrantPauses: Sendable {
     private struct Pause: Sendable {
         var until: Instant
@@ -12,21 +12,22 @@ struct GrantPauses: Sendable {
     private static let longest = Interval.seconds(60)
     private static let capacity = 65_536
 
-    private let first: Interval
     private let unit: Interval
     private var pauses: [InodeID: Pause] = [:]
 
-    init(first: Interval, unit: Interval) { (self.first, self.unit) = (first, unit) }
+    init(unit: Interval) { self.unit = unit }
 
     func isPaused(_ directory: InodeID, now: Instant) -> Bool {
         pauses[directory].map { now < $0.until } ?? false
     }
 
-    mutating func noteRecall(of directory: InodeID, now: Instant) {
+    /// A recall from many holders costs more, so the grant must have lasted longer.
+    mutating func noteRecall(of directory: InodeID, holders: Int = 1, now: Instant) {
         if pauses.count >= Self.capacity { pauses = [:] }
-        var length = first
-        if let last = pauses[directory], now < last.until + max(last.length, unit) {
-            length = min(max(last.length * 2, unit), Self.longest)
+        let soon = unit * Int64(min(holders, 8))
+        var length = Interval.zero
+        if let last = pauses[directory], now < last.until + max(last.length, soon) {
+            length = min(max(last.length * 2, soon), Self.longest)
         }
         pauses[directory] = Pause(until: now + length, length: length)
     }

@@ -184,7 +184,8 @@ extension MasterCore {
     {
         guard let lead, directory != .root,
             let found = try? metadata.tree.attributes(of: directory),
-            found.size / (found.size > Limits.heldNames ? 32 : 1) <= names,
+            Int(found.size) / (found.size > Limits.heldNames ? Limits.checksumsPerEntry : 1)
+                <= names,
             !lead.delegationPauses.isPaused(directory, now: time.now),
             metadata.tree.foreignDelegation(over: [directory], of: session) == nil
         else { return false }

@@ -44,7 +44,9 @@ extension MasterCore {
     mutating func recallLeases(of directory: InodeID, for session: SessionID) -> Conflict? {
         guard let (holders, until) = lead?.shared.recall(directory) else { return nil }
         for holder in holders { lead?.recalls.notify(holder) }
-        if !holders.isEmpty { lead?.leasePauses.noteRecall(of: directory, now: time.now) }
+        if !holders.isEmpty {
+            lead?.leasePauses.noteRecall(of: directory, holders: holders.count, now: time.now)
+        }
         if time.now < until { return .leases(directory, until: until) }
         let end = lead?.shared.kernelLeaseEnd(of: directory, beside: session, now: time.now)
         return end.map { .kernelLease(until: $0) }
@@ -55,6 +57,9 @@ extension MasterCore {
     /// Parks a request. If that is not possible, its client must retry.
     mutating func park(_ request: ClientRequest, behind conflict: Conflict) {
         guard lead?.parked.add(request, behind: conflict, now: time.now) != true else { return }
+        if lead?.parked.takeReport(for: request, now: time.now) == true {
+            report("waiting: a request waits for \(conflict); see `martlet client list`")
+        }
         reply(.retry, to: request.address)
     }
 
@@ -70,7 +75,8 @@ extension MasterCore {
         lead?.parked.due(releases: releases, now: time.now) { conflict in
             switch conflict {
             case .delegation(let held): metadata.tree.delegation(over: held.inode) == held
-            case .leases(let directory, _): lead?.shared.isLeased(directory, now: time.now) == true
+            case .leases(let directory, _):
+                lead?.shared.isRecalling(directory, now: time.now) == true
             case .kernelLease: true
             case .writers(let inode, let session):
                 lead?.writers.isWaiting(session, for: inode) == true

@@ -113,6 +113,12 @@ struct SharedDirectories: Sendable {
     func isLeased(_ directory: InodeID, now: Instant) -> Bool {
         shares[directory]?.contains { now < readers[$0.session]?.until ?? now } ?? false
     }
+    /// Whether a client may still rely on a recalled lease. A newer lease needs its own recall.
+    func isRecalling(_ directory: InodeID, now: Instant) -> Bool {
+        shares[directory]?.contains { share in
+            readers[share.session].map { now < $0.until && $0.wanted.contains(directory) } ?? false
+        } ?? false
+    }
 
     /// The session's kernel caches a directory for at most `Limits.kernelTTL` and a tick.
     mutating func add(_ lease: KernelLease, of session: SessionID, now: Instant) {

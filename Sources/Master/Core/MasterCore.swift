@@ -56,7 +56,7 @@ package struct MasterConfiguration: Sendable {
     package var trashTime: Interval
     /// A disk that delays writes gets nothing new for so long (C21).
     package var grayPause: Interval
-    /// The shortest time without new leases of a directory after a recall; see `GrantPauses`.
+    /// The shortest time without grants of a directory after repeated recalls (`GrantPauses`).
     package var grantPause: Interval
     /// How often it looks whether disks are equally full, and what is worth a plan, in bytes.
     package var balancePause: Interval
@@ -80,7 +80,7 @@ package struct MasterConfiguration: Sendable {
         rootMode: UInt16 = 0o755,
         rootUser: UInt32 = 0, rootGroup: UInt32 = 0,
         repairDelay: Interval = Limits.repairDelay, trashTime: Interval = Limits.trashTime,
-        grayPause: Interval = Limits.grayPause, grantPause: Interval = .seconds(1),
+        grayPause: Interval = Limits.grayPause, grantPause: Interval = .milliseconds(125),
         balancePause: Interval = Limits.balancePause, balanceBytes: UInt64 = Limits.balanceBytes,
         snapshotEntries: UInt64 = Limits.snapshotEntries,
         snapshotBytes: UInt64 = Limits.snapshotBytes, spaceHeadroom: UInt64 = 1 << 30

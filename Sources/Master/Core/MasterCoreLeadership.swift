@@ -181,9 +181,8 @@ struct Leadership: Sendable {
         now: Instant, time: Timestamp, sessions: [SessionID], shared: SharedDirectories,
         grantPause: Interval, fences: UInt64
     ) {
-        leasePauses = GrantPauses(first: grantPause, unit: grantPause)
-        // A single recall usually means that a directory moves from one client to another.
-        delegationPauses = GrantPauses(first: .zero, unit: grantPause / 8)
+        leasePauses = GrantPauses(unit: grantPause)
+        delegationPauses = GrantPauses(unit: grantPause)
         since = now
         clock = LeaderClock(time: time, at: now)
         files = OpenFiles(older: sessions, now: now)
