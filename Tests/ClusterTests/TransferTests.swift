@@ -64,6 +64,15 @@ import Testing
         }
     }
 
+    @Test("with the default deadline, a command outlasts the delegation of a dead client")
+    func deadHolder() throws {
+        try Cell.with { cell in
+            try run(["sh", "-ec", "mkdir $0/own; touch $0/own/file; sync $0/own", cell.mount])
+            try cell.kill("mount")
+            #expect(try cell.martlet("ls", "/own").output == "file\n")
+        }
+    }
+
     @Test("files come and go as with cp(1), names as with ls(1)")
     func habits() throws {
         try Cell.with(mounted: false) { cell in
