@@ -60,27 +60,31 @@ extension MasterGroup {
         #expect(group.outcome(2)?.isSuccess == true && group.outcome(2) == group.outcome(3))
     }
 
-    @Test("A lease that is granted while a change is parked is recalled at once")
-    func newLease() throws {
+    @Test("A reader that renews its lease at once delays no request", arguments: [false, true])
+    func newLease(isDelegation: Bool) throws {
         let (group, sessions, _) = try MasterGroup.withFile()
+        let directory = try group.makeDelegated(sessions[0], 2)
+        try group.send(.unlock([.names(of: directory)]), sessions[0], 3, id: 2)
         let leader = try group.watch(sessions[1], id: 1_000_009)
         func share(_ number: UInt64) -> MetadataQuery {
-            .share(.root, number: number, leader: leader)
+            .share(directory, number: number, leader: leader)
         }
         _ = group.query(share(1), sessions[1])
-        try group.send(creation(in: .root), sessions[0], 2, id: 1)
-        let poll = MetadataQuery.wanted(Backlog(), leader: leader)
-        for (id, query) in [.unshare([.root], through: 1), share(2), poll].enumerated() {
+        let change = isDelegation ? .delegate([directory], names: 10) : creation(in: directory)
+        try group.send(change, sessions[0], 4, id: 1)
+        group.run(milliseconds: 200)
+        #expect(group.outcome(1) == nil)
+        for (id, query) in [.unshare([directory], through: 1), share(2)].enumerated() {
             let request = MetadataRequest(session: sessions[1], query: query)
             group.deliver(
-                request.frame(request: 1_000_002 + UInt64(id)),
+                request.frame(request: 1_000_003 + UInt64(id)),
                 from: .client(ConnectionID(rawValue: 9)), to: try #require(group.leader))
         }
-        group.run(milliseconds: 10)
-        #expect(group.replies[1_000_004] == .wanted([], shared: [.root], leader: leader))
-        _ = group.query(.unshare([.root], through: 2), sessions[1])
-        group.run(milliseconds: 10)
-        #expect(group.outcome(1)?.isSuccess == true)
+        group.run(milliseconds: 20)
+        // A delegation is optional, so it yields to the reader.
+        let refusal = Outcome.held(.none, .names(of: isDelegation ? .root : directory))
+        #expect(group.outcome(isDelegation ? 1 : 4) == refusal)
+        if !isDelegation { #expect(group.outcome(1)?.isSuccess == true) }
     }
 
     @Test("A withdrawn change is never executed")

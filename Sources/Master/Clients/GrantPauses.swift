@@ -14,11 +14,22 @@ struct GrantPauses: Sendable {
 
     private let unit: Interval
     private var pauses: [InodeID: Pause] = [:]
+    /// The directories for which a change waits, and when it counts as abandoned.
+    private var awaited: [InodeID: Instant] = [:]
 
     init(unit: Interval) { self.unit = unit }
 
     func isPaused(_ directory: InodeID, now: Instant) -> Bool {
-        pauses[directory].map { now < $0.until } ?? false
+        now < pauses[directory]?.until ?? now || now < awaited[directory] ?? now
+    }
+
+    /// A directory is not granted while a change waits for it, so that the change cannot starve.
+    mutating func noteChange(in directories: [InodeID], isWaiting: Bool, now: Instant) {
+        guard isWaiting || !awaited.isEmpty else { return }
+        if awaited.count >= Self.capacity { awaited = [:] }
+        for directory in directories {
+            awaited[directory] = isWaiting ? now + Limits.shareTerm : nil
+        }
     }
 
     /// A recall from many holders costs more, so the grant must have lasted longer.

@@ -24,11 +24,13 @@ extension MasterCore {
     /// Recalls the delegation or the leases that a change would violate.
     mutating func recallConflict(to change: Change, for session: SessionID) -> Conflict? {
         if let found = recall(metadata.tree.obstacle(to: change, of: session)) { return found }
-        var conflict: Conflict?
+        var (directories, conflict) = ([InodeID](), Conflict?.none)
         for inode in metadata.tree.leasable(touchedBy: change) {
             guard let directory = metadata.tree.home(of: inode) else { continue }
+            directories.append(directory)
             conflict = recallLeases(of: directory, for: session) ?? conflict
         }
+        lead?.leasePauses.noteChange(in: directories, isWaiting: conflict != nil, now: time.now)
         return conflict
     }
 
