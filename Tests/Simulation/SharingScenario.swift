@@ -153,6 +153,8 @@ final class SharingScenario: StoryScenario, Scenario, @unchecked Sendable {
     private func removeLeasedTree() {
         makeTree()
         perform(observer) { [self] in try $0.walk(directories[0]) { _, _ in } }
+        // The observer can finish before the writer learns that its delegations have ended.
+        wait(Self.promptly)
         perform(writer) { [self] program in
             try expectRequests(["lease": 2, "delegate": 1], ignoring: ["journal"], of: program) {
                 try program.removeContent(of: directories[0])
