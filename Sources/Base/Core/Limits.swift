@@ -41,7 +41,7 @@ package enum Limits {
     package static let sharePark = shareTerm * 3 / 10
     /// The largest directory that a lease or a delegation transfers whole.
     package static let heldNames = 16_384
-    /// A larger directory is delegated with name checksums; this many cost as much as one entry.
+    /// The number of name checksums that count as one entry in the size limit of a delegation.
     package static let checksumsPerEntry = 32
     /// The names and the directories of one batch of leases or delegations.
     package static let grantedNames = 4_096

@@ -33,7 +33,7 @@ package struct GrantPolicy: Sendable {
     }
     private struct Use {
         var last: Instant
-        /// Negative after a change of this client.
+        /// The number of reads; a change by this client resets it to `-readsPerChange`.
         var reads = 0
         var changes = Changes()
         /// A lookup has found the directory delegated to another client.
@@ -48,7 +48,7 @@ package struct GrantPolicy: Sendable {
     }
 
     private static let namesPerRequest = 128
-    /// The reads that a program may make in a directory just to prepare its next change there.
+    /// After its own change, the client makes this many reads before it requests a lease.
     private static let readsPerChange = 4
     /// A program takes its next step within this time; a person does not.
     private static let step = Interval.seconds(1)
@@ -140,7 +140,7 @@ package struct GrantPolicy: Sendable {
         update(directory, now) { $0.reads = -Self.readsPerChange }
     }
 
-    /// This client has returned delegations.
+    /// Records returned delegations, so that the next change requests each of them again.
     package mutating func noteReturn(of directories: [InodeID], now: Instant) {
         for directory in directories {
             update(directory, now) { ($0.reads, $0.changes) = (0, Changes(count: 1)) }

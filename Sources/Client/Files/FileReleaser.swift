@@ -52,7 +52,7 @@ final class FileReleaser: Sendable {
         for node in data.flushList.nodes { table.release(node, isUrgent: true) }
     }
 
-    /// `unknown` lists recalled inodes that may be delegated by a reply that was lost.
+    /// `unknown` lists recalled inodes whose grant reply may have been lost.
     func release(_ inodes: [InodeID], including unknown: [InodeID] = [], _ deadline: Deadline)
         throws(FileError)
     {

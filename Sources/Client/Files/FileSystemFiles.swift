@@ -345,7 +345,7 @@ extension FileSystem {
         data.reader.fetch(FileBlock.spans(at: 0, count: count).map(\.block), of: file.node)
     }
     /// Starts to fetch a file that its first `read` would fetch whole. The reply stays in memory
-    /// until it is read, so a client with many open files does without.
+    /// until it is read, so a client with many open files does not prefetch.
     package func prefetchIfSmall(_ file: OpenFile) {
         guard table.count <= Self.prefetchedFiles else { return }
         let size = file.node.state.withLock { $0.size }

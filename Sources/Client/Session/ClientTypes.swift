@@ -60,7 +60,7 @@ package struct ClientOptions: Sendable {
     package var writeBufferBytes: Int
     /// Operations give up with `FileError.timedOut` after this; nil waits for ever (hard mount).
     package var deadline: Interval?
-    /// Replaces `deadline` for file operations.
+    /// The timeout of file operations. It defaults to `deadline`.
     package var fileDeadline: Interval?
     /// Whether the client requests directory delegations and journals its changes (K1).
     package var usesJournal: Bool

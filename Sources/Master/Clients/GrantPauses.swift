@@ -2,8 +2,9 @@
 
 import Base
 
-/// A single recall usually means that a directory passes to another client. If a second one follows
-/// soon, the directory is not granted for a pause, which doubles with each further prompt recall.
+/// A single recall usually means that a directory passes to another client. A second recall soon
+/// after it starts a backoff, during which the leader does not grant the directory. Each further
+/// recall soon after a backoff doubles its length.
 struct GrantPauses: Sendable {
     private struct Pause: Sendable {
         var until: Instant
@@ -14,7 +15,7 @@ struct GrantPauses: Sendable {
 
     private let unit: Interval
     private var pauses: [InodeID: Pause] = [:]
-    /// The directories for which a change waits, and when it counts as abandoned.
+    /// The directories for which a change waits, each with the expiry time of that entry.
     private var awaited: [InodeID: Instant] = [:]
 
     init(unit: Interval) { self.unit = unit }
@@ -32,7 +33,7 @@ struct GrantPauses: Sendable {
         }
     }
 
-    /// A recall from many holders costs more, so the grant must have lasted longer.
+    /// A recall from many holders costs more, so the backoff grows with their number.
     mutating func noteRecall(of directory: InodeID, holders: Int = 1, now: Instant) {
         if pauses.count >= Self.capacity { pauses = [:] }
         let soon = unit * Int64(min(holders, 8))

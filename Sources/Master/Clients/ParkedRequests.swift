@@ -80,7 +80,7 @@ struct ParkedRequests: Sendable {
         return true
     }
 
-    /// Whether to log that a request was parked in vain. Limits the rate of such lines.
+    /// Whether to log that a parked request has timed out. This rate-limits those log lines.
     mutating func takeReport(for request: ClientRequest, now: Instant) -> Bool {
         guard request.parkedUntil != nil, now >= nextReport else { return false }
         nextReport = now + Self.reportInterval
