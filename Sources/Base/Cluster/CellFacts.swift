@@ -95,6 +95,8 @@ package struct CellFacts: Hashable, Listed {
     package static let policyFormat: UInt16 = 3
     /// The format with batches of delegations, and with delegations of files.
     package static let grantFormat: UInt16 = 3
+    /// The format with volumes.
+    package static let volumeFormat: UInt16 = 3
     /// Servers in maintenance, and codes that are muted.
     package static let bound = 4_096
 
@@ -175,6 +177,17 @@ package struct CellEvent: Hashable, Listed {
         case replicasRemoved = 41
         /// A copy to the server made no progress.
         case copyAbandoned = 42
+        /// The name of these five is the path of a volume.
+        case volumeCreated = 43
+        case volumeChanged = 44
+        case volumeRemoved = 45
+        case volumePromoted = 46
+        /// Deleted files were purged before their time.
+        case deletedPurgedEarly = 47
+        /// The name of these three is a snapshot's name, a slash, and the path of its volume.
+        case snapshotCreated = 48
+        case snapshotRemoved = 49
+        case snapshotMissed = 50
 
         /// The log format that introduced this kind.
         package var format: UInt16 {

@@ -366,6 +366,31 @@ package struct Refusal: Error, Hashable, Sendable, CustomStringConvertible {
         case usedName = 25
         case unknownKey = 26
         case tooManyKeys = 27
+        case unknownVolume = 28
+        case isVolume = 29
+        case tooManyVolumes = 30
+        case conversionOpen = 31
+        case hasSnapshots = 32
+        case hasDeletedFiles = 33
+        case hasOwnGoal = 34
+        /// The subject of these two is the present usage.
+        case bytesAboveQuota = 35
+        case filesAboveQuota = 36
+        case unknownSnapshot = 37
+        case snapshotExists = 38
+        case tooManySnapshots = 39
+        case snapshotHeld = 40
+        case tooManyHolds = 41
+        /// The subject of these three is a session.
+        case leaseHeld = 42
+        case olderClient = 43
+        case otherReceiver = 44
+        /// The subject is a set.
+        case truncationPending = 45
+        /// The subject is a chunk server.
+        case olderServer = 46
+        case layersTooDeep = 47
+        case changedChain = 48
     }
     package var cause: Cause
     package var subject: UInt64
@@ -409,6 +434,48 @@ package struct Refusal: Error, Hashable, Sendable, CustomStringConvertible {
             "the cell has reached its limit of \(subject) keys: revoke some (martlet key list)"
         case .unknownKey: "no such key (martlet key list)"
         case .nothingToAdopt: "all replica sets are already online: there is nothing to adopt"
+        default: aboutVolumes
+        }
+    }
+    private var aboutVolumes: String {
+        switch cause {
+        case .unknownVolume: "there is no such volume (martlet volume list)"
+        case .isVolume: "the directory is already a volume"
+        case .tooManyVolumes: "a cell has at most \(Limits.volumes) volumes: remove one first"
+        case .conversionOpen:
+            "a volume is being created or removed: wait for that (martlet volume list)"
+        case .hasSnapshots: "the volume has snapshots: remove them first (martlet snapshot list)"
+        case .hasDeletedFiles:
+            "the volume keeps deleted files: restore or purge them first (martlet deleted list)"
+        case .hasOwnGoal:
+            "the volume has its own goal, or has just lost it: run martlet volume set --goal "
+                + "inherit, and wait until martlet volume list shows no data to move"
+        case .bytesAboveQuota:
+            "the volume already has \(subject) bytes: choose a larger size, or remove files"
+        case .filesAboveQuota:
+            "the volume already has \(subject) files: choose a larger number, or remove files"
+        case .unknownSnapshot: "there is no such snapshot (martlet snapshot list)"
+        case .snapshotExists: "the volume already has a snapshot with this name"
+        case .tooManySnapshots:
+            "a volume has at most \(Limits.snapshots) snapshots, including scheduled ones: remove "
+                + "some, or shorten the schedule"
+        case .snapshotHeld: "the snapshot is held: release it first (martlet snapshot release)"
+        case .tooManyHolds: "a snapshot has at most \(Limits.holds) holds: release one first"
+        case .leaseHeld:
+            "client \(subject) did not finish its writes in time: check it with martlet client "
+                + "list, and the replica sets with martlet health"
+        case .olderClient:
+            "client \(subject) runs an older release: upgrade or unmount it (martlet client list)"
+        case .otherReceiver:
+            "client \(subject) is receiving into this volume: wait for it. The session of a "
+                + "killed command ends after 30 s"
+        case .truncationPending:
+            "set \(subject) has not confirmed a truncation: check it with martlet health"
+        case .olderServer: "chunk server \(subject) runs an older release: upgrade it first"
+        case .layersTooDeep:
+            "the chunk servers have not merged the layers of earlier snapshots: check their logs "
+                + "and their free space"
+        case .changedChain: "the layers of the chunk have changed"
         default: aboutMasters
         }
     }

@@ -77,6 +77,31 @@ package enum Limits {
     /// Who may ask for a lock now has so long before the next one may.
     package static let lockTurn = Interval.milliseconds(250)
 
+    // Volumes
+    package static let volumes = 4_096
+    /// The highest goal of a volume.
+    package static let volumeGoal: UInt8 = 7
+    /// Snapshots of one volume, and holds of one snapshot.
+    package static let snapshots = 1_024
+    package static let holds = 8
+    /// Bytes of a snapshot's name, and of the tag of a hold.
+    package static let snapshotName = 64
+    /// Items of one clone request, and names of one purge.
+    package static let clonedItems = 256
+    package static let purgedNames = 1_024
+    /// The removed names that a cell keeps. The oldest go first.
+    package static let deletedNames = 1 << 22
+    /// A live chunk with this many layers is flattened.
+    package static let flattenedDepth = 48
+    /// The masters refuse snapshots while a live chunk has this many layers.
+    package static let refusedDepth = 4_096
+    /// The time that the holders of write leases have to flush before a barrier.
+    package static let barrierFlush = Interval.seconds(10)
+    /// The longest time for which a barrier withholds write leases.
+    package static let barrierPause = Interval.seconds(2)
+    /// The time between two attempts of a barrier.
+    package static let barrierRetry = Interval.seconds(10)
+
     // Replica sets
     /// Members of a set.
     package static let members = 9

@@ -12,6 +12,8 @@ package struct SetConfiguration: Hashable, Coded {
     package var minMembers: UInt8
     /// What is damaged on every member is given up, by an operator's word (decision 0020).
     package var acceptsLoss = false
+    /// The fixed goal of a set for volumes, at most `Limits.volumeGoal`; 0 for the cell's goal.
+    package var goal: UInt8 = 0
 
     /// All fields at once; no loss is accepted.
     package init(
@@ -25,8 +27,10 @@ package struct SetConfiguration: Hashable, Coded {
     }
     /// The members but the primary, in ascending order.
     package var backups: [DiskID] { members.filter { $0 != primary } }
+    /// The number of members that the set should have in a cell with this goal.
+    package func goal(or cellGoal: Int) -> Int { goal == 0 ? cellGoal : Int(goal) }
 
-    /// In the byte of `minMembers`: it accepts loss.
+    /// In the byte of `minMembers`: it accepts loss. The three bits below hold the fixed goal.
     private static let lossFlag: UInt8 = 0x80
 
     /// Set, epoch, primary, members, minMembers with the flag of an accepted loss.
@@ -35,7 +39,7 @@ package struct SetConfiguration: Hashable, Coded {
         writer.write(epoch)
         writer.write(primary)
         writer.writeList(members) { $0.write($1) }
-        writer.write(minMembers | (acceptsLoss ? Self.lossFlag : 0))
+        writer.write(minMembers | goal << 4 | (acceptsLoss ? Self.lossFlag : 0))
     }
     /// Reads what `encode` wrote; a primary that is no member is an error.
     package init(from reader: inout ByteReader) throws(DecodeError) {
@@ -46,7 +50,8 @@ package struct SetConfiguration: Hashable, Coded {
             try reader.read(DiskID.self)
         }
         let last = try reader.read(UInt8.self)
-        minMembers = last & ~Self.lossFlag
+        minMembers = last & 0x0F
+        goal = last >> 4 & 7
         acceptsLoss = last & Self.lossFlag != 0
         guard members.contains(primary) else {
             throw .invalid(field: "primary", value: primary.rawValue)
@@ -278,6 +283,13 @@ package struct Layout: Hashable, Sendable {
     package var chunks: [LayoutChunk]
     /// Every set named in `chunks`.
     package var sets: [SetView]
+    /// The last barrier that the file was thawed for (V3).
+    package var stamp = BarrierNumber.none
+    /// Some chunks have frozen layers, which `chunks` does not list.
+    package var isLayered = false
+
+    /// In the count of `cuts`: the stamp and `isLayered` follow. Only cells with volumes set it.
+    private static let layerFlag: UInt32 = 1 << 31
 
     /// All fields at once.
     package init(
@@ -293,7 +305,13 @@ package struct Layout: Hashable, Sendable {
     package func encode(into writer: inout ByteWriter) {
         writer.write(inode)
         writer.write(truncation)
-        writer.writeList(cuts) { $1.encode(into: &$0) }
+        let isPlain = stamp == .none && !isLayered
+        writer.write(UInt32(cuts.count) | (isPlain ? 0 : Self.layerFlag))
+        for cut in cuts { cut.encode(into: &writer) }
+        if !isPlain {
+            writer.write(stamp.rawValue)
+            writer.write(isLayered)
+        }
         writer.writeList(chunks) { $1.encode(into: &$0) }
         writer.writeList(sets) { $1.encode(into: &$0) }
     }
@@ -301,8 +319,14 @@ package struct Layout: Hashable, Sendable {
     package init(from reader: inout ByteReader) throws(DecodeError) {
         inode = try reader.read()
         truncation = try reader.read()
-        cuts = try reader.readList(bound: Limits.cuts) { (reader) throws(DecodeError) in
-            try Cut(from: &reader)
+        let head = try reader.read(UInt32.self)
+        let count = Int(head & ~Self.layerFlag)
+        guard count <= Limits.cuts else { throw .oversize(count: count, bound: Limits.cuts) }
+        cuts = []
+        for _ in 0..<count { cuts.append(try Cut(from: &reader)) }
+        if head & Self.layerFlag != 0 {
+            stamp = BarrierNumber(rawValue: try reader.read())
+            isLayered = try reader.readBool()
         }
         chunks = try reader.readList(bound: 4_096) { (reader) throws(DecodeError) in
             try LayoutChunk(from: &reader)

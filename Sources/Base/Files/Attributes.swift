@@ -56,6 +56,8 @@ package struct Attributes: Hashable, Sendable {
     /// Zero: it is older than the record of that.
     package var born: Timestamp
     package var flags: InodeFlags
+    /// The innermost volume that contains it.
+    package var volume = VolumeID.none
 
     /// All attributes at once.
     package init(
@@ -92,7 +94,7 @@ package struct Attributes: Hashable, Sendable {
         writer.write(user)
         writer.write(group)
         writer.write(device)
-        writer.write(0 as UInt32)
+        writer.write(volume.rawValue)
         writer.write(size)
         writer.write(accessed)
         writer.write(modified)
@@ -110,7 +112,7 @@ package struct Attributes: Hashable, Sendable {
         user = try reader.read()
         group = try reader.read()
         device = try reader.read()
-        _ = try reader.read(UInt32.self)
+        volume = VolumeID(rawValue: try reader.read())
         size = try reader.read()
         accessed = try reader.readTimestamp()
         modified = try reader.readTimestamp()

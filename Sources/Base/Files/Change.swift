@@ -59,6 +59,7 @@ package enum Change: Hashable, Sendable {
     /// Requests delegations, at most `Limits.grantedDirectories`. The first directory may have up
     /// to `names` entries; the others are optional. Requires log format 3. -> delegated
     case delegate([InodeID], names: UInt32)
+    indirect case volume(VolumeChange)
 
     /// As the size of `truncate`: keeps the size and the times, and discards any data that lost
     /// writes have left beyond the end of the file (K21). Requires log format 3.

@@ -106,6 +106,7 @@ extension Change {
             writer.write(24 as UInt8)
             writer.writeList(directories) { $0.write($1) }
             writer.write(names)
+        case .volume(let change): writer.put(tag: 25, change)
         case .journal(let entries):
             writer.write(Self.journalTag)
             writer.writeList(entries) {
@@ -202,6 +203,7 @@ extension Change {
                     Access(inode: try reader.read(), time: try reader.readTimestamp())
                 })
         case 24: self = .delegate(try reader.readNames(), names: try reader.read())
+        case 25: self = .volume(try reader.get())
         default: throw .invalid(field: "change", value: UInt64(tag))
         }
     }

@@ -33,6 +33,9 @@ package enum Outcome: Hashable, Sendable {
     case reserved(Reservation)
     /// The directories that were delegated. The leader replies with their content instead.
     case delegated([InodeID])
+    case leased(WriteLease)
+    /// The inode that each item created or changed.
+    case cloned([InodeID])
 }
 
 /// What a session has to make files with by itself.
@@ -114,6 +117,8 @@ extension Outcome {
         case .delegated(let directories):
             writer.write(19 as UInt8)
             writer.writeList(directories) { $0.write($1) }
+        case .leased(let lease): writer.put(tag: 20, lease)
+        case .cloned(let inodes): writer.put(tag: 21, inodes)
         }
     }
 
@@ -151,6 +156,8 @@ extension Outcome {
                 try reader.readList(bound: Limits.grantedDirectories) {
                     (reader) throws(DecodeError) in try reader.read()
                 })
+        case 20: self = .leased(try reader.get())
+        case 21: self = .cloned(try reader.get())
         default: throw .invalid(field: "outcome", value: UInt64(tag))
         }
     }

@@ -38,12 +38,6 @@ enum Purpose: Hashable, Sendable {
     case event
 }
 
-/// A name in a directory.
-struct NamePlace: Hashable, Sendable {
-    var parent: InodeID
-    var name: [UInt8]
-}
-
 /// A change that was not proposed yet.
 struct QueuedChange: Sendable {
     var request: ClientRequest

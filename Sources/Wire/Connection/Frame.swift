@@ -31,6 +31,7 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case readReply = 35
     case copyRequest = 36
     case pageRequest = 37
+    case fillRequest = 38
     case replication = 48
     case paxos = 64
     case snapshot = 65
@@ -39,6 +40,7 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case permits = 82
     case linkProbe = 83
     case keyReport = 84
+    case volumeNotice = 85
     case auditRequest = 88
     case auditReply = 89
     case measures = 96

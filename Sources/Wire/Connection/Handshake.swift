@@ -57,7 +57,7 @@ package struct Hello: Message {
     ///
     ///   4   what operators set, events, measures
     ///   5   TLS, keys of clients; a hello says which keys the caller has
-    ///   6   the cell policy, diagnostics of networks, keys and clients
+    ///   6   the cell policy, diagnostics of networks, keys and clients, volumes
     package static let versions: ClosedRange<UInt16> = 3...6
     /// The one with what operators set, events and measures.
     package static let withFacts: UInt16 = 4
@@ -65,6 +65,8 @@ package struct Hello: Message {
     package static let withKeys: UInt16 = 5
     /// The version with the cell policy and diagnostics.
     package static let withDiagnostics: UInt16 = 6
+    /// The lowest version that a cell with volumes accepts.
+    package static let withVolumes: UInt16 = 6
     /// The one with which a format of the masters' log came.
     package static func version(ofFormat format: UInt16) -> UInt16 {
         [versions.lowerBound, withFacts, withKeys, withDiagnostics][Int(format)]

@@ -98,6 +98,7 @@ package enum MetadataQuery: Hashable, Sendable {
     case checksums(InodeID, after: UInt64)
     /// -> content: the entry with this name and a few that follow it; none if the name is absent
     case entries(InodeID, from: [UInt8])
+    indirect case volume(VolumeQuery)
 
     /// The file that the query opens.
     package var openedFile: InodeID? {
@@ -114,7 +115,7 @@ package enum MetadataQuery: Hashable, Sendable {
             .readDirectory(let inode, _, _, _), .extendedAttribute(let inode, _),
             .extendedAttributes(let inode), .layout(let inode, _, _), .open(let inode),
             .share(let inode, _, _), .content(let inode, _), .openForWriting(let inode),
-            .checksums(let inode, _), .entries(let inode, _):
+            .checksums(let inode, _), .entries(let inode, _), .volume(.chain(let inode, _)):
             [inode]
         case .lease(let request): [request.directory]
         case .look(let files): files.map(\.inode)
@@ -162,6 +163,7 @@ package struct MetadataRequest: Message {
             .query(.downgrade), .query(.withdraw), .query(.format), .query(.checksums),
             .query(.entries), .change(.delegate):
             Hello.withDiagnostics
+        case .query(.volume), .change(.volume): Hello.withVolumes
         case .change(.operate(let operation)): Hello.version(ofFormat: operation.format)
         default: Hello.versions.lowerBound
         }
@@ -236,6 +238,7 @@ package enum MetadataReply: Message {
     case annotated(Outcome, ReplyNotes)
     case format(UInt16)
     case checksums(NameChecksums)
+    indirect case volume(VolumeReply)
 }
 
 /// What one master knows of all of them.

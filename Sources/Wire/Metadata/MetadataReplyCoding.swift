@@ -63,6 +63,7 @@ extension MetadataReply {
         case .facts, .events, .keys, .permits, .permitted, .cell, .grant, .flush, .delegated,
             .granted, .annotated, .format, .checksums:
             encodeNewer(into: &writer)
+        case .volume(let reply): writer.put(tag: 44, reply)
         }
     }
     /// What came with later versions of the protocol.
@@ -209,6 +210,7 @@ extension MetadataReply {
         case 41: self = .annotated(try Outcome(from: &reader), try ReplyNotes(from: &reader))
         case 42: self = .format(try reader.read())
         case 43: self = .checksums(try NameChecksums(from: &reader))
+        case 44: self = .volume(try reader.get())
         default: throw .invalid(field: "metadata reply", value: UInt64(tag))
         }
     }

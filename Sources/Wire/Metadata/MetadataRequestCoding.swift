@@ -132,6 +132,7 @@ extension MetadataQuery {
             writer.write(42 as UInt8)
             writer.write(inode)
             writer.writeBytes(name)
+        case .volume(let query): writer.put(tag: 43, query)
         default: encodeOfCell(into: &writer)
         }
     }
@@ -278,6 +279,7 @@ extension MetadataQuery {
         case 40: self = .format
         case 41: self = .checksums(try reader.read(), after: try reader.read())
         case 42: self = .entries(try reader.read(), from: try reader.readName())
+        case 43: self = .volume(try reader.get())
         default: throw .invalid(field: "metadata query", value: UInt64(tag))
         }
     }

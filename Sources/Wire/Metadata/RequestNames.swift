@@ -11,13 +11,13 @@ package enum RequestNames {
         "operations", "masters", "order", "snapshot", "part", "obstacle", "awaitLock", "wanted",
         "look", "clients", "content", "opened", "share", "unshare", "facts", "events", "keys",
         "permits", "cell", "report", "openForWriting", "writing", "flushed", "lease",
-        "downgrade", "withdraw", "format", "checksums", "entries",
+        "downgrade", "withdraw", "format", "checksums", "entries", "volume",
     ]
     package static let changes = [
         "", "create", "link", "unlink", "removeDirectory", "rename", "setAttributes", "truncate",
         "", "allocate", "setExtendedAttribute", "removeExtendedAttribute", "renewSession",
         "releaseOrphans", "closeSession", "operate", "extend", "lock", "unlock", "openSession", "",
-        "reserve", "journal", "access", "delegate",
+        "reserve", "journal", "access", "delegate", "volumeChange",
     ]
     /// Of all requests; the number of one is its place here.
     package static let all = ["other", "read", "write", "copy"] + queries + changes
@@ -31,7 +31,7 @@ package enum RequestNames {
     package static func number(of frame: Frame) -> Int {
         switch frame.kind {
         case .readRequest, .pageRequest: return 1
-        case .writeRequest: return 2
+        case .writeRequest, .fillRequest: return 2
         case .copyRequest: return 3
         case .metadataRequest:
             var tags = frame.head.dropFirst(MetadataRequest.tagOffset)

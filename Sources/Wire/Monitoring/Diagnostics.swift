@@ -151,25 +151,48 @@ package struct CellDiagnostics: Hashable, Listed {
     package var expiringKeys: [ExpiringKey]
     /// Clients that cannot reach a server or have lost writes.
     package var clients: [ClientDetail]
+    package var volumes: [VolumeFault]
 
     package init(
         policy: CellPolicy = CellPolicy(), repair: RepairDiagnostics = RepairDiagnostics(),
         rotation: KeyRotation = KeyRotation(), expiringKeys: [ExpiringKey] = [],
-        clients: [ClientDetail] = []
+        clients: [ClientDetail] = [], volumes: [VolumeFault] = []
     ) {
         self.policy = policy
         self.repair = repair
         self.rotation = rotation
         self.expiringKeys = expiringKeys
         self.clients = Array(clients.prefix(Self.clientLimit))
+        self.volumes = Array(volumes.prefix(VolumeFault.limit))
     }
     package static let clientLimit = 64
 
     package static let fields = Fields(
-        "diagnostics", Self.init(policy:repair:rotation:expiringKeys:clients:),
+        "diagnostics", Self.init(policy:repair:rotation:expiringKeys:clients:volumes:),
         Field("cell policy", \.policy, .row),
         Field("repair diagnostics", \.repair, .row),
         Field("key rotation", \.rotation, .row),
         Field("expiring keys", \.expiringKeys, .list(.row, atMost: ClientKey.bound)),
-        Field("clients with faults", \.clients, .list(.row, atMost: clientLimit)))
+        Field("clients with faults", \.clients, .list(.row, atMost: clientLimit)),
+        Field("volumes with faults", \.volumes, .list(.row, atMost: VolumeFault.limit)))
+}
+
+/// A volume that is nearly full, or whose scheduled snapshot is overdue.
+package struct VolumeFault: Hashable, Listed {
+    package var path: [UInt8]
+    /// The share of its quota that is used, if that is worth a warning; otherwise 0.
+    package var percent: UInt8
+    /// For how long a snapshot has been due, if that is worth a warning; otherwise 0.
+    package var overdueSeconds: UInt32
+
+    package init(path: [UInt8], percent: UInt8, overdueSeconds: UInt32) {
+        (self.path, self.percent, self.overdueSeconds) = (path, percent, overdueSeconds)
+    }
+    package static let limit = 32
+
+    package static let fields = Fields(
+        "volume fault", Self.init(path:percent:overdueSeconds:),
+        Field("path", \.path, .list(.integer, atMost: Limits.symlinkTarget)),
+        Field("percent of the quota", \.percent, .integer),
+        Field("seconds overdue", \.overdueSeconds, .integer))
 }

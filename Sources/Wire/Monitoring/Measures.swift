@@ -3,7 +3,7 @@
 //
 // Invariants:
 //  1. Times are nanoseconds here and seconds in text, as Prometheus wants them.
-//  2. Labels have few values: a server, an operation, never a file or a client.
+//  2. Labels have few values: a server, a volume, an operation, never a file or a client.
 
 package import Base
 
@@ -40,6 +40,14 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
     case repairBytes = "martlet_repair_bytes"
     case copyRate = "martlet_copy_bytes_per_second"
     case drops = "martlet_pending_drops"
+    case volumeBytes = "martlet_volume_bytes"
+    case volumeFiles = "martlet_volume_files"
+    case quotaBytes = "martlet_volume_quota_bytes"
+    case quotaFiles = "martlet_volume_quota_files"
+    case deletedBytes = "martlet_volume_deleted_bytes"
+    case snapshots = "martlet_volume_snapshots"
+    case historyRows = "martlet_history_rows"
+    case frozenChunks = "martlet_frozen_chunks"
     // Chunk servers
     case stored = "martlet_disk_stored_bytes"
     case content = "martlet_disk_content_bytes"
@@ -110,6 +118,14 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
         case .repairBytes: "Bytes to copy until every set is fully replicated."
         case .copyRate: "Total repair and rebalance throughput in bytes per second."
         case .drops: "Chunk deletions that are pending on chunk servers."
+        case .volumeBytes: "Sum of the file sizes in the volume, including nested volumes."
+        case .volumeFiles: "Inodes in the volume, including nested volumes."
+        case .quotaBytes: "The volume's quota on bytes, if it has one."
+        case .quotaFiles: "The volume's quota on inodes, if it has one."
+        case .deletedBytes: "Sum of the sizes of the deleted files that the volume keeps."
+        case .snapshots: "Snapshots of the volume."
+        case .historyRows: "Old versions of inodes, names and layouts that snapshots keep."
+        case .frozenChunks: "Chunks that snapshots, clones or overlays refer to."
         default: helpOfOthers
         }
     }

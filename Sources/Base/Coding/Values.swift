@@ -1,0 +1,109 @@
+// The coding of plain values, for types whose fields are written with one call of `put`.
+//
+// These calls are not specialized across modules. Messages that accompany every read, write or
+// change of a name are therefore coded by hand.
+
+extension ByteWriter {
+    /// Writes the values in order.
+    package mutating func put<each Value: Coded>(_ values: repeat each Value) {
+        repeat (each values).encode(into: &self)
+    }
+    /// Writes the tag of a case, followed by its values.
+    package mutating func put<each Value: Coded>(tag: UInt8, _ values: repeat each Value) {
+        write(tag)
+        repeat (each values).encode(into: &self)
+    }
+}
+
+extension ByteReader {
+    package mutating func get<Value: Coded>() throws(DecodeError) -> Value {
+        try Value(from: &self)
+    }
+}
+
+extension Coded where Self: FixedWidthInteger {
+    package func encode(into writer: inout ByteWriter) { writer.write(self) }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        self = try reader.read(Self.self)
+    }
+}
+extension Coded where Self: Identifier {
+    package func encode(into writer: inout ByteWriter) { writer.write(rawValue) }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        self.init(rawValue: try reader.read(RawValue.self))
+    }
+}
+extension Coded where Self: RawRepresentable & CaseIterable, RawValue == UInt8 {
+    package func encode(into writer: inout ByteWriter) { writer.write(rawValue) }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        let code = try reader.read(UInt8.self)
+        guard let value = Self(rawValue: code) else {
+            throw .invalid(field: "code", value: UInt64(code))
+        }
+        self = value
+    }
+}
+
+extension UInt8: Coded {}
+extension UInt16: Coded {}
+extension UInt32: Coded {}
+extension UInt64: Coded {}
+extension InodeID: Coded {}
+extension SessionID: Coded {}
+extension SetID: Coded {}
+extension DiskID: Coded {}
+extension Attributes: Coded {}
+extension Layout: Coded {}
+extension SetNumber: Coded {}
+
+extension Bool: Coded {
+    package func encode(into writer: inout ByteWriter) { writer.write(self) }
+    package init(from reader: inout ByteReader) throws(DecodeError) { self = try reader.readBool() }
+}
+
+extension String: Coded {
+    package func encode(into writer: inout ByteWriter) { writer.write(self) }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        self = try reader.readString(bound: Limits.label)
+    }
+}
+
+extension ChunkID: Coded {
+    package func encode(into writer: inout ByteWriter) { writer.write(self) }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        self = try reader.readChunk()
+    }
+}
+
+extension ExtendedAttribute: Coded {
+    package func encode(into writer: inout ByteWriter) { writer.put(name, value) }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        self.init(name: try reader.get(), value: try reader.get())
+    }
+}
+
+extension Optional: Coded where Wrapped: Coded {
+    package func encode(into writer: inout ByteWriter) {
+        writer.writeOptional(self) { $1.encode(into: &$0) }
+    }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        self = try reader.readOptional(Wrapped.init(from:))
+    }
+}
+
+/// Every element takes at least one byte, so the remaining bytes bound the count.
+extension Array: Coded where Element: Coded {
+    package func encode(into writer: inout ByteWriter) {
+        if Element.self == UInt8.self, let bytes = self as? [UInt8] {
+            return writer.writeBytes(bytes)
+        }
+        writer.writeList(self) { $1.encode(into: &$0) }
+    }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        if Element.self == UInt8.self {
+            self = [UInt8](try reader.readBytes(bound: reader.remaining)) as? Self ?? []
+        } else {
+            self = try reader.readList(bound: reader.remaining, Element.init(from:))
+        }
+    }
+}

@@ -1,0 +1,127 @@
+// The layers of a chunk. A snapshot or a clone freezes a file's chunks, and later writes go to a
+// new chunk on top. A block lies wholly in the topmost layer that has any of it (V4).
+
+/// How to read one layer of a chain.
+package struct LayerBounds: Hashable, Coded {
+    /// The truncation number for requests.
+    package var truncation: UInt32
+    /// Bytes of the chunk from this offset on read as zeros.
+    package var length: UInt32
+    /// False for the top layer of a live file, which writers can change.
+    package var isFrozen: Bool
+    /// The layer had content in the metadata dump that the cell was restored from. If it is empty
+    /// now, that content is lost.
+    package var mustExist: Bool
+
+    package init(truncation: UInt32, length: UInt32, isFrozen: Bool, mustExist: Bool = false) {
+        (self.truncation, self.length) = (truncation, length)
+        (self.isFrozen, self.mustExist) = (isFrozen, mustExist)
+    }
+
+    package func encode(into writer: inout ByteWriter) {
+        writer.put(truncation, length, isFrozen, mustExist)
+    }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        try self.init(
+            truncation: reader.get(), length: reader.get(), isFrozen: reader.get(),
+            mustExist: reader.get())
+    }
+}
+
+package struct ChunkLayer: Hashable, Coded {
+    package var chunk: ChunkID
+    package var set: SetID
+    package var bounds: LayerBounds
+
+    package init(chunk: ChunkID, set: SetID, bounds: LayerBounds) {
+        (self.chunk, self.set, self.bounds) = (chunk, set, bounds)
+    }
+    /// The top layer of a live file with this truncation number.
+    package init(top place: LayoutChunk, truncation: UInt32) {
+        let bounds = LayerBounds(
+            truncation: truncation, length: UInt32(Limits.chunk), isFrozen: false)
+        self.init(chunk: place.chunk, set: place.set, bounds: bounds)
+    }
+
+    /// The number of bytes of a block that are within the layer's length.
+    package func visibleBytes(of block: Int) -> Int {
+        max(0, min(Limits.block, Int(bounds.length) - block * Limits.block))
+    }
+    /// Removes the bytes beyond the layer's length from the pieces of a reply.
+    package func clip(_ pieces: [Piece]) -> [Piece] {
+        pieces.compactMap { piece in
+            let room = visibleBytes(of: Int(piece.extent.block)) - Int(piece.extent.start)
+            guard room > 0 else { return nil }
+            return Piece(extent: piece.extent, visible: min(piece.visible, UInt32(room)))
+        }
+    }
+
+    package func encode(into writer: inout ByteWriter) { writer.put(chunk, set, bounds) }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        try self.init(chunk: reader.get(), set: reader.get(), bounds: reader.get())
+    }
+}
+
+/// All layers of one chunk of a file, as of one moment.
+package struct ChunkChain: Hashable, Coded {
+    /// It lists the top layer, if the file has one there, and the sets of as many layers as fit.
+    package var layout: Layout
+    /// The frozen layers, newest first.
+    package var frozen: [ChunkLayer]
+
+    package init(layout: Layout, frozen: [ChunkLayer]) {
+        (self.layout, self.frozen) = (layout, frozen)
+    }
+    package var top: ChunkLayer? {
+        layout.chunks.first.map { ChunkLayer(top: $0, truncation: layout.truncation) }
+    }
+    /// The top layer, if there is one, and the frozen ones.
+    package var layers: [ChunkLayer] { (top.map { [$0] } ?? []) + frozen }
+
+    package func encode(into writer: inout ByteWriter) { writer.put(layout, frozen) }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        self.init(layout: try reader.get(), frozen: try reader.get())
+    }
+}
+
+/// Background work on layers. A job changes no content, so it can be repeated at any time.
+package enum LayerJob: Hashable, Coded {
+    /// Only the preceding layer refers to each layer but the first. `next` follows the last one.
+    case merge([ChunkLayer], next: ChunkID?)
+    /// Copies all inherited blocks of a file's chunk into its top layer.
+    case flatten(InodeID, index: UInt32)
+
+    package func encode(into writer: inout ByteWriter) {
+        switch self {
+        case .merge(let layers, let next): writer.put(tag: 1, layers, next)
+        case .flatten(let inode, let index): writer.put(tag: 2, inode, index)
+        }
+    }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        switch try reader.read(UInt8.self) {
+        case 1: self = try .merge(reader.get(), next: reader.get())
+        case 2: self = try .flatten(reader.get(), index: reader.get())
+        case let tag: throw .invalid(field: "layer job", value: UInt64(tag))
+        }
+    }
+}
+
+/// A compare-and-set on a chain: if `target` is followed by exactly `skipped` and then `next`, it
+/// is followed by `next` from now on.
+package struct LayerBypass: Hashable, Coded {
+    package var target: ChunkID
+    package var skipped: [ChunkID]
+    package var next: ChunkID?
+    /// The last record of the copied blocks, which a backup needs before it may answer (C13).
+    package var number: SetNumber
+
+    package init(target: ChunkID, skipped: [ChunkID], next: ChunkID?, number: SetNumber) {
+        (self.target, self.skipped, self.next, self.number) = (target, skipped, next, number)
+    }
+
+    package func encode(into writer: inout ByteWriter) { writer.put(target, skipped, next, number) }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        try self.init(
+            target: reader.get(), skipped: reader.get(), next: reader.get(), number: reader.get())
+    }
+}

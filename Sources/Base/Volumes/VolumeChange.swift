@@ -1,0 +1,180 @@
+// The changes that concern volumes, write leases, snapshots, clones and deleted files.
+
+/// Each comment ends with the outcome of a success. All changes require log format 3.
+package enum VolumeChange: Hashable, Coded {
+    /// Requests the write lease, or more allowance (V1, V8). `number` rises with each request of a
+    /// session. -> leased
+    case acquire(VolumeID, number: UInt64, need: VolumeUsage)
+    /// Returns the lease, unless a request after `through` has renewed it. -> done
+    case release(VolumeID, through: UInt64)
+    /// The session has looked up the volumes of its open files again, after the conversion with
+    /// this number (V9). -> done
+    case refreshed(UInt32)
+    /// Prepares a file for writes after a barrier (V3). -> opened
+    case thaw(InodeID)
+    /// All items or none; their targets must be in one volume. -> cloned
+    case clone([CloneItem])
+    /// Gives a deleted file or directory a name again. -> entry
+    case undelete(DeletedKey, parent: InodeID, name: [UInt8])
+
+    // The remaining changes require the cell key.
+
+    /// Removes merged layers from a chain (V6). -> done or refused
+    case bypass(LayerBypass)
+    /// Starts to turn a directory into a volume. -> done or refused
+    case create(InodeID)
+    /// -> done or refused
+    case configure(VolumeID, VolumeSettings)
+    /// Starts to turn a volume into an ordinary directory. -> done or refused
+    case remove(VolumeID)
+    /// -> done or refused
+    case snapshot(VolumeID, name: String, VolumeSnapshot.Kind, identity: UInt64)
+    /// -> done or refused
+    case removeSnapshot(BarrierNumber)
+    /// -> done or refused
+    case hold(BarrierNumber, tag: String, isHeld: Bool)
+    /// Removes deleted files for good. -> done
+    case purge([DeletedKey])
+    /// Makes the session the receiver of a volume. Nil makes the volume writable. -> done or
+    /// refused
+    case mirror(VolumeID, MirrorState?)
+
+    package var needsCellKey: Bool {
+        switch self {
+        case .acquire, .release, .refreshed, .thaw, .clone, .undelete: false
+        default: true
+        }
+    }
+
+    package func encode(into writer: inout ByteWriter) {
+        switch self {
+        case .acquire(let volume, let number, let need): writer.put(tag: 1, volume, number, need)
+        case .release(let volume, let number): writer.put(tag: 2, volume, number)
+        case .refreshed(let number): writer.put(tag: 3, number)
+        case .thaw(let inode): writer.put(tag: 4, inode)
+        case .clone(let items): writer.put(tag: 5, items)
+        case .undelete(let key, let parent, let name): writer.put(tag: 6, key, parent, name)
+        case .bypass(let bypass): writer.put(tag: 7, bypass)
+        case .create(let directory): writer.put(tag: 8, directory)
+        case .configure(let volume, let settings): writer.put(tag: 9, volume, settings)
+        case .remove(let volume): writer.put(tag: 10, volume)
+        case .snapshot(let volume, let name, let kind, let identity):
+            writer.put(tag: 11, volume, name, kind, identity)
+        case .removeSnapshot(let snapshot): writer.put(tag: 12, snapshot)
+        case .hold(let snapshot, let tag, let isHeld): writer.put(tag: 13, snapshot, tag, isHeld)
+        case .purge(let keys): writer.put(tag: 14, keys)
+        case .mirror(let volume, let state): writer.put(tag: 15, volume, state)
+        }
+    }
+
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        switch try reader.read(UInt8.self) {
+        case 1: self = try .acquire(reader.get(), number: reader.get(), need: reader.get())
+        case 2: self = try .release(reader.get(), through: reader.get())
+        case 3: self = try .refreshed(reader.get())
+        case 4: self = try .thaw(reader.get())
+        case 5: self = try .clone(reader.get())
+        case 6: self = try .undelete(reader.get(), parent: reader.get(), name: reader.get())
+        case 7: self = try .bypass(reader.get())
+        case 8: self = try .create(reader.get())
+        case 9: self = try .configure(reader.get(), reader.get())
+        case 10: self = try .remove(reader.get())
+        case 11:
+            self = try .snapshot(
+                reader.get(), name: reader.get(), reader.get(), identity: reader.get())
+        case 12: self = try .removeSnapshot(reader.get())
+        case 13: self = try .hold(reader.get(), tag: reader.get(), isHeld: reader.get())
+        case 14: self = try .purge(reader.get())
+        case 15: self = try .mirror(reader.get(), reader.get())
+        case let tag: throw .invalid(field: "volume change", value: UInt64(tag))
+        }
+    }
+}
+
+/// The right to buffer data, truncate files and journal changes in a volume (V1).
+package struct WriteLease: Hashable, Coded {
+    package var volume: VolumeID
+    /// A file with a lower stamp must be thawed before it is written or truncated.
+    package var barrier: BarrierNumber
+    /// The allowance that this grant adds.
+    package var allowance: VolumeUsage
+    /// The volume's goal; 0 if it follows the cell.
+    package var goal: UInt8
+    /// Sets of that goal for new files. The leader adds them to its reply.
+    package var sets: [SetView] = []
+
+    package init(volume: VolumeID, barrier: BarrierNumber, allowance: VolumeUsage, goal: UInt8) {
+        (self.volume, self.barrier, self.allowance, self.goal) = (volume, barrier, allowance, goal)
+    }
+
+    package func encode(into writer: inout ByteWriter) {
+        writer.put(volume, barrier, allowance, goal, sets)
+    }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        try self.init(
+            volume: reader.get(), barrier: reader.get(), allowance: reader.get(), goal: reader.get()
+        )
+        sets = try reader.get()
+    }
+}
+
+/// One object of a snapshot, and what becomes of it in the live tree.
+package struct CloneItem: Hashable, Coded {
+    package enum Action: UInt8, CaseIterable, Coded {
+        /// Creates `name` in the directory `target`, without the immutable and append-only flags.
+        /// A directory is created empty.
+        case create = 1
+        /// Gives the inode `target` the source's owner, mode, times, flags and extended attributes.
+        case copyAttributes
+        /// Also replaces the content of the file `target`.
+        case copyContent
+    }
+    package var source: InodeID
+    package var action: Action
+    package var target: InodeID
+    package var name: [UInt8]
+
+    package init(_ source: InodeID, _ action: Action, _ target: InodeID, name: [UInt8] = []) {
+        (self.source, self.action, self.target, self.name) = (source, action, target, name)
+    }
+
+    package func encode(into writer: inout ByteWriter) { writer.put(source, action, target, name) }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        try self.init(reader.get(), reader.get(), reader.get(), name: reader.get())
+    }
+}
+
+/// Identifies a removed name. The numbers rise with the time of removal.
+package struct DeletedKey: Hashable, Comparable, Coded {
+    package var volume: VolumeID
+    package var number: UInt64
+
+    package init(volume: VolumeID, number: UInt64) { (self.volume, self.number) = (volume, number) }
+    package static let first = DeletedKey(volume: .none, number: 0)
+    package static func < (left: Self, right: Self) -> Bool {
+        left.volume != right.volume ? left.volume < right.volume : left.number < right.number
+    }
+
+    package func encode(into writer: inout ByteWriter) { writer.put(volume, number) }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        self.init(volume: try reader.get(), number: try reader.get())
+    }
+}
+
+/// A removed name that can be restored.
+package struct DeletedFile: Hashable, Coded {
+    package var key: DeletedKey
+    package var time: Timestamp
+    package var path: [UInt8]
+    package var attributes: Attributes
+
+    package init(key: DeletedKey, time: Timestamp, path: [UInt8], attributes: Attributes) {
+        (self.key, self.time, self.path, self.attributes) = (key, time, path, attributes)
+    }
+
+    package func encode(into writer: inout ByteWriter) { writer.put(key, time, path, attributes) }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        try self.init(
+            key: reader.get(), time: reader.get(), path: reader.get(), attributes: reader.get())
+    }
+}

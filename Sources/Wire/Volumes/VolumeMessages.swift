@@ -1,0 +1,238 @@
+// Queries about volumes and their replies, the leader's recalls of write leases, and its notice to
+// chunk servers. All require protocol version 6.
+
+package import Base
+
+/// Each comment ends with the case of the reply.
+package enum VolumeQuery: Hashable, Coded {
+    /// The name of the hidden directory of snapshots. -> bytes
+    case snapshotDirectory(VolumeID)
+    /// The space of the cell, limited by the quotas that enclose the inode. -> statistics
+    case space(InodeID)
+    /// -> chain
+    case chain(InodeID, index: UInt32)
+    /// Confirms a `flush` recall. -> done
+    case flushed(VolumeID)
+    /// One page of the removed names at or below a path. -> deleted
+    case deleted(path: [UInt8], from: DeletedKey)
+
+    // The remaining queries require the cell key.
+
+    /// -> volumes
+    case volumes(after: VolumeID)
+    /// -> snapshots
+    case snapshots(VolumeID)
+    /// Inodes that may differ, with duplicates. New inodes are found through their names. -> inodes
+    case changedInodes(SnapshotPair, from: HistoryCursor?)
+    /// -> names
+    case changedNames(SnapshotPair, InodeID, after: UInt64)
+    /// The chunks of a file whose content may differ. -> chunks
+    case changedChunks(SnapshotPair, InodeID, from: UInt32)
+    /// For as many of the inodes as fit. -> images
+    case images(BarrierNumber, [InodeID])
+    /// One name of each inode. -> places
+    case places(BarrierNumber, [InodeID])
+    /// Work for a layer worker. `declined` lists its last jobs that were not worth the copying. ->
+    /// jobs
+    case jobs(declined: [LayerJob])
+
+    /// The most inodes in a query, and the most items in a page of a reply.
+    package static let page = 1_024
+
+    package var needsCellKey: Bool {
+        switch self {
+        case .snapshotDirectory, .space, .chain, .flushed, .deleted: false
+        default: true
+        }
+    }
+
+    package func encode(into writer: inout ByteWriter) {
+        switch self {
+        case .snapshotDirectory(let volume): writer.put(tag: 1, volume)
+        case .space(let inode): writer.put(tag: 2, inode)
+        case .chain(let inode, let index): writer.put(tag: 3, inode, index)
+        case .flushed(let volume): writer.put(tag: 4, volume)
+        case .deleted(let path, let first): writer.put(tag: 5, path, first)
+        case .volumes(let last): writer.put(tag: 6, last)
+        case .snapshots(let volume): writer.put(tag: 7, volume)
+        case .changedInodes(let pair, let cursor): writer.put(tag: 8, pair, cursor)
+        case .changedNames(let pair, let inode, let cookie): writer.put(tag: 9, pair, inode, cookie)
+        case .changedChunks(let pair, let inode, let first): writer.put(tag: 10, pair, inode, first)
+        case .images(let snapshot, let inodes): writer.put(tag: 11, snapshot, inodes)
+        case .places(let snapshot, let inodes): writer.put(tag: 12, snapshot, inodes)
+        case .jobs(let declined): writer.put(tag: 13, declined)
+        }
+    }
+
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        switch try reader.read(UInt8.self) {
+        case 1: self = try .snapshotDirectory(reader.get())
+        case 2: self = try .space(reader.get())
+        case 3: self = try .chain(reader.get(), index: reader.get())
+        case 4: self = try .flushed(reader.get())
+        case 5: self = try .deleted(path: reader.get(), from: reader.get())
+        case 6: self = try .volumes(after: reader.get())
+        case 7: self = try .snapshots(reader.get())
+        case 8: self = try .changedInodes(reader.get(), from: reader.get())
+        case 9: self = try .changedNames(reader.get(), reader.get(), after: reader.get())
+        case 10: self = try .changedChunks(reader.get(), reader.get(), from: reader.get())
+        case 11: self = try .images(reader.get(), reader.get())
+        case 12: self = try .places(reader.get(), reader.get())
+        case 13: self = try .jobs(declined: reader.get())
+        case let tag: throw .invalid(field: "volume query", value: UInt64(tag))
+        }
+    }
+}
+
+/// `next` is the cursor of the following page, or nil on the last one. A page may be empty.
+package enum VolumeReply: Hashable, Coded {
+    case chain(ChunkChain)
+    case deleted([DeletedFile], next: DeletedKey?)
+    /// `isEnabled`: the cell has had a volume, and refuses older releases. `conflict` is the path
+    /// of the hard link that cancelled the last conversion, if one did.
+    case volumes([VolumeStatus], next: VolumeID?, isEnabled: Bool, conflict: [UInt8]?)
+    case snapshots([VolumeSnapshot])
+    case inodes([InodeID], next: HistoryCursor?)
+    case names([NameChange], next: UInt64?)
+    case chunks([UInt32], next: UInt32?)
+    case images([InodeImage?])
+    case places([NamePlace?])
+    /// `isSweeping`: the next query may find more work at once.
+    case jobs([LayerJob], isSweeping: Bool)
+    /// Answers the poll `MetadataQuery.wanted`.
+    case recalls([VolumeRecall])
+
+    package func encode(into writer: inout ByteWriter) {
+        switch self {
+        case .chain(let chain): writer.put(tag: 1, chain)
+        case .deleted(let files, let next): writer.put(tag: 2, files, next)
+        case .volumes(let volumes, let next, let isEnabled, let conflict):
+            writer.put(tag: 3, volumes, next, isEnabled, conflict)
+        case .snapshots(let snapshots): writer.put(tag: 4, snapshots)
+        case .inodes(let inodes, let next): writer.put(tag: 5, inodes, next)
+        case .names(let names, let next): writer.put(tag: 6, names, next)
+        case .chunks(let chunks, let next): writer.put(tag: 7, chunks, next)
+        case .images(let images): writer.put(tag: 8, images)
+        case .places(let places): writer.put(tag: 9, places)
+        case .jobs(let jobs, let isSweeping): writer.put(tag: 10, jobs, isSweeping)
+        case .recalls(let recalls): writer.put(tag: 11, recalls)
+        }
+    }
+
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        switch try reader.read(UInt8.self) {
+        case 1: self = try .chain(reader.get())
+        case 2: self = try .deleted(reader.get(), next: reader.get())
+        case 3:
+            self = try .volumes(
+                reader.get(), next: reader.get(), isEnabled: reader.get(), conflict: reader.get())
+        case 4: self = try .snapshots(reader.get())
+        case 5: self = try .inodes(reader.get(), next: reader.get())
+        case 6: self = try .names(reader.get(), next: reader.get())
+        case 7: self = try .chunks(reader.get(), next: reader.get())
+        case 8: self = try .images(reader.get())
+        case 9: self = try .places(reader.get())
+        case 10: self = try .jobs(reader.get(), isSweeping: reader.get())
+        case 11: self = try .recalls(reader.get())
+        case let tag: throw .invalid(field: "volume reply", value: UInt64(tag))
+        }
+    }
+}
+
+/// A volume with its usage and the settings in force.
+package struct VolumeStatus: Hashable, Coded {
+    package var volume: Volume
+    package var path: [UInt8]
+    /// Includes nested volumes.
+    package var used = VolumeUsage.zero
+    package var deleted = VolumeUsage.zero
+    package var snapshots: UInt32 = 0
+    package var goal: UInt8 = 0
+    package var keepDeletedSeconds: UInt32 = 0
+    package var snapshotDirectory: [UInt8] = []
+    /// The bytes that are not yet stored at the volume's goal; nil while they are being counted.
+    package var movingBytes: UInt64?
+    /// The inodes that a running conversion has visited, and a session that it waits for.
+    package var converted: UInt64 = 0
+    package var awaited: SessionID?
+
+    package init(_ volume: Volume, path: [UInt8]) { (self.volume, self.path) = (volume, path) }
+
+    package func encode(into writer: inout ByteWriter) {
+        writer.put(volume, path, used, deleted, snapshots, goal, keepDeletedSeconds)
+        writer.put(snapshotDirectory, movingBytes, converted, awaited)
+    }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        self.init(try reader.get(), path: try reader.get())
+        (used, deleted, snapshots) = try (reader.get(), reader.get(), reader.get())
+        (goal, keepDeletedSeconds) = try (reader.get(), reader.get())
+        (snapshotDirectory, movingBytes) = try (reader.get(), reader.get())
+        (converted, awaited) = try (reader.get(), reader.get())
+    }
+}
+
+/// What the leader wants from a session.
+package struct VolumeRecall: Hashable, Comparable, Coded {
+    package enum Kind: UInt8, CaseIterable, Coded {
+        /// Flush the volume's buffered writes, and confirm with `VolumeQuery.flushed`.
+        case flush = 1
+        /// Drain and return the volume's write lease.
+        case release
+        /// Look up the volumes of open files again, and confirm with `VolumeChange.refreshed`.
+        case refresh
+    }
+    package var kind: Kind
+    /// The volume; for `refresh`, the number of the conversion.
+    package var subject: UInt32
+
+    package init(_ kind: Kind, _ subject: UInt32) { (self.kind, self.subject) = (kind, subject) }
+    package var volume: VolumeID { VolumeID(rawValue: subject) }
+    package static func < (left: Self, right: Self) -> Bool {
+        (left.kind.rawValue, left.subject) < (right.kind.rawValue, right.subject)
+    }
+
+    package func encode(into writer: inout ByteWriter) { writer.put(kind, subject) }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        self.init(try reader.get(), try reader.get())
+    }
+}
+
+/// Tells a chunk server that the cell has volumes, so that it starts its layer worker.
+package struct VolumeNotice: Message {
+    package static let kind = FrameKind.volumeNotice
+    /// Permits that were issued before this log time no longer allow writes (V10).
+    package var lastBarrier: Timestamp
+
+    package init(lastBarrier: Timestamp) { self.lastBarrier = lastBarrier }
+
+    package func encode(into writer: inout ByteWriter) { writer.write(lastBarrier) }
+    package init(from reader: inout ByteReader, payload: inout ByteReader) throws(DecodeError) {
+        lastBarrier = try reader.readTimestamp()
+    }
+}
+
+/// Inherited blocks for a higher layer. The primary writes only those that the layer lacks (V4).
+/// A repetition therefore changes nothing, and the sequence numbers are unused. The reply is a
+/// `WriteReply`.
+package struct FillRequest: Message {
+    package static let kind = FrameKind.fillRequest
+    /// Extents of one chunk, at most one for each block.
+    package var write: WriteRequest
+    /// The request is outdated unless the chunk has content. This keeps a late request from
+    /// reviving a deleted chunk.
+    package var needsChunk: Bool
+
+    package init(_ write: WriteRequest, needsChunk: Bool) {
+        (self.write, self.needsChunk) = (write, needsChunk)
+    }
+
+    package var payloads: [ArraySlice<UInt8>] { write.payloads }
+    package func encode(into writer: inout ByteWriter) {
+        write.encode(into: &writer)
+        writer.write(needsChunk)
+    }
+    package init(from reader: inout ByteReader, payload: inout ByteReader) throws(DecodeError) {
+        write = try WriteRequest(from: &reader, payload: &payload)
+        needsChunk = try reader.readBool()
+    }
+}
