@@ -268,6 +268,7 @@ package struct ReadReply: Message {
     /// reply only.
     package var blocks: UInt16
     package var isLast: Bool
+    /// With `damaged`, one piece of the codec `lost` means that the first block is given up.
     package var pieces: [Piece]
     /// Of blocks about which only this was asked: stored bytes, 0 where nobody wrote.
     package var stored: [UInt32]

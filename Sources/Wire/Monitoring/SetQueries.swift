@@ -84,7 +84,8 @@ package struct SetSummary: Hashable, Listed {
     package var contentBytes: UInt64
     /// The number of sets that are serving and accept new chunks.
     package var openSets: UInt64
-    /// The number of sets by their number of members, which is the index.
+    /// The number of sets by their number of members, which is the index. Sets with a fixed goal
+    /// are counted at index 0.
     package var setsByMembers: [UInt64]
     /// A value that changes whenever a task makes progress.
     package var progress: UInt64
