@@ -50,6 +50,7 @@ extension Change {
         case .reserve(let count): return count > Limits.reservedInodes ? .invalid : nil
         case .journal(let entries):
             return entries.isEmpty ? .invalid : listFault(entries.count, Limits.journalBatch)
+        case .volume: return nil
         // Opening a session is a separate command.
         case .openSession: return .invalid
         case .releaseOrphans, .renewSession, .closeSession, .operate: return nil

@@ -39,6 +39,7 @@ package struct FileTree: Sendable {
     package internal(set) var chunks: ChunkMap
     package internal(set) var locks = LockTable()
     package internal(set) var delegations = Delegations()
+    package internal(set) var volumes = VolumeTable()
     /// The sum of all file sizes. It needs 128 bits because each size can reach 2^44.
     var fileBytes: UInt128 = 0
     /// The truncation number of a new file. Lower truncation numbers and chunk versions predate
@@ -112,6 +113,7 @@ package struct FileTree: Sendable {
         case .unlock(let ranges): return try unlock(ranges, by: session)
         case .delegate(let directories, _): return try delegate(directories, to: session)
         case .reserve(let count): return reserve(count, for: session)
+        case .volume: throw .notSupported
         case .openSession, .renewSession, .closeSession, .operate, .journal: throw .invalid
         }
     }

@@ -33,6 +33,8 @@ struct InodeRecord: Sendable {
     var place: UInt64 = 0
     /// The number of truncations that shortened the file.
     var truncation: UInt32 = 0
+    /// The innermost volume that contains the inode.
+    var volume = VolumeID.none
     /// The directory that contains a non-directory with one link (see `HomeTable`).
     var home: UInt64 = 0
 }

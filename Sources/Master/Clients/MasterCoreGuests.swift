@@ -142,7 +142,8 @@ extension MasterCore {
     ) -> FileError? {
         let wanted: Rights
         switch query {
-        case .status, .map, .operations, .clients, .order, .snapshot, .part, .facts, .events, .cell:
+        case .status, .map, .operations, .clients, .order, .snapshot, .part, .facts, .events, .cell,
+            .volume:
             return .notPermitted
         case .lookup: wanted = .search
         case .lease(let wish): wanted = wish.name.isEmpty ? .read : .search

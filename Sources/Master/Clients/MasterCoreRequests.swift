@@ -341,6 +341,7 @@ extension MasterCore {
                 of: inode, after: cookie, limit: NameChecksums.pageLength)
             return .checksums(NameChecksums(checksums: page.checksums, next: page.next))
         case .lease(let wish): return .outcome(.held(.none, .names(of: wish.directory)))
+        case .volume: throw .notSupported
         case .format: return .format(metadata.format)
         case .share(let inode, _, _):
             return .outcome(.entry(try metadata.tree.attributes(ofShared: inode)))

@@ -29,7 +29,7 @@ extension FileTree {
         var touched = touched(by: change)
         switch change {
         case .openSession, .renewSession, .closeSession, .releaseOrphans, .unlock: return change
-        case .operate: throw .notPermitted
+        case .operate, .volume: throw .notPermitted
         case .reserve(let count): return .reserve(writes ? count : 0)
         case .access(let accesses):
             let own = accesses.filter { writes && reaches($0.inode, with: key, by: session) }

@@ -1,0 +1,203 @@
+// The volumes of a cell, their nesting and their usage.
+//
+// Invariants:
+//  1. The parents of a volume form a chain that ends with `.none`.
+//  2. Usage and reservations include nested volumes. They are derived, and a checkpoint omits them.
+
+package import Base
+
+/// The counters that identify volumes, barriers, conversions and removed names.
+struct VolumeCounters: Hashable, Coded {
+    var volume = VolumeID.none
+    var barrier = BarrierNumber.none
+    var barrierTime = Timestamp.zero
+    var conversion: UInt32 = 0
+    var deleted: UInt64 = 0
+    /// The log time of the last forward jump of the clock.
+    var clockJump = Timestamp.zero
+    /// The path of the hard link that cancelled the last conversion.
+    var conflict: [UInt8]?
+
+    init() {}
+    func encode(into writer: inout ByteWriter) {
+        writer.put(volume, barrier, barrierTime, conversion, deleted, clockJump, conflict)
+    }
+    init(from reader: inout ByteReader) throws(DecodeError) {
+        (volume, barrier, barrierTime) = try (reader.get(), reader.get(), reader.get())
+        (conversion, deleted) = try (reader.get(), reader.get())
+        (clockJump, conflict) = try (reader.get(), reader.get())
+    }
+}
+
+/// Whether a volume has room for more data.
+package enum QuotaVerdict: Hashable, Sendable {
+    case fits
+    case exceeds
+    /// The data fits once the leases in this volume have returned their allowances.
+    case blocked(VolumeID)
+}
+
+package struct VolumeTable: Sendable {
+    struct Entry: Keyed, Sendable {
+        var volume: Volume
+        var used = VolumeUsage.zero
+        /// The allowances of write leases.
+        var reserved = VolumeUsage.zero
+        var key: VolumeID { volume.id }
+    }
+    private struct Root: Keyed, Sendable {
+        var key: InodeID
+        var volume: VolumeID
+    }
+    private(set) var entries = OrderedTable<Entry>()
+    private var roots = OrderedTable<Root>()
+    var counters = VolumeCounters()
+
+    // MARK: Queries
+
+    package subscript(id: VolumeID) -> Volume? { entries[id]?.volume }
+    /// All volumes that are not removed, in ascending order.
+    package var all: [Volume] { entries.map(\.volume).filter { $0.state != .removed } }
+    package func used(in id: VolumeID) -> VolumeUsage { entries[id]?.used ?? .zero }
+    func volume(rootedAt inode: InodeID) -> VolumeID? { roots[inode]?.volume }
+
+    /// The volume and those that enclose it, innermost first.
+    func chain(_ id: VolumeID) -> some Sequence<Entry> {
+        sequence(state: (entries, id)) { state in
+            guard state.1 != .none, let entry = state.0[state.1] else { return nil }
+            state.1 = entry.volume.parent
+            return entry
+        }
+    }
+    /// Whether `inner` is `outer` or nested in it.
+    package func covers(_ outer: VolumeID, _ inner: VolumeID) -> Bool {
+        outer == inner || chain(inner).contains { $0.key == outer }
+    }
+
+    private func inherited<Value>(_ id: VolumeID, _ setting: (VolumeSettings) -> Value?) -> Value? {
+        for entry in chain(id) {
+            if let value = setting(entry.volume.settings) { return value }
+        }
+        return nil
+    }
+    /// 0 means the cell's goal.
+    package func goal(of id: VolumeID) -> UInt8 { inherited(id) { $0.goal } ?? 0 }
+    package func keepDeletedSeconds(in id: VolumeID) -> UInt32 {
+        inherited(id) { $0.keepDeletedSeconds } ?? VolumeSettings.defaultKeepDeletedSeconds
+    }
+    package func snapshotDirectory(in id: VolumeID) -> [UInt8] {
+        inherited(id) { $0.snapshotDirectory } ?? VolumeSettings.defaultSnapshotDirectory
+    }
+    /// The last barrier of the volume or of one that encloses it.
+    package func barrier(of id: VolumeID) -> BarrierNumber {
+        chain(id).reduce(.none) { max($0, $1.volume.barrier) }
+    }
+    package func goalBarrier(of id: VolumeID) -> BarrierNumber {
+        chain(id).reduce(.none) { max($0, $1.volume.goalBarrier) }
+    }
+    /// Whether the volume is part of a mirror that the session does not receive into.
+    package func isReadOnly(_ id: VolumeID, for session: SessionID) -> Bool {
+        chain(id).contains { $0.volume.mirror.map { $0.receiver != session } ?? false }
+    }
+
+    // MARK: Quotas
+
+    /// What the tightest enclosing quota leaves, after allowances.
+    func room(in id: VolumeID) -> VolumeUsage {
+        chain(id).reduce(.unlimited) {
+            $0.combined(with: $1.volume.settings.quota - ($1.used + $1.reserved), min)
+        }
+    }
+    package func verdict(on need: VolumeUsage, in id: VolumeID) -> QuotaVerdict {
+        var verdict = QuotaVerdict.fits
+        for entry in chain(id) {
+            let free = entry.volume.settings.quota - entry.used
+            guard free.covers(need) else { return .exceeds }
+            if !(free - entry.reserved).covers(need) { verdict = .blocked(entry.key) }
+        }
+        return verdict
+    }
+    /// The size and the free part of the enclosing quotas with the least free bytes and files.
+    package func tightestQuota(of id: VolumeID) -> (size: VolumeUsage, free: VolumeUsage) {
+        var (size, free) = (VolumeUsage.unlimited, VolumeUsage.unlimited)
+        for entry in chain(id) {
+            let quota = entry.volume.settings.quota
+            let left = quota - entry.used
+            if left.bytes < free.bytes { (size.bytes, free.bytes) = (quota.bytes, left.bytes) }
+            if left.files < free.files { (size.files, free.files) = (quota.files, left.files) }
+        }
+        return (size, free)
+    }
+
+    // MARK: Changes
+
+    mutating func insert(_ volume: Volume) {
+        entries.insert(Entry(volume: volume))
+        if volume.state == .converting || volume.state == .active {
+            roots.insert(Root(key: volume.root, volume: volume.id))
+        }
+    }
+    /// `change` must not alter the parent.
+    mutating func update(_ id: VolumeID, _ change: (inout Volume) -> Void) {
+        entries.update(id) { change(&$0.volume) }
+    }
+    mutating func beginRemoval(of id: VolumeID) {
+        if let root = self[id]?.root { roots.remove(root) }
+        update(id) { $0.state = .removing }
+    }
+    mutating func forget(_ id: VolumeID) { entries.remove(id) }
+
+    mutating func setParent(of id: VolumeID, to parent: VolumeID) {
+        guard let entry = entries[id] else { return }
+        let barrier = barrier(of: id)
+        count(used: entry.used, reserved: entry.reserved, in: entry.volume.parent, &-)
+        count(used: entry.used, reserved: entry.reserved, in: parent, &+)
+        entries.update(id) { ($0.volume.parent, $0.volume.barrier) = (parent, barrier) }
+    }
+
+    /// Adds to or subtracts from the totals. They wrap around, so that a recount gives the same.
+    mutating func count(
+        used: VolumeUsage = .zero, reserved: VolumeUsage = .zero, in id: VolumeID,
+        _ apply: (UInt64, UInt64) -> UInt64
+    ) {
+        var next = id
+        while next != .none {
+            let parent = entries.update(next) { entry in
+                entry.used = entry.used.combined(with: used, apply)
+                entry.reserved = entry.reserved.combined(with: reserved, apply)
+                return entry.volume.parent
+            }
+            next = parent ?? .none
+        }
+    }
+}
+
+extension FileTree {
+    /// Whether the cell has ever had a volume. Always false for a partial tree.
+    package var hasVolumes: Bool { volumes.counters.volume != .none }
+    package var lastBarrierTime: Timestamp { volumes.counters.barrierTime }
+    /// The distinct goals of volumes, in ascending order.
+    package var volumeGoals: [UInt8] { Set(volumes.all.compactMap(\.settings.goal)).sorted() }
+
+    /// The innermost volume that contains a live inode.
+    package func volume(of inode: InodeID) -> VolumeID {
+        inodes.find(inode).map { inodes[$0].volume } ?? .none
+    }
+    /// The goal for new chunks of a file, or of the files in a directory; 0 for the cell's goal.
+    package func goal(of inode: InodeID) -> UInt8 {
+        hasVolumes ? volumes.goal(of: volume(of: inode)) : 0
+    }
+
+    /// A partial tree recognizes a root by a label that differs from the parent's.
+    package func isVolumeRoot(_ inode: InodeID) -> Bool {
+        guard inodes.isPartial else { return volumes.volume(rootedAt: inode) != nil }
+        guard let slot = inodes.find(inode), inodes[slot].kind == .directory,
+            let parent = inodes.find(InodeID(rawValue: inodes[slot].place))
+        else { return false }
+        return inodes[slot].volume != inodes[parent].volume
+    }
+    /// Tells a partial tree the barrier of a write lease, with which it stamps new files.
+    package mutating func learn(barrier: BarrierNumber) {
+        volumes.counters.barrier = max(volumes.counters.barrier, barrier)
+    }
+}
