@@ -15,6 +15,7 @@ final class DataPath: Sendable {
     let losses: LossLog
     let budget: WriteBudget
     let queues: WriteQueues
+    let layers: Layers
     let files: FileMetadata
     let replicas: ReplicaReader
     let reader: ChunkReader
@@ -30,6 +31,7 @@ final class DataPath: Sendable {
         losses = LossLog(names: names)
         budget = WriteBudget(bound: options.writeBufferBytes)
         queues = WriteQueues(metadata: metadata, routes: routes, pool: pool)
+        layers = Layers(metadata: metadata, routes: routes, pool: pool)
         files = FileMetadata(
             metadata: metadata, routes: routes, locks: locks, invalidations: invalidations)
         replicas = ReplicaReader(metadata: metadata, files: files, routes: routes, pool: pool)

@@ -1,0 +1,211 @@
+// Access to the layers of chunks, independent of open files: chains, block maps, blocks and fills.
+//
+// A result of nil means that the caller's chain may be outdated, or that its session has ended. The
+// caller then asks the masters again.
+//
+// Invariants:
+//  1. A layer without blocks may have been merged and deleted. It is passed over only after the
+//     masters have confirmed the chain, and a damaged layer never is (V5).
+//  2. A merge adds blocks to a frozen layer and then changes its successor. A cached block map is
+//     therefore valid only with the successor that the layer had when the map was read.
+
+package import Base
+import Blocks
+import Caching
+import Platform
+import Synchronization
+import Wire
+
+/// The result of reading one block of a layer.
+enum LayerBlock {
+    /// From the start of the block to its last visible byte; at least one byte.
+    case content([UInt8])
+    /// The layer lacks the block, or the block is beyond the layer's length.
+    case absent
+    /// No replica has an intact copy.
+    case damaged
+}
+
+/// A chain, and the stored size of each block in each of its layers.
+struct SurveyedChain {
+    let chain: ChunkChain
+    let stored: [[UInt32]]
+
+    /// For each block, the layer that supplies it and its stored size there.
+    var sources: [(layer: ChunkLayer, stored: UInt32)?] {
+        let layers = chain.layers
+        return (0..<Limits.blocksPerChunk).map { block in
+            let found = layers.indices.first {
+                stored[$0][block] > 0 && layers[$0].visibleBytes(of: block) > 0
+            }
+            return found.map { (layers[$0], stored[$0][block]) }
+        }
+    }
+}
+
+final class Layers: Sendable {
+    private struct CachedMap {
+        let successor: ChunkID?
+        let stored: [UInt32]
+    }
+    private let metadata: MetadataClient
+    private let routes: SetRoutes
+    private let requests: LayerRequests
+    private let maps = Mutex(RecentTable<ChunkID, CachedMap?>(generation: 2_048))
+
+    init(metadata: MetadataClient, routes: SetRoutes, pool: ConnectionPool) {
+        self.metadata = metadata
+        self.routes = routes
+        requests = LayerRequests(metadata: metadata, routes: routes, pool: pool)
+    }
+
+    // MARK: Chains
+
+    /// Queries the layers of a chunk. A guest gets read permits with them. Errors: stale.
+    func chain(of inode: InodeID, index: UInt32, _ deadline: Deadline) throws(FileError)
+        -> ChunkChain
+    {
+        while true {
+            let session = try metadata.masters.session(deadline)
+            do throws(FileError) {
+                let query = MetadataQuery.volume(.chain(inode, index: index))
+                let reply = try metadata.query(query, session: session, deadline)
+                guard case .volume(.chain(let chain)) = reply else { throw .io }
+                routes.learn(chain.layout.sets)
+                return chain
+            } catch {
+                guard error == .io, session.isDead else { throw error }
+            }
+        }
+    }
+
+    /// Reads the block maps of a chain that the masters have just returned. The result may be of a
+    /// newer chain. Errors: io (a layer is damaged or lost), stale.
+    func survey(_ first: ChunkChain, of inode: InodeID, index: UInt32, _ deadline: Deadline)
+        throws(FileError) -> SurveyedChain
+    {
+        var chain = first
+        while true {
+            let layers = chain.layers
+            let successors = layers.dropFirst().map(\.chunk) + [ChunkID?.none]
+            var stored = zip(layers, successors).map(cachedMap)
+            let unknown = layers.indices.filter { stored[$0].isEmpty }
+            let cuts = FileMap(chain.layout, first: index, count: 1).cuts(of: index)
+            let read = try blockMaps(of: unknown.map { layers[$0] }, cuts: cuts, deadline)
+            for (position, map) in zip(unknown, read ?? []) { stored[position] = map }
+            let empty = unknown.filter { !stored[$0].contains { $0 > 0 } }
+            if !empty.isEmpty {
+                let confirmed = try self.chain(of: inode, index: index, deadline)
+                guard read != nil, confirmed.layers == layers else {
+                    if confirmed.layers == layers { try deadline.pause(Limits.retryFirst * 5) }
+                    chain = confirmed
+                    continue
+                }
+                if empty.contains(where: { layers[$0].bounds.mustExist }) { throw .io }
+            }
+            maps.withLock { maps in
+                for position in unknown where layers[position].bounds.isFrozen {
+                    let map = CachedMap(successor: successors[position], stored: stored[position])
+                    maps.set(layers[position].chunk, to: map)
+                }
+            }
+            return SurveyedChain(chain: chain, stored: stored)
+        }
+    }
+
+    /// Returns an empty array if the map is not cached.
+    private func cachedMap(of layer: ChunkLayer, before successor: ChunkID?) -> [UInt32] {
+        guard layer.bounds.isFrozen, case let known?? = maps.withLock({ $0.use(layer.chunk) }),
+            known.successor == successor
+        else { return [] }
+        return known.stored
+    }
+
+    /// A layer lacks a block that its cached map lists.
+    func forgetMap(of chunk: ChunkID) { maps.withLock { $0.set(chunk, to: nil) } }
+
+    // MARK: Single layers
+
+    /// The stored size of each block of each layer, 0 if the block is absent. `cuts` are those of a
+    /// layer that is not frozen. Errors: io (a layer is damaged).
+    func blockMaps(of layers: [ChunkLayer], cuts: [Cut] = [], _ deadline: Deadline)
+        throws(FileError) -> [[UInt32]]?
+    {
+        let reads = layers.map { LayerRequests.Read(layer: $0, cuts: cuts, block: 0, count: 0) }
+        let maps = try requests.read(reads, deadline) { _, replies in
+            replies.last.flatMap { $0.stored.count == Limits.blocksPerChunk ? $0.stored : nil }
+        }
+        guard let maps else { return nil }
+        if maps.contains(nil) { throw .io }
+        return maps.compactMap(\.self)
+    }
+
+    /// Reads blocks of frozen layers concurrently, and verifies their checksums.
+    func read(_ blocks: [(layer: ChunkLayer, block: UInt16)], _ deadline: Deadline)
+        throws(FileError) -> [LayerBlock]?
+    {
+        let reads = blocks.map { LayerRequests.Read(layer: $0, cuts: [], block: $1, count: 1) }
+        return try requests.read(reads, deadline, decode: Self.assemble)?.map { $0 ?? .damaged }
+    }
+
+    /// Returns nil if a checksum is wrong.
+    private static func assemble(_ read: LayerRequests.Read, _ replies: [ReadReply]) -> LayerBlock?
+    {
+        let all = replies.flatMap(\.pieces)
+        guard !all.isEmpty, read.layer.visibleBytes(of: Int(read.block)) > 0 else { return .absent }
+        let pieces = read.layer.clip(all)
+        let length = pieces.reduce(1) { max($0, Int($1.extent.start + $1.visible)) }
+        var content = [UInt8](repeating: 0, count: length)
+        let isSound = content.withUnsafeMutableBytes { target in
+            var assembler = BlockAssembler(into: target)
+            defer { assembler.finish() }
+            return pieces.allSatisfy {
+                (try? assembler.lay($0.extent, visible: Int($0.visible))) != nil
+            }
+        }
+        return isSound ? .content(content) : nil
+    }
+
+    /// The extent with which `fill` copies a block. It changes neither the size nor the mtime that
+    /// the masters recover after a crash.
+    static func extent(
+        _ content: [UInt8], block: UInt16, for chunk: ChunkID, probe: inout CompressionProbe
+    ) -> Extent {
+        let place = ExtentPlace(chunk: chunk, block: block, start: 0, fileEnd: 0, modified: .zero)
+        return BlockCodec.encode(content, at: place, probe: &probe)
+    }
+
+    /// Writes those of the blocks that a layer lacks (V4), under its truncation number. Returns a
+    /// record number that covers them. Errors: noSpace, io, accessDenied.
+    func fill(
+        _ extents: [Extent], into layer: ChunkLayer, cuts: [Cut] = [], needsChunk: Bool,
+        session: ClientSession, _ deadline: Deadline
+    ) throws(FileError) -> RecordNumber? {
+        var frames: [[Extent]] = []
+        var bytes = 0
+        for extent in extents {
+            bytes += extent.payload.count
+            if frames.last?.count ?? .max >= WriteRequest.extents || bytes > Limits.frameData {
+                frames.append([])
+                bytes = extent.payload.count
+            }
+            frames[frames.count - 1].append(extent)
+        }
+        return try requests.fill(
+            frames, into: layer, cuts: cuts, needsChunk: needsChunk, session, deadline)
+    }
+}
+
+extension FileSystem {
+    /// For each block of a chunk of a live or historical file, the layer that supplies it; nil for
+    /// a hole. Errors: stale, io (a layer is damaged or lost), interrupted, timedOut.
+    package func blockSources(
+        of inode: InodeID, index: UInt32, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> [ChunkLayer?] {
+        let deadline = deadline(cancellation)
+        let chain = try data.layers.chain(of: inode, index: index, deadline)
+        return try data.layers.survey(chain, of: inode, index: index, deadline).sources.map {
+            $0?.layer
+        }
+    }
+}
