@@ -3,6 +3,7 @@
 //  1. All of it belongs to one truncation number; a newer one starts it afresh, an older answer
 //     changes nothing.
 //  2. Absent is only what the masters said to be absent since the file was last seen to change.
+//  3. In a layered file, places are those of the top layers. Blocks are found through `source`.
 
 package import Base
 
@@ -16,8 +17,19 @@ package struct FileMap: Sendable {
         case at(LayoutChunk)
     }
 
+    /// Where a block is read from.
+    package enum Source: Hashable, Sendable {
+        case unknown
+        /// No layer has it: zeros.
+        case absent
+        case at(BlockPlace)
+    }
+
     /// The file's truncation number; rides on every chunk request.
     package private(set) var truncation: UInt32
+    /// Whether some chunks may have frozen layers.
+    package private(set) var isLayered = false
+    package private(set) var layers = FileLayers()
     private var cuts: [Cut]
     private var places: [UInt32: LayoutChunk] = [:]
     private var absent: [UInt32: Bool] = [:]
@@ -39,6 +51,12 @@ package struct FileMap: Sendable {
             truncation = layout.truncation
             places = [:]
             absent = [:]
+            layers.forgetAll()
+        }
+        if layout.isLayered != isLayered {
+            // A chunk without a top layer may have got one before the file became flat.
+            (isLayered, absent) = (layout.isLayered, [:])
+            layers.forgetAll()
         }
         cuts = layout.cuts
         for chunk in layout.chunks {
@@ -48,7 +66,42 @@ package struct FileMap: Sendable {
         for index in first..<first + count where places[index] == nil { absent[index] = true }
     }
     /// The file changed: what was absent may be there now.
-    package mutating func forgetAbsent() { absent = [:] }
+    package mutating func forgetAbsent() {
+        absent = [:]
+        layers.noteChange()
+    }
+
+    /// Takes the chain of a chunk, whose layout it has just learned. `version` is that of `layers`
+    /// before the query.
+    package mutating func learn(
+        _ chain: ChainMap, of chunk: UInt32, truncation: UInt32, version: UInt64
+    ) {
+        guard isLayered, truncation == self.truncation else { return }
+        layers.learn(chain, of: chunk, version: version)
+    }
+    /// A write or a fill with this truncation number was acknowledged.
+    package mutating func noteWritten(_ block: FileBlock, truncation: UInt32) {
+        guard isLayered else { return }
+        // A truncation may or may not have removed the block.
+        if truncation == self.truncation { layers.noteWritten(block) } else { layers.noteChange() }
+    }
+    /// A layer lacks a block that it should have.
+    package mutating func forgetChain(of chunk: UInt32) { layers.forget(chunk) }
+
+    /// Whether the sources of all blocks of a chunk are known.
+    package func isLocated(_ chunk: UInt32) -> Bool {
+        isLayered ? layers.isCurrent(chunk) : place(of: chunk) != .unknown
+    }
+    /// With `isFresh`, the caller has just learned the block's chain.
+    package func source(of block: FileBlock, isFresh: Bool = false) -> Source {
+        let top = places[block.chunk]
+        if isLayered { return layers.source(of: block, top: top, isFresh: isFresh) }
+        if let top { return .at(BlockPlace(top)) }
+        return absent[block.chunk] == nil ? .unknown : .absent
+    }
+    package func inheritance(of block: FileBlock) -> FileLayers.Inheritance {
+        isLayered ? layers.inheritance(of: block) : .nothing
+    }
 
     /// What is known of a chunk.
     package func place(of chunk: UInt32) -> Place {
@@ -64,10 +117,10 @@ package struct FileMap: Sendable {
         }
     }
     /// How many chunks to allocate from one without a place on: more and more while a file is
-    /// written front to back.
+    /// written front to back. A top layer is never allocated ahead of need.
     package mutating func allocation(at chunk: UInt32) -> UInt32 {
         let bound = UInt32(Limits.chunksPerAllocation)
-        allocated = chunk == nextAllocated ? min(allocated * 2, bound) : 1
+        allocated = chunk == nextAllocated && !isLayered ? min(allocated * 2, bound) : 1
         let last = UInt32(Limits.fileSize / UInt64(Limits.chunk))
         let count = min(allocated, last - chunk)
         nextAllocated = chunk + count

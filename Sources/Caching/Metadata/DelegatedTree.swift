@@ -67,6 +67,10 @@ package struct DelegatedTree: Sendable {
     var moving: [InodeID: Int] = [:]
     /// Files that existed before their delegation, which other clients may have changed.
     var preexisting: Set<InodeID> = []
+    /// Some directory in a volume was delegated in this session.
+    private(set) var hasVolumes = false
+    /// Files in volumes whose ends may be open, and the count at which closed ones are removed.
+    var volumeEnds = (files: Set<InodeID>(), bound: 0)
     private var sets: [SetID] = []
     private var isPlacedByGrants = false
     /// The cell requires every change to be durable before the reply.
@@ -123,6 +127,7 @@ package struct DelegatedTree: Sendable {
     /// directory inherited ACLs.
     package mutating func granted(_ directory: Attributes, now: Instant) {
         guard !directory.flags.contains(.accessList) else { return }
+        if directory.volume != .none { hasVolumes = true }
         tree.take(directory, for: session)
         delegations[directory.inode] = Delegation(now: now)
     }
@@ -132,6 +137,7 @@ package struct DelegatedTree: Sendable {
         _ directory: Attributes, _ content: DirectoryContent, filter: NameFilter? = nil,
         isExtra: Bool = false, now: Instant
     ) {
+        if directory.volume != .none { hasVolumes = true }
         partial.filters[directory.inode] = filter
         tree.take(directory, content, for: session)
         let times = content.names.compactMap(\.entry.attributes?.changed)
@@ -270,14 +276,18 @@ package struct DelegatedTree: Sendable {
     // MARK: Changes
 
     /// Applies a change locally, if the delegations cover it. `isRecoverable`: the masters would
-    /// reconstruct its effect if the session ended.
+    /// reconstruct its effect if the session ended. `terms` are required if there is a `leaseNeed`.
     package mutating func make(
-        _ change: Change, at time: Timestamp, now: Instant, isRecoverable: Bool = false
+        _ change: Change, at time: Timestamp, now: Instant, isRecoverable: Bool = false,
+        terms: LeaseTerms? = nil
     ) -> Local<Outcome> {
         guard session != .none, !isRefused, change.isForJournals else { return .masters }
         guard missingName(of: change) == nil else { return .masters }
         let touched = tree.touched(by: change)
         guard !touched.isEmpty, tree.mayExecute(change, by: session) else { return .masters }
+        if isForMasters(change, touched, terms) { return .masters }
+        let sets = terms?.sets ?? sets
+        if let terms { tree.learn(barrier: terms.barrier) }
         // The partial tree knows only the first chunk of a file.
         if case .allocate(_, let first, let chosen) = change,
             first > 0 || chosen.count > 1 || sets.isEmpty
@@ -302,7 +312,8 @@ package struct DelegatedTree: Sendable {
             }
             return .done(.held(held.session, held.lock))
         }
-        guard let whole = complete(change) else { return isOff ? .masters : .later }
+        if terms != nil, case .lock(let wish, _) = change { noteEnd(of: wish.inode) }
+        guard let whole = complete(change, sets: sets) else { return isOff ? .masters : .later }
         let outcome = write(whole, at: time, isRecoverable: isRecoverable)
         guard case .created(let attributes, _) = outcome, case .create(let creation) = whole else {
             return .done(outcome)
@@ -313,7 +324,7 @@ package struct DelegatedTree: Sendable {
     }
 
     /// Adds the choices that the leader would make. Returns nil if no reserved inode is left.
-    private func complete(_ change: Change) -> Change? {
+    private func complete(_ change: Change, sets: [SetID]) -> Change? {
         func holders(_ parent: InodeID, _ name: [UInt8], _ asked: [SessionID]) -> [SessionID] {
             guard let inode = tree.child(parent, name) else { return [] }
             return opens[inode] == nil && asked.isEmpty ? [] : [session]
@@ -324,9 +335,9 @@ package struct DelegatedTree: Sendable {
             creation.inode = inode
             creation.isOpen = false
             creation.isHeld = creation.kind == .directory && delegations.count < Limits.rights
-            if creation.kind == .file, !sets.isEmpty { creation.set = nextSet }
+            if creation.kind == .file, !sets.isEmpty { creation.set = next(of: sets) }
             return .create(creation)
-        case .allocate(let inode, _, _): return .allocate(inode, first: 0, sets: [nextSet])
+        case .allocate(let inode, _, _): return .allocate(inode, first: 0, sets: [next(of: sets)])
         case .unlink(let parent, let name, let own):
             return .unlink(parent: parent, name: name, holders: holders(parent, name, own))
         case .rename(
@@ -348,7 +359,9 @@ package struct DelegatedTree: Sendable {
     }
 
     /// The replica set for the first chunk of the next file.
-    private var nextSet: SetID { sets[Int(made / Self.filesPerSet % UInt64(sets.count))] }
+    private func next(of sets: [SetID]) -> SetID {
+        sets[Int(made / Self.filesPerSet % UInt64(sets.count))]
+    }
 
     @discardableResult mutating func write(
         _ change: Change, at time: Timestamp, isRecoverable: Bool = false

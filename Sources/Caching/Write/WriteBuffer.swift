@@ -208,6 +208,15 @@ extension WriteBuffer {
         return dirty.runs.list
     }
 
+    /// The length of what `seal` would take if that is one run from the start of the block, and
+    /// otherwise 0. Returns nil if `seal` would take nothing.
+    package func sealedPrefix(of block: FileBlock) -> Int? {
+        guard let entry = entries[block], entry.flight == nil, let runs = entry.dirty?.runs.list,
+            !isStranded
+        else { return nil }
+        return runs.count == 1 && runs[0].start == 0 ? runs[0].end : 0
+    }
+
     /// The extents of a sealed or claimed block: they are about to be sent.
     package mutating func launch(_ block: FileBlock, _ extents: [Extent]) {
         guard let flight = entries[block]?.flight, flight.open == nil else {

@@ -39,9 +39,9 @@ final class BlockFetcher: Sendable {
         guard let first = blocks.first, let last = blocks.last else { return }
         do throws(FileError) {
             for chunk in first.chunk...last.chunk
-            where node.state.withLock({ $0.map.place(of: chunk) }) == .unknown {
+            where !node.state.withLock({ $0.map.isLocated(chunk) }) {
                 let limit = Deadline(deadline.bounded(MasterSession.briefTimeout))
-                _ = try files.locate(chunk, of: node, limit)
+                try files.resolve(chunk, of: node, limit)
             }
         } catch {
             // The reader of such a block locates it again, and reports the error.
@@ -57,17 +57,18 @@ final class BlockFetcher: Sendable {
             let wanted = blocks.filter { isMissing($0, state, node.inode) }
             var started: [(Fetch, ChunkContextParts)] = []
             var rest = wanted[...]
-            while let first = rest.first, case .at(let place) = state.map.place(of: first.chunk) {
+            while let first = rest.first, case .at(let place) = state.map.source(of: first) {
                 var count = 1
                 while count < min(rest.count, state.reads.blocksPerRead) {
                     let block = rest[rest.startIndex + count]
                     let isNext = block.rawValue == first.rawValue + UInt32(count)
                     guard isNext, block.chunk == first.chunk else { break }
+                    if state.map.isLayered, state.map.source(of: block) != .at(place) { break }
                     count += 1
                 }
                 rest = rest.dropFirst(count)
                 let fetch = state.reads.add(place, first, count, origin)
-                started.append((fetch, state.context(of: first)))
+                started.append((fetch, state.context(of: first, at: place)))
             }
             state.reads.trim()
             return started
@@ -82,17 +83,19 @@ final class BlockFetcher: Sendable {
         let pages = range.lowerBound / Limits.page..<(range.upperBound - 1) / Limits.page + 1
         let started = node.state.withLock { state -> (Fetch, ChunkContextParts)? in
             guard isMissing(span.block, state, node.inode),
-                case .at(let place) = state.map.place(of: span.block.chunk)
+                case .at(let place) = state.map.source(of: span.block)
             else { return nil }
-            let fetch = state.reads.add(place, span.block, 1, .pages(pages))
-            return (fetch, state.context(of: span.block))
+            // Only a whole block shows whether a layer still has it.
+            let fetch = state.reads.add(
+                place, span.block, 1, place.isChained ? .read : .pages(pages))
+            return (fetch, state.context(of: span.block, at: place))
         }
         if let started { start([started], of: node) }
         return started?.0
     }
 
     private func start(_ started: [(Fetch, ChunkContextParts)], of node: OpenInode) {
-        var previous: LayoutChunk?
+        var previous: BlockPlace?
         for (fetch, context) in started {
             if exchange(&previous, with: fetch.place) != fetch.place,
                 let (view, permits) = route(to: fetch.place, node.session)
@@ -118,14 +121,14 @@ final class BlockFetcher: Sendable {
 
     /// Whether a block must be fetched from its replica set.
     private func isMissing(_ block: FileBlock, _ state: InodeState, _ inode: InodeID) -> Bool {
-        guard case .at = state.map.place(of: block.chunk) else { return false }
+        guard case .at = state.map.source(of: block) else { return false }
         return state.reads.usableFetch(for: block) == nil
             && state.buffer.overlay(of: block).isEmpty
             && !cache.withLock { $0.has(inode, block, tag: state.validity.tag) }
     }
 
     /// The cached replicas of a chunk and the permit to read it. Nil if either is missing.
-    private func route(to place: LayoutChunk, _ session: ClientSession) -> (SetView, [Permit])? {
+    private func route(to place: BlockPlace, _ session: ClientSession) -> (SetView, [Permit])? {
         guard let view = routes.view(of: place.set),
             let permits = metadata.masters.cachedPermits(
                 .read, on: CollectionOfOne(place.chunk), session)
@@ -182,7 +185,7 @@ final class BlockFetcher: Sendable {
             state.reads.replicas.observe(fetch.place.set, number: last.number, latency: latency)
             let rest = state.reads.complete(fetch.id, pieces, blocks: answered, bytes: bytes)
             state.reads.trim()
-            return rest.map { ($0, state.context(of: $0.first)) }
+            return rest.map { ($0, state.context(of: $0.first, at: $0.place)) }
         }
         wake([fetch])
         if let (fetch, context) = rest { start(fetch, context, of: node) }

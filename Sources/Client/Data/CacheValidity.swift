@@ -47,6 +47,7 @@ struct CacheValidity {
         changedAt = BootClock.now()
         heardAt = changedAt
     }
+    mutating func noteChain() { heardAt = BootClock.now() }
     /// The changes since `time` were this client's own.
     mutating func disregardChanges(since time: Instant) { changedAt = time }
     mutating func noteLayout(isConsistent: Bool) { isInconsistent = !isConsistent }

@@ -38,12 +38,19 @@ final class ChunkCopier: Sendable {
     ) throws(FileError) -> UInt64 {
         let block = UInt64(Limits.block)
         guard offset % block == 0, start % block == 0, count >= block else { return 0 }
+        // A server copies from one layer only, and cannot withdraw a request before a barrier.
+        let isPlain = [source, target].allSatisfy { node in
+            node.state.withLock { $0.label.volume == .none && !$0.map.isLayered }
+        }
+        guard isPlain else { return 0 }
         // Earlier writes to the target must precede the copy.
         if !target.state.withLock({ $0.buffer.isClean }) { try flusher.settle(target, deadline) }
         let (from, to) = (FileBlock(at: offset), FileBlock(at: start))
         let left = Limits.blocksPerChunk - Int(max(from.blockInChunk, to.blockInChunk))
         let blocks = min(Int(count / block), left, CopyRequest.blocks)
-        guard case .at(let place) = try files.locate(from.chunk, of: source, deadline) else {
+        guard case .at(let place) = try files.source(of: from, in: source, deadline),
+            !place.isChained
+        else {
             return 0
         }
         let new = try files.allocate(to.chunk, of: target, deadline)

@@ -3,7 +3,7 @@
 //   condition                      source
 //   buffered, the whole range      the write buffer alone
 //   cached under the file's tag    the block cache, overlaid with the write buffer
-//   the chunk is not allocated     zeros, overlaid with the write buffer
+//   no chunk or layer has it       zeros, overlaid with the write buffer
 //   a fetch is in flight           its reply, overlaid with the write buffer
 //   otherwise                      a new fetch; for a small random direct read, of its pages only
 //
@@ -15,7 +15,8 @@
 //  3. A reader that arrives after a fetch has started uses it only for blocks not written since.
 //  4. A read returns content and a size that existed at one moment. It restarts if it observes a
 //     change by another client. If a replica has no data for a block of an allocated chunk, the
-//     masters confirm that the chunk is still allocated.
+//     masters confirm that the chunk is still allocated. A block that is missing from a layer
+//     makes the read query the chain again (V5).
 
 import Base
 import Blocks
@@ -87,13 +88,12 @@ final class ChunkReader: Sendable {
             let changes = try prepare(node, deadline)
             count = try readOnce(file, at: offset, into: buffer, isDirect: isDirect, deadline)
             let (isProven, isSame, size) = node.state.withLock { state in
-                (state.validity.isLayoutProven, state.validity.changes == changes, state.size)
+                (state.validity.isLayoutProven, state.contentVersion == changes, state.size)
             }
             if !isProven { try files.refresh([node], deadline) }
             // A concurrent local write may have extended the file.
             let isWhole = count == buffer.count || size <= offset + UInt64(count)
-            if isSame, isWhole, isProven || node.state.withLock({ $0.validity.changes == changes })
-            {
+            if isSame, isWhole, isProven || node.state.withLock({ $0.contentVersion == changes }) {
                 break
             }
         }
@@ -101,12 +101,12 @@ final class ChunkReader: Sendable {
     }
 
     /// Ensures that the file has a live session and a layout that matches its size. Returns the
-    /// number of changes by other clients.
+    /// version of its content.
     private func prepare(_ node: OpenInode, _ deadline: Deadline) throws(FileError) -> Int {
         while true {
             let (isDead, isInconsistent, changes) = node.state.withLock { state in
                 state.pages.markCached()
-                return (state.session.isDead, state.validity.isInconsistent, state.validity.changes)
+                return (state.session.isDead, state.validity.isInconsistent, state.contentVersion)
             }
             if isDead {
                 try files.reopenIfExpired(node, deadline)
@@ -183,12 +183,17 @@ final class ChunkReader: Sendable {
             case .cached(let content): return try fill(target, span, from: content, view.overlay)
             case .hole: return try fill(target, span, from: [], view.overlay)
             case .unknownPlace:
-                _ = try files.locate(span.block.chunk, of: node, deadline)
-                continue
-            case .missing where view.overlay.isEmpty:
-                fetcher.fetch(spans.map(\.block), of: node, .retry)
-                continue
+                let source = try files.source(of: span.block, in: node, deadline)
+                // Other writers can outdate each chain before it is used.
+                guard source != .unknown,
+                    node.state.withLock({ $0.map.source(of: span.block) }) == .unknown
+                else { continue }
+                if source == .absent { content = [] } else { fallthrough }
             case .missing:
+                if case .missing = view.source, view.overlay.isEmpty {
+                    fetcher.fetch(spans.map(\.block), of: node, .retry)
+                    continue
+                }
                 content = try replicas.readFromAnyReplica(span.block, of: node, deadline)
             case .fetch(let fetch):
                 let id = fetch.id
@@ -200,7 +205,13 @@ final class ChunkReader: Sendable {
                     fetcher.retryFailed(except: span.block, of: node)
                     break
                 }
-                let own = chunkPieces(pieces, span.block)
+                let stored = chunkPieces(pieces, span.block)
+                if stored.isEmpty, fetch.place.isChained {
+                    replicas.forgetChain(at: fetch.place, span.block, of: node)
+                    content = try replicas.readFromAnyReplica(span.block, of: node, deadline)
+                    break
+                }
+                let own = fetch.place.clip(stored)
                 if mode != .keptBlocks, view.overlay.isEmpty, isAll(of: view, span),
                     replicas.assemble(own, into: target, of: node)
                 {
@@ -234,7 +245,7 @@ final class ChunkReader: Sendable {
                 view.source = .cached(found)
                 return view
             }
-            switch state.map.place(of: span.block.chunk) {
+            switch state.map.source(of: span.block) {
             case .unknown: view.source = .unknownPlace
             case .absent: view.source = .hole
             case .at:

@@ -11,16 +11,18 @@ import Wire
 /// Turns writes into extents. The `Flusher` makes them durable.
 final class ChunkWriter: Sendable {
     private let files: FileMetadata
+    private let filler: BlockFiller
     private let queues: WriteQueues
     private let cache: Monitor<BlockCache>
     private let budget: WriteBudget
     private let flushList: FlushList
 
     init(
-        files: FileMetadata, queues: WriteQueues, cache: Monitor<BlockCache>, budget: WriteBudget,
-        flushList: FlushList
+        files: FileMetadata, filler: BlockFiller, queues: WriteQueues, cache: Monitor<BlockCache>,
+        budget: WriteBudget, flushList: FlushList
     ) {
         self.files = files
+        self.filler = filler
         self.queues = queues
         self.cache = cache
         self.budget = budget
@@ -34,7 +36,7 @@ final class ChunkWriter: Sendable {
         _ deadline: Deadline
     ) throws(FileError) -> Int {
         var waits: [(SetID, WriteJob)] = []
-        defer { enqueue(waits, session: node.session) }
+        defer { enqueue(waits) }
         let (modified, failures) = node.state.withLock { state in
             state.writes.noteTime(isExplicit: false)
             return (state.date(now), state.buffer.failures)
@@ -43,7 +45,7 @@ final class ChunkWriter: Sendable {
         do throws(FileError) {
             for span in FileBlock.spans(at: offset, count: bytes.count) {
                 if !budget.hasRoom(node.inode) {
-                    enqueue(waits, session: node.session)
+                    enqueue(waits)
                     waits = []
                     flushList.wake()
                     try budget.waitForRoom(node.inode, deadline)
@@ -58,10 +60,10 @@ final class ChunkWriter: Sendable {
                 } else {
                     let isDue = buffer(part, span, of: node, modified)
                     taken += part.count
-                    if isDue { waits += try seal(span.block, of: node, deadline) }
+                    if isDue { waits += try seal([span.block], of: node, deadline) }
                 }
                 if waits.count >= 2 {
-                    enqueue(waits, session: node.session)
+                    enqueue(waits)
                     waits = []
                 }
             }
@@ -97,9 +99,11 @@ final class ChunkWriter: Sendable {
         _ modified: Timestamp, _ deadline: Deadline
     ) throws(FileError) -> (SetID, WriteJob)? {
         while true {
+            let session = node.session
             let place = try files.allocate(block.chunk, of: node, deadline)
             let claim = node.change { state -> Claim in
-                guard state.map.place(of: block.chunk) == .at(place) else { return .moved }
+                guard state.session === session, state.map.place(of: block.chunk) == .at(place)
+                else { return .moved }
                 let now = BootClock.now()
                 guard state.buffer.claim(block, now: now, modified: modified) else {
                     return .refused
@@ -127,35 +131,45 @@ final class ChunkWriter: Sendable {
         }
     }
     private enum Claim {
-        /// The file was truncated after the chunk was located.
+        /// The file was truncated or has resumed after the chunk was located.
         case moved
         case refused
         case ticket(Ticket)
     }
 
-    /// Encodes the dirty bytes of a block as extents. Returns none if the block is clean or must
-    /// wait.
+    private enum Sealing {
+        case moved
+        case needsFill
+        case refused
+        case sealed(Ticket, [Run])
+    }
+
+    /// Encodes the dirty bytes of the first block as extents. Returns none if the block is clean or
+    /// must wait. If it needs a fill, the other blocks are filled with it.
     private func seal(
-        _ block: FileBlock, of node: OpenInode, _ deadline: Deadline
+        _ blocks: ArraySlice<FileBlock>, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> [(SetID, WriteJob)] {
+        let block = blocks[blocks.startIndex]
         while true {
+            let session = node.session
             let place: LayoutChunk
+            let sealing: Sealing
             do throws(FileError) {
                 place = try files.allocate(block.chunk, of: node, deadline)
+                sealing = node.change { Self.seal(block, at: place, in: session, &$0) }
+                if case .needsFill = sealing {
+                    try filler.fill(blocks, into: place, of: node, session, deadline)
+                }
             } catch {
                 if error == .interrupted || error == .timedOut { throw error }
+                if error == .io, session.isDead { continue }
                 // The masters' disks are full. No handle could report a closed file's loss.
                 if error == .noSpace, node.state.withLock({ $0.buffer.isDeferred }) { throw error }
                 node.change { $0.buffer.drop(block, error) }
                 return []
             }
-            let (isMoved, sealed) = node.change { state -> (Bool, (Ticket, [Run])?) in
-                guard state.map.place(of: block.chunk) == .at(place) else { return (true, nil) }
-                guard let runs = state.buffer.seal(block) else { return (false, nil) }
-                return (false, (Ticket(state, place, block), runs))
-            }
-            if isMoved { continue }
-            guard case (var ticket, let runs)? = sealed else { return [] }
+            if case .refused = sealing { return [] }
+            guard case .sealed(var ticket, let runs) = sealing else { continue }
             let extents = runs.map { run in
                 BlockCodec.encode(
                     run.bytes, at: ticket.place(from: run.start), probe: &ticket.probe)
@@ -168,8 +182,21 @@ final class ChunkWriter: Sendable {
         }
     }
 
+    private static func seal(
+        _ block: FileBlock, at place: LayoutChunk, in session: ClientSession,
+        _ state: inout InodeState
+    ) -> Sealing {
+        guard state.session === session, state.map.place(of: block.chunk) == .at(place) else {
+            return .moved
+        }
+        guard state.hiddenContent(of: block) == .nothing else { return .needsFill }
+        guard let runs = state.buffer.seal(block) else { return .refused }
+        return .sealed(Ticket(state, place, block), runs)
+    }
+
     /// The context that the extents of one block share.
     private struct Ticket {
+        let session: ClientSession
         let chunk: ChunkID
         let block: FileBlock
         let truncation: UInt32
@@ -182,6 +209,7 @@ final class ChunkWriter: Sendable {
         init(
             _ state: InodeState, _ place: LayoutChunk, _ block: FileBlock, end: UInt64 = 0
         ) {
+            session = state.session
             chunk = place.chunk
             self.block = block
             truncation = state.map.truncation
@@ -196,16 +224,18 @@ final class ChunkWriter: Sendable {
                 modified: modified)
         }
         func job(_ extent: Extent, _ node: OpenInode) -> WriteJob {
-            WriteJob(node: node, block: block, extent: extent, truncation: truncation, cuts: cuts)
+            WriteJob(
+                node: node, session: session, block: block, extent: extent, truncation: truncation,
+                cuts: cuts)
         }
     }
 
     /// Adds extents to the queues of their replica sets.
-    private func enqueue(_ jobs: [(SetID, WriteJob)], session: ClientSession) {
+    private func enqueue(_ jobs: [(SetID, WriteJob)]) {
         var rest = jobs[...]
-        while let (set, _) = rest.first {
-            let same = rest.prefix { $0.0 == set }
-            queues.add(same.map { $0.1 }, to: set, session: session)
+        while let (set, first) = rest.first {
+            let same = rest.prefix { $0.0 == set && $0.1.session === first.session }
+            queues.add(same.map { $0.1 }, to: set, session: first.session)
             rest = rest.dropFirst(same.count)
         }
     }
@@ -215,11 +245,12 @@ final class ChunkWriter: Sendable {
         _ blocks: [FileBlock], of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) {
         var waits: [(SetID, WriteJob)] = []
-        defer { enqueue(waits, session: node.session) }
-        for block in blocks.sorted() {
-            waits += try seal(block, of: node, deadline)
+        defer { enqueue(waits) }
+        let blocks = blocks.sorted()
+        for index in blocks.indices {
+            waits += try seal(blocks[index...].prefix(BlockFiller.batch), of: node, deadline)
             if waits.count >= WriteRequest.extents {
-                enqueue(waits, session: node.session)
+                enqueue(waits)
                 waits = []
             }
         }

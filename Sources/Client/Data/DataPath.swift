@@ -16,6 +16,7 @@ final class DataPath: Sendable {
     let budget: WriteBudget
     let queues: WriteQueues
     let layers: Layers
+    let gate: WriteGate
     let files: FileMetadata
     let replicas: ReplicaReader
     let reader: ChunkReader
@@ -32,9 +33,12 @@ final class DataPath: Sendable {
         budget = WriteBudget(bound: options.writeBufferBytes)
         queues = WriteQueues(metadata: metadata, routes: routes, pool: pool)
         layers = Layers(metadata: metadata, routes: routes, pool: pool)
+        gate = WriteGate(metadata: metadata, routes: routes)
         files = FileMetadata(
-            metadata: metadata, routes: routes, locks: locks, invalidations: invalidations)
-        replicas = ReplicaReader(metadata: metadata, files: files, routes: routes, pool: pool)
+            metadata: metadata, routes: routes, layers: layers, gate: gate, locks: locks,
+            invalidations: invalidations)
+        replicas = ReplicaReader(
+            metadata: metadata, files: files, layers: layers, routes: routes, pool: pool)
         let fetcher = BlockFetcher(
             metadata: metadata, files: files, replicas: replicas, routes: routes, pool: pool,
             cache: cache)
@@ -42,7 +46,8 @@ final class DataPath: Sendable {
             files: files, replicas: replicas, fetcher: fetcher,
             memory: ReadAheadMemory(cache: cache, cacheBytes: options.cacheBytes), cache: cache)
         writer = ChunkWriter(
-            files: files, queues: queues, cache: cache, budget: budget, flushList: flushList)
+            files: files, filler: BlockFiller(files: files, layers: layers), queues: queues,
+            cache: cache, budget: budget, flushList: flushList)
         flusher = Flusher(
             metadata: metadata, files: files, writer: writer, routes: routes, budget: budget,
             flushList: flushList, losses: losses)

@@ -17,22 +17,26 @@ final class FileMetadata: Sendable {
 
     private let metadata: MetadataClient
     private let routes: SetRoutes
+    private let layers: Layers
+    private let gate: WriteGate
     private let locks: HeldLocks
     private let invalidations: InvalidationQueue
     private var masters: MasterSession { metadata.masters }
     private var delegations: DelegationCache { metadata.delegations }
 
     init(
-        metadata: MetadataClient, routes: SetRoutes, locks: HeldLocks,
-        invalidations: InvalidationQueue
+        metadata: MetadataClient, routes: SetRoutes, layers: Layers, gate: WriteGate,
+        locks: HeldLocks, invalidations: InvalidationQueue
     ) {
         self.metadata = metadata
         self.routes = routes
+        self.layers = layers
+        self.gate = gate
         self.locks = locks
         self.invalidations = invalidations
     }
 
-    /// Returns the location of a chunk. Queries the surrounding layout if it is not cached.
+    /// Returns the location of a chunk's top layer. Queries the layout if it is not cached.
     func locate(
         _ chunk: UInt32, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> FileMap.Place {
@@ -41,6 +45,56 @@ final class FileMetadata: Sendable {
         let first = chunk / Self.layoutSpan * Self.layoutSpan
         try learnLayout(of: node, first: first, count: Self.layoutSpan, deadline)
         return node.state.withLock { $0.map.place(of: chunk) }
+    }
+
+    /// Returns the source of a block. It is unknown only if the file has just changed.
+    func source(
+        of block: FileBlock, in node: OpenInode, _ deadline: Deadline
+    ) throws(FileError) -> FileMap.Source {
+        let (known, isLayered) = node.state.withLock {
+            ($0.map.source(of: block), $0.map.isLayered)
+        }
+        guard known == .unknown else { return known }
+        if isLayered { return try resolve(block, of: node, deadline) }
+        _ = try locate(block.chunk, of: node, deadline)
+        return node.state.withLock { $0.map.source(of: block) }
+    }
+
+    /// Learns the sources of all blocks of a chunk.
+    func resolve(_ chunk: UInt32, of node: OpenInode, _ deadline: Deadline) throws(FileError) {
+        if node.state.withLock({ $0.map.isLayered }) {
+            _ = try resolve(FileBlock(chunk: chunk, block: 0), of: node, deadline)
+        } else {
+            _ = try locate(chunk, of: node, deadline)
+        }
+    }
+
+    /// Learns the chain of a block's chunk, and returns the block's source.
+    private func resolve(
+        _ block: FileBlock, of node: OpenInode, _ deadline: Deadline
+    ) throws(FileError) -> FileMap.Source {
+        let (version, index) = (node.state.withLock { $0.map.layers.version }, block.chunk)
+        var chain = try layers.chain(of: node.inode, index: index, deadline)
+        var stored: [[UInt32]] = []
+        if !chain.frozen.isEmpty {
+            let surveyed = try layers.survey(chain, of: node.inode, index: index, deadline)
+            (chain, stored) = (surveyed.chain, surveyed.stored)
+        }
+        let map = ChainMap(chain, stored: stored)
+        return node.state.update { state in
+            state.learn(map, chain.layout, of: index, version: version)
+            let isFresh = chain.layout.truncation == state.map.truncation
+            return state.map.source(of: block, isFresh: isFresh)
+        }
+    }
+
+    /// Whether no layer of a chunk is allocated.
+    func isUnallocated(_ chunk: UInt32, of node: OpenInode, _ deadline: Deadline)
+        throws(FileError) -> Bool
+    {
+        guard try locate(chunk, of: node, deadline) == .absent else { return false }
+        guard node.state.withLock({ $0.map.isLayered }) else { return true }
+        return try layers.chain(of: node.inode, index: chunk, deadline).layers.isEmpty
     }
 
     /// Queries chunk locations and the truncation number, bypassing the cache.
@@ -63,6 +117,8 @@ final class FileMetadata: Sendable {
     ) throws(FileError) -> LayoutChunk {
         while true {
             try reopenIfExpired(node, deadline)
+            try gate.ensureWritable(node, deadline)
+            if node.session.isDead { continue }
             if case .at(let place) = try locate(chunk, of: node, deadline) {
                 // No data is sent for a file whose creation is not yet committed.
                 try delegations.confirmMade(node.inode, deadline)
@@ -164,13 +220,15 @@ final class FileMetadata: Sendable {
                 throw error
             }
             do throws(FileError) {
+                let epoch = metadata.writeLeases.epoch
                 let (attributes, layout, _) = try metadata.open(
                     node.inode, forWriting: node.state.withLock { $0.isWritable }, session: session,
                     deadline)
                 routes.learn(layout.sets)
                 let neededRight = locks.isLocked(node)
                 let isCounted = node.change {
-                    $0.resume(in: session, attributes, layout, neededRight: neededRight)
+                    $0.resume(
+                        in: session, attributes, layout, epoch: epoch, neededRight: neededRight)
                 }
                 // Another thread has reopened the file first.
                 if !isCounted { metadata.leases.close(node.inode, in: session) }

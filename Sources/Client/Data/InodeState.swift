@@ -22,6 +22,10 @@ struct InodeState {
     private(set) var session: ClientSession
     private(set) var attributes: Attributes
     private(set) var map: FileMap
+    /// The volume whose write lease the buffered writes need.
+    private(set) var label: VolumeLabel
+    /// The last barrier for which `map` is known to be thawed (V3).
+    private(set) var stamp: BarrierNumber
     /// This client removed the file's last name, so its content is not needed after the last close.
     private(set) var isRemoved = false
     // Each part changes only through its own methods.
@@ -33,11 +37,13 @@ struct InodeState {
     var pages: PageCacheState
 
     init(
-        _ attributes: Attributes, _ layout: Layout, _ session: ClientSession,
+        _ attributes: Attributes, _ layout: Layout, _ session: ClientSession, epoch: Int,
         _ invalidations: InvalidationQueue
     ) {
         self.session = session
         self.attributes = attributes
+        label = VolumeLabel(volume: attributes.volume, epoch: epoch)
+        stamp = layout.stamp
         // The replies to create and open contain the first chunk.
         map = FileMap(layout, first: 0, count: 1)
         validity = CacheValidity(attributes, truncation: layout.truncation)
@@ -84,6 +90,49 @@ struct InodeState {
             truncation: map.truncation, cuts: map.cuts(of: block.chunk), heardAt: validity.heardAt)
     }
 
+    /// A frozen layer is read under its own truncation number.
+    func context(of block: FileBlock, at place: BlockPlace) -> ChunkContextParts {
+        guard let bounds = place.bounds else { return context(of: block) }
+        return ChunkContextParts(truncation: bounds.truncation, cuts: [], heardAt: validity.heardAt)
+    }
+    /// Changes whenever a read in progress may have used chunks that the file no longer has.
+    var contentVersion: Int { validity.changes + Int(map.truncation) }
+
+    /// The inherited bytes that the dirty bytes of a block would hide if they were sent now (V4).
+    func hiddenContent(of block: FileBlock) -> FileLayers.Inheritance {
+        guard map.isLayered, let covered = buffer.sealedPrefix(of: block), covered < Limits.block
+        else { return .nothing }
+        let found = map.inheritance(of: block)
+        guard case .from(let layer) = found else { return found }
+        return covered < layer.visibleBytes(of: Int(block.blockInChunk)) ? found : .nothing
+    }
+    mutating func noteWritten(_ block: FileBlock, truncation: UInt32) {
+        map.noteWritten(block, truncation: truncation)
+    }
+    /// Applies a chain that was queried while the map's layers had `version`.
+    mutating func learn(_ chain: ChainMap, _ layout: Layout, of chunk: UInt32, version: UInt64) {
+        learn(layout, first: chunk, count: 1)
+        map.learn(chain, of: chunk, truncation: layout.truncation, version: version)
+        // A backup must have the blocks that a merge has copied.
+        validity.noteChain()
+    }
+    mutating func forgetChain(of chunk: UInt32) {
+        map.forgetChain(of: chunk)
+        reads.poisonAll()
+    }
+    mutating func relabel(_ new: VolumeLabel) { label = new }
+
+    /// Applies the reply to a thaw. A thaw changes no content, so the caches stay valid.
+    mutating func adoptThaw(_ new: Attributes, _ layout: Layout) {
+        if buffer.isClean, isContent(of: new), new.changed == attributes.changed {
+            map.learn(layout, first: 0, count: 1)
+            reads.poisonAll()
+        } else {
+            adopt(new, layout, first: 0, count: 1)
+        }
+        stamp = max(stamp, layout.stamp)
+    }
+
     /// The number of chunks to allocate, starting at `chunk`.
     mutating func allocation(at chunk: UInt32) -> UInt32 { map.allocation(at: chunk) }
     mutating func markRemoved() { isRemoved = true }
@@ -121,6 +170,7 @@ struct InodeState {
     /// Applies the reply to a local truncation. Returns the attributes to show.
     mutating func adopt(_ new: Attributes, _ layout: Layout, cutAt size: UInt64) -> Attributes {
         let seen = validity.changedAt
+        stamp = max(stamp, layout.stamp)
         writes.noteTruncation()
         if size == 0 { pages.markEmptied() }
         if layout.truncation == map.truncation {
@@ -219,7 +269,8 @@ struct InodeState {
     /// thread has done so. Unsettled writes are kept, unless another client could have changed the
     /// file since the old session was last known to be alive, or they depended on a lock.
     mutating func resume(
-        in new: ClientSession, _ attributes: Attributes, _ layout: Layout, neededRight: Bool
+        in new: ClientSession, _ attributes: Attributes, _ layout: Layout, epoch: Int,
+        neededRight: Bool
     ) -> Bool {
         guard session.isDead else { return false }
         let isChanged =
@@ -227,6 +278,7 @@ struct InodeState {
             || !(isContent(of: attributes)
                 || writes.explains(attributes, after: self.attributes.size))
         session = new
+        (label, stamp) = (VolumeLabel(volume: attributes.volume, epoch: epoch), layout.stamp)
         handles.takeOpens()
         handles.countOpen()
         if isChanged || neededRight { buffer.abandon(.io) }

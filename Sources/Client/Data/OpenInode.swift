@@ -23,13 +23,15 @@ final class OpenInode: Sendable {
     private let losses: LossLog
 
     init(
-        _ attributes: Attributes, _ layout: Layout, session: ClientSession, data: DataPath
+        _ attributes: Attributes, _ layout: Layout, session: ClientSession, epoch: Int,
+        data: DataPath
     ) {
         inode = attributes.inode
         budget = data.budget
         flushList = data.flushList
         losses = data.losses
-        state = Monitor(InodeState(attributes, layout, session, data.invalidations), rank: .inode)
+        state = Monitor(
+            InodeState(attributes, layout, session, epoch: epoch, data.invalidations), rank: .inode)
     }
 
     var session: ClientSession { state.withLock { $0.session } }
@@ -72,8 +74,9 @@ final class OpenInode: Sendable {
     }
 
     /// Applies the reply for one extent.
-    func answer(_ block: FileBlock, _ outcome: ExtentOutcome) {
+    func answer(_ block: FileBlock, truncation: UInt32, _ outcome: ExtentOutcome) {
         let wantsFlusher = change { state -> Bool in
+            if case .done = outcome { state.noteWritten(block, truncation: truncation) }
             state.buffer.answer(block, outcome)
             return state.buffer.hasReady || state.buffer.isStranded
                 || state.buffer.unsettledBytes >= budget.settleBytes

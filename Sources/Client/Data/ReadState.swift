@@ -23,7 +23,7 @@ struct Fetch {
         case pages(Range<Int>)
     }
     let id: UInt64
-    let place: LayoutChunk
+    let place: BlockPlace
     let first: FileBlock
     /// The number of blocks, 1 to 64.
     var count: Int
@@ -89,7 +89,7 @@ struct ReadState {
     }
 
     mutating func add(
-        _ place: LayoutChunk, _ first: FileBlock, _ count: Int, _ origin: Fetch.Origin,
+        _ place: BlockPlace, _ first: FileBlock, _ count: Int, _ origin: Fetch.Origin,
         poisoned: UInt64 = 0
     ) -> Fetch {
         lastID += 1

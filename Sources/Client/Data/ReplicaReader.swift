@@ -58,13 +58,18 @@ final class ReplicaReader: Sendable {
 
     private let metadata: MetadataClient
     private let files: FileMetadata
+    private let layers: Layers
     private let routes: SetRoutes
     private let pool: ConnectionPool
     private var masters: MasterSession { metadata.masters }
 
-    init(metadata: MetadataClient, files: FileMetadata, routes: SetRoutes, pool: ConnectionPool) {
+    init(
+        metadata: MetadataClient, files: FileMetadata, layers: Layers, routes: SetRoutes,
+        pool: ConnectionPool
+    ) {
         self.metadata = metadata
         self.files = files
+        self.layers = layers
         self.routes = routes
         self.pool = pool
     }
@@ -95,7 +100,7 @@ final class ReplicaReader: Sendable {
     /// `readFromAnyReplica`.
     func askAnyReplica<Content>(
         _ block: FileBlock, of node: OpenInode, _ deadline: Deadline,
-        _ ask: (DiskLocation, SetView, LayoutChunk) throws(FileError) -> Answer<Content>
+        _ ask: (DiskLocation, SetView, BlockPlace) throws(FileError) -> Answer<Content>
     ) throws(FileError) -> Content? {
         var retry = RetryPolicy(deadline: deadline.end)
         let since = BootClock.now()
@@ -103,7 +108,7 @@ final class ReplicaReader: Sendable {
         while true {
             try deadline.check()
             try files.reopenIfExpired(node, deadline)
-            guard case .at(let place) = try files.locate(block.chunk, of: node, deadline) else {
+            guard case .at(let place) = try files.source(of: block, in: node, deadline) else {
                 return nil
             }
             if !exchange(&isPrepared, with: true) { prepareBackups(of: place.set, node, deadline) }
@@ -114,6 +119,7 @@ final class ReplicaReader: Sendable {
                     case .content(let content): return content
                     case .damaged: damaged += 1
                     case .outdated:
+                        if place.isChained { forgetChain(at: place, block, of: node) }
                         try files.learnLayout(of: node, first: 0, count: 1, deadline)
                         // The chunk server can learn of a truncation before the masters report it.
                         try deadline.pause(Limits.retryFirst)
@@ -127,6 +133,8 @@ final class ReplicaReader: Sendable {
                     for: view.locations.map(\.address.logText).joined(separator: ", "),
                     "no replica can answer")
             }
+            // The set of a merged layer may no longer exist.
+            if place.bounds != nil { node.state.withLock { $0.forgetChain(of: block.chunk) } }
             let before = routeState(of: place.set, node)
             refreshRoute(of: place.set, within: Self.routeTimeout, deadline)
             guard before == routeState(of: place.set, node) else { continue }
@@ -158,23 +166,34 @@ final class ReplicaReader: Sendable {
     }
 
     func ask(
-        _ location: DiskLocation, _ view: SetView, _ place: LayoutChunk, _ block: FileBlock,
+        _ location: DiskLocation, _ view: SetView, _ place: BlockPlace, _ block: FileBlock,
         _ node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> Answer<[UInt8]> {
         let size = node.state.withLock { $0.size }
-        return try ask(location, view, place, block, count: 1, node, deadline) { replies in
+        var isMissing = false
+        let answer = try ask(location, view, place, block, count: 1, node, deadline) { replies in
             let pieces = replies.flatMap(\.pieces)
+            isMissing = pieces.isEmpty
             node.state.withLock { $0.validity.noteReply(pieces, of: 1) }
-            return assemble(pieces, block, size: size, of: node)
+            return assemble(place.clip(pieces), block, size: size, of: node)
         }
+        guard isMissing, place.isChained else { return answer }
+        forgetChain(at: place, block, of: node)
+        return .outdated
+    }
+
+    /// A layer lacks a block that it should have, or refuses the request for it.
+    func forgetChain(at place: BlockPlace, _ block: FileBlock, of node: OpenInode) {
+        layers.forgetMap(of: place.chunk)
+        node.state.withLock { $0.forgetChain(of: block.chunk) }
     }
 
     /// Sends a request to one replica. `read` returns nil if the reply is damaged.
     func ask<Content>(
-        _ location: DiskLocation, _ view: SetView, _ place: LayoutChunk, _ block: FileBlock,
+        _ location: DiskLocation, _ view: SetView, _ place: BlockPlace, _ block: FileBlock,
         count: Int, _ node: OpenInode, _ deadline: Deadline, _ read: ([ReadReply]) -> Content?
     ) throws(FileError) -> Answer<Content> {
-        let parts = node.state.withLock { $0.context(of: block) }
+        let parts = node.state.withLock { $0.context(of: block, at: place) }
         let session = node.session
         guard let permits = try metadata.permits(.read, on: [place.chunk], session, deadline) else {
             return session.isDead ? .unavailable : .outdated
@@ -226,7 +245,7 @@ final class ReplicaReader: Sendable {
     }
 
     func request(
-        _ place: LayoutChunk, _ first: FileBlock, _ count: Int, _ view: SetView,
+        _ place: BlockPlace, _ first: FileBlock, _ count: Int, _ view: SetView,
         _ parts: ChunkContextParts, _ session: ClientSession, _ permits: [Permit]
     ) -> ReadRequest {
         ReadRequest(
@@ -274,7 +293,15 @@ final class ReplicaReader: Sendable {
     ) throws(FileError) -> [UInt32]? {
         let first = FileBlock(chunk: chunk, block: 0)
         // A concurrent change also yields nil, which must not be taken for a hole.
-        while case .at = try files.locate(chunk, of: node, deadline) {
+        while true {
+            let top = try files.locate(chunk, of: node, deadline)
+            if node.state.withLock({ $0.map.isLayered }) {
+                let chain = try layers.chain(of: node.inode, index: chunk, deadline)
+                if chain.layers.isEmpty { return nil }
+                let surveyed = try layers.survey(chain, of: node.inode, index: chunk, deadline)
+                return surveyed.sources.map { $0?.stored ?? 0 }
+            }
+            guard case .at = top else { return nil }
             let found: [UInt32]? = try askAnyReplica(first, of: node, deadline) {
                 (location, view, place) throws(FileError) in
                 try ask(location, view, place, first, count: 0, node, deadline) { replies in
@@ -282,9 +309,9 @@ final class ReplicaReader: Sendable {
                     return stored?.count == Limits.blocksPerChunk ? stored : nil
                 }
             }
-            if let found { return found }
+            // The map of one layer is not that of a file that has become layered.
+            if let found, !node.state.withLock({ $0.map.isLayered }) { return found }
         }
-        return nil
     }
 
     /// Whether a block with this stored size contains only zeros.
@@ -303,7 +330,7 @@ final class ReplicaReader: Sendable {
         var last: BlockCopies?
         for attempt in 0..<Self.tries {
             if attempt > 0 { try deadline.pause(Limits.replicaRetry) }
-            guard case .at(let place) = try files.locate(block.chunk, of: node, deadline) else {
+            guard case .at(let place) = try files.source(of: block, in: node, deadline) else {
                 return nil
             }
             if attempt > 0 || routes.view(of: place.set) == nil {

@@ -32,6 +32,8 @@ import Wire
 /// An extent to send, and the file context that its primary needs.
 struct WriteJob: Sendable {
     let node: OpenInode
+    /// The session whose write lease covers the extent.
+    let session: ClientSession
     let block: FileBlock
     var extent: Extent
     let truncation: UInt32
@@ -321,7 +323,7 @@ final class WriteQueues: Sendable {
         }
         // The next frames are sent before the files are notified, so the connection never idles.
         for request in more { send(request) }
-        for job in request.jobs { job.node.answer(job.block, outcome) }
+        for job in request.jobs { job.node.answer(job.block, truncation: job.truncation, outcome) }
     }
 
     private func wait(_ request: Request, needsRoute: Bool, hasFailed: Bool = true) {

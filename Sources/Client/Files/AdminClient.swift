@@ -65,7 +65,7 @@ package struct AdminClient: Sendable {
         return page
     }
 
-    /// The allocated chunks of a file of this size, by ascending index.
+    /// The allocated chunks of a file of this size, with all their layers, by ascending index.
     package func places(
         of inode: InodeID, size: UInt64, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> [LayoutChunk] {
@@ -76,7 +76,14 @@ package struct AdminClient: Sendable {
             let query = MetadataQuery.layout(inode, first: first, count: page)
             let outcome = try metadata.outcome(of: query, deadline(cancellation))
             guard case .layout(let layout) = outcome else { throw .io }
-            chunks += layout.chunks
+            guard layout.isLayered else {
+                chunks += layout.chunks
+                continue
+            }
+            for index in first..<first + page {
+                let chain = try data.layers.chain(of: inode, index: index, deadline(cancellation))
+                chunks += chain.layers.map { LayoutChunk(chunk: $0.chunk, set: $0.set) }
+            }
         }
         return chunks
     }

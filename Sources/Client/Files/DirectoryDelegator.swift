@@ -40,7 +40,7 @@ final class DirectoryDelegator: Sendable {
         throws(FileError)
         -> LeaseResult
     {
-        guard let session = delegations.session, session.supportsGrants,
+        guard let session = delegations.session, session.supportsGrants, !directory.isHistorical,
             delegations.inspect({ $0.holds(directory) }) == false,
             let (names, isWalk) = metadata.policy.withLock({
                 $0.lease(for: directory, read, now: BootClock.now())
@@ -129,6 +129,7 @@ final class DirectoryDelegator: Sendable {
     private func acquire(for change: Change) -> Bool {
         let missing = delegations.inspect { $0.missingDirectory(for: change) }
         guard delegations.isEnabled, let directory = missing ?? directory(for: change),
+            !directory.isHistorical,
             let (wanted, names) = metadata.policy.withLock({
                 $0.delegations(for: directory, isUrgent: missing != nil, now: BootClock.now())
             }), delegations.grantSession != nil

@@ -52,8 +52,9 @@ extension FileSystem {
         _ deadline: Deadline
     ) throws(FileError) -> UInt64 {
         let node = target.node
-        try node.beginWrite(deadline)
-        defer { node.endWrite() }
+        // In a volume all bytes pass through the client, so this call spends no allowance.
+        let turn = try data.gate.begin(node, .by(0), deadline)
+        defer { data.gate.end(turn) }
         try prepareWrite(through: target, at: start, deadline)
         let truncation = node.state.withLock { $0.map.truncation }
         var done: UInt64 = 0

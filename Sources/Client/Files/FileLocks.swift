@@ -171,7 +171,9 @@ extension FileSystem {
     package func lock(
         _ wish: FileLock, through file: OpenFile, waits: Bool, _ cancellation: Cancellation
     ) throws(FileError) -> Bool {
-        try locks.lock(wish, through: file, waits: waits) { deadline(cancellation) }
+        // Nothing can change a file in a snapshot, so all its locks succeed.
+        if file.inode.isHistorical { return false }
+        return try locks.lock(wish, through: file, waits: waits) { deadline(cancellation) }
     }
     /// Releases a range.
     package func unlock(
@@ -181,6 +183,7 @@ extension FileSystem {
     package func obstacle(
         to wish: FileLock, through file: OpenFile, _ cancellation: Cancellation
     ) throws(FileError) -> (lock: FileLock, isOwn: Bool)? {
-        try locks.obstacle(to: wish, through: file, deadline(cancellation))
+        if file.inode.isHistorical { return nil }
+        return try locks.obstacle(to: wish, through: file, deadline(cancellation))
     }
 }

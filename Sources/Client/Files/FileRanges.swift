@@ -43,7 +43,7 @@ extension FileSystem {
         var offset = range.lowerBound
         while offset < end {
             let next = min(end, (offset / chunk + 1) * chunk)
-            if try data.files.locate(UInt32(offset / chunk), of: file.node, deadline) == .absent {
+            if try data.files.isUnallocated(UInt32(offset / chunk), of: file.node, deadline) {
                 offset = next
                 continue
             }
@@ -65,11 +65,12 @@ extension FileSystem {
         _ file: OpenFile, to size: UInt64, _ deadline: Deadline
     ) throws(FileError) {
         let node = file.node
-        try node.beginWrite(deadline)
-        defer { node.endWrite() }
+        let turn = try data.gate.begin(node, .upTo(size), deadline)
+        defer { data.gate.end(turn) }
         try prepareGap(in: node, upTo: size, deadline)
         while node.state.withLock({ $0.size < size }) {
             try data.flusher.settle(node, deadline)
+            try data.gate.ensureWritable(node, deadline)
             _ = try data.flusher.extend(node, to: size, deadline)
         }
     }

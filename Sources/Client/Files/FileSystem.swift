@@ -34,6 +34,7 @@ package final class FileSystem: Sendable {
     let delegator: DirectoryDelegator
     let directoryReleaser: DirectoryReleaser
     let fileReleaser: FileReleaser
+    let volumeReleaser: VolumeReleaser
     let locks: FileLocks
     let accesses: AccessTimes
     let storedSizes = StoredSizes()
@@ -83,7 +84,10 @@ package final class FileSystem: Sendable {
         fileReleaser = FileReleaser(metadata: metadata, data: data, table: table)
         delegator = DirectoryDelegator(
             metadata: metadata, data: data, table: table, files: fileReleaser)
-        recalls = RecallListener(metadata: metadata, data: data, table: table)
+        volumeReleaser = VolumeReleaser(
+            metadata: metadata, data: data, table: table, files: fileReleaser)
+        recalls = RecallListener(
+            metadata: metadata, data: data, table: table, volumes: volumeReleaser)
         locks = FileLocks(metadata: metadata, data: data, recalls: recalls)
         kernelCache = KernelCache(
             delegations: delegations, data: data, table: table, references: references)
@@ -130,6 +134,7 @@ package final class FileSystem: Sendable {
             }
         }
         threads.start("report") { [self] in reporter.run() }
+        threads.start("volume-release") { [self] in volumeReleaser.run() }
         if delegations.isEnabled {
             threads.start("journal") { [self] in
                 delegations.runJournal(reportLoss: reportJournalLoss)
@@ -178,6 +183,7 @@ package final class FileSystem: Sendable {
         }
         reporter.close()
         recalls.close()
+        volumeReleaser.close()
         metadata.fileDelegations.close()
         do throws(FileError) {
             try delegations.confirm(deadline)
@@ -188,6 +194,7 @@ package final class FileSystem: Sendable {
         delegations.close()
         // Unsettled writes could arrive late. Only a session that expires is fenced against them.
         if isSettled, let session = masters.liveSession {
+            volumeReleaser.releaseAll(in: session)
             try? accesses.send(through: metadata, session)
             // If no reply comes, the session expires.
             _ = try? metadata.change(
@@ -227,5 +234,24 @@ package final class FileSystem: Sendable {
         let reply = try metadata.query(.statistics, deadline(cancellation))
         guard case .statistics(let statistics) = reply else { throw .io }
         return statistics
+    }
+
+    /// The capacity and usage as seen from an inode: in a volume, its quotas limit them.
+    package func statistics(
+        at inode: InodeID, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> CellStatistics {
+        let volume = cachedVolume(of: inode)
+        if volume == VolumeID.none { return try statistics(cancellation) }
+        do throws(FileError) {
+            // The usage includes this client's removals, and the masters know a new inode.
+            if volume != nil { try delegations.confirm(deadline(cancellation)) }
+            let reply = try metadata.query(.volume(.space(inode)), deadline(cancellation))
+            guard case .statistics(let statistics) = reply else { throw .io }
+            return statistics
+        } catch {
+            // The inode may be removed, or the leader may run an older release.
+            if error == .interrupted || error == .timedOut { throw error }
+            return try statistics(cancellation)
+        }
     }
 }

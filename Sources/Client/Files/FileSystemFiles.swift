@@ -22,13 +22,14 @@ extension FileSystem {
             group: group, isOpen: true)
         let change = Change.create(creation)
         while true {
-            let session = try masters.session(deadline)
+            let (session, epoch) = (try masters.session(deadline), metadata.writeLeases.epoch)
             do throws(FileError) {
                 return try self.change(change, deadline) { () throws(FileError) in
                     // The new file is delegated to this client until its size is committed (K22).
                     let held = metadata.fileDelegations
                     let ticket =
                         options.write && delegations.grantSession === session
+                            && !metadata.writeLeases.isPaused
                         ? held.ticket() : nil
                     creation.isHeld = ticket != nil
                     let (outcome, notes) = try metadata.reply(
@@ -36,11 +37,13 @@ extension FileSystem {
                     ).annotatedOutcome()
                     if let ticket, notes.isDelegated, case .created(let file, _) = outcome {
                         held.granted(file.inode, isLonger: true, in: session, ticket)
+                        // A barrier that has begun meanwhile waits for the end of this file.
+                        if metadata.writeLeases.isPaused { held.recall([file.inode]) }
                     }
                     return outcome
                 } use: { (outcome, isLocal) throws(FileError) in
                     guard case .created(let attributes, let layout) = outcome else { throw .io }
-                    let made = handle(attributes, layout, options, session, isLocal: isLocal)
+                    let made = handle(attributes, layout, options, session, epoch, isLocal: isLocal)
                     made.0.node.state.withLock {
                         $0.validity.noteCapability(isAbsent: true)
                         $0.writes.noteTailChecked(at: $0.validity.validatedAt)
@@ -72,6 +75,7 @@ extension FileSystem {
     package func open(
         _ inode: InodeID, options: OpenOptions, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> (OpenFile, Attributes) {
+        if inode.isHistorical, options.write || options.truncate { throw .readOnly }
         let deadline = deadline(cancellation)
         let (file, shown) = try table.opening(inode) { () throws(FileError) in
             try open(inode, options, deadline)
@@ -97,12 +101,12 @@ extension FileSystem {
     ) throws(FileError) -> (OpenFile, Attributes) {
         while true {
             if let node = table.node(inode) { try data.files.reopenIfExpired(node, deadline) }
-            let session = try masters.session(deadline)
+            let (session, epoch) = (try masters.session(deadline), metadata.writeLeases.epoch)
             if let (attributes, layout) = try delegations.ask({ $0.openFile(inode, now: $1) }) {
-                return handle(attributes, layout, options, session, isLocal: true)
+                return handle(attributes, layout, options, session, epoch, isLocal: true)
             }
             if !options.write, let (session, attributes, layout) = metadata.leases.open(inode) {
-                return handle(attributes, layout, options, session, isLocal: false)
+                return handle(attributes, layout, options, session, epoch, isLocal: false)
             }
             do throws(FileError) {
                 let opened = try delegations.remotely(deadline) {
@@ -110,7 +114,7 @@ extension FileSystem {
                     if delegations.serves(inode) { return nil }
                     let (attributes, layout, lacksCapability) = try metadata.open(
                         inode, forWriting: options.write, session: session, deadline)
-                    let opened = handle(attributes, layout, options, session, isLocal: false)
+                    let opened = handle(attributes, layout, options, session, epoch, isLocal: false)
                     opened.0.node.state.withLock { state in
                         guard lacksCapability, state.attributes == attributes else { return }
                         state.validity.noteCapability(isAbsent: true)
@@ -129,12 +133,11 @@ extension FileSystem {
 
     private func handle(
         _ attributes: Attributes, _ layout: Layout, _ options: OpenOptions,
-        _ session: ClientSession, isLocal: Bool
+        _ session: ClientSession, _ epoch: Int, isLocal: Bool
     ) -> (OpenFile, Attributes) {
         data.routes.learn(layout.sets)
         let (node, isNew) = table.open(attributes.inode) {
-            OpenInode(
-                attributes, layout, session: session, data: data)
+            OpenInode(attributes, layout, session: session, epoch: epoch, data: data)
         }
         if isLocal, options.write { reporter.demandSpace() }
         let (shown, isCounted) = node.change { state -> (Attributes, Bool) in
@@ -193,8 +196,8 @@ extension FileSystem {
 
     /// Buffers bytes, at the end of the file if `appends`. Returns the number accepted and their
     /// offset. An error after the first byte shortens the write, and the next call reports it.
-    /// Errors: badHandle, tooLarge, noSpace, io, interrupted, timedOut, and any loss that this
-    /// handle has not reported (K6).
+    /// Errors: badHandle, tooLarge, noSpace, quota, io, interrupted, timedOut, and any loss that
+    /// this handle has not reported (K6).
     package func writeSome(
         _ file: OpenFile, at offset: UInt64, _ bytes: UnsafeRawBufferPointer, appends: Bool,
         _ cancellation: Cancellation? = nil
@@ -209,8 +212,10 @@ extension FileSystem {
         // The file may have become immutable since it was opened.
         if node.flags.contains(.immutable) { throw .notPermitted }
         if let failure = file.takeWriteError() { throw failure }
-        try node.beginWrite(deadline)
-        defer { node.endWrite() }
+        let count = UInt64(bytes.count)
+        let turn = try data.gate.begin(
+            node, appends ? .by(count) : .upTo(min(offset, Limits.fileSize) + count), deadline)
+        defer { data.gate.end(turn) }
         // No other client can append to a delegated file.
         let home = appends ? delegations.enter(node.inode) : nil
         if appends, home == nil {
@@ -221,7 +226,7 @@ extension FileSystem {
             if let home { delegations.leave(home) } else if appends { data.locks.endAppend(node) }
         }
         let start = appends ? node.state.withLock { $0.size } : offset
-        guard start < Limits.fileSize, UInt64(bytes.count) <= Limits.fileSize - start else {
+        guard start < Limits.fileSize, count <= Limits.fileSize - start else {
             throw .tooLarge
         }
         if !appends { try prepareWrite(through: file, at: start, deadline) }
@@ -444,6 +449,8 @@ extension FileSystem {
     /// for them, and write-back keeps within the loss window (K18).
     private func deferWrites(of file: OpenFile) -> Bool {
         guard delegations.serves(file.inode) else { return false }
+        // A volume keeps a removed file, so its content must be complete before it is released.
+        if file.node.state.withLock({ $0.isRemoved && $0.label.volume != .none }) { return false }
         guard file.options.write,
             file.node.state.withLock({ $0.buffer.hasUnsynced && !$0.isRemoved })
         else { return true }
@@ -544,10 +551,13 @@ extension FileSystem {
         _ inode: InodeID, to size: UInt64, _ deadline: Deadline
     ) throws(FileError) -> Attributes {
         if let node = table.node(inode) { return try truncate(node, to: size, deadline) }
-        let old = try attributes(of: inode, deadline).size
-        if size < old { try data.flusher.settleClosedFiles(before: inode, deadline) }
-        if size > old, !delegations.isAlone(inode) { _ = try trimTail(of: inode, deadline) }
-        return try applyTruncation(inode, to: size, deadline).0
+        return try data.gate.truncating(to: size, deadline) { () throws(FileError) in
+            try attributes(of: inode, deadline)
+        } _: { (old) throws(FileError) in
+            if size < old { try data.flusher.settleClosedFiles(before: inode, deadline) }
+            if size > old, !delegations.isAlone(inode) { _ = try trimTail(of: inode, deadline) }
+            return try applyTruncation(inode, to: size, deadline).0
+        }
     }
 
     /// Extends or empties a delegated file locally. The masters perform all other truncations.
@@ -569,8 +579,9 @@ extension FileSystem {
     private func truncate(
         _ node: OpenInode, to size: UInt64, _ deadline: Deadline
     ) throws(FileError) -> Attributes {
-        try node.beginWrite(deadline)
-        defer { node.endWrite() }
+        if node.inode.isHistorical { throw .readOnly }
+        let turn = try data.gate.begin(node, .upTo(size), thaws: false, deadline)
+        defer { data.gate.end(turn) }
         if size > 0 { try prepareGap(in: node, upTo: size, deadline) }
         if !delegations.serves(node.inode) || node.state.withLock({ size < $0.size }) {
             try data.flusher.settleClosedFiles(before: node.inode, deadline)

@@ -120,6 +120,32 @@ extension FileSystem {
         _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
     ) throws(FileError) -> (attributes: Attributes, isCurrent: Bool) {
         try check(name)
+        do throws(FileError) {
+            return try lookupEntry(parent, name, cancellation)
+        } catch {
+            // The masters have answered unless the directory is cached.
+            guard error == .notFound, let volume = cachedVolume(of: parent), volume != .none,
+                try metadata.snapshotDirectories.name(in: volume, deadline(cancellation)) == name
+            else { throw error }
+            let query = MetadataQuery.lookup(parent: parent, name: name)
+            return (try entry(metadata.outcome(of: query, deadline(cancellation))), true)
+        }
+    }
+
+    /// Whether a missing name can appear with a snapshot, although its directory does not change.
+    package func mayNameSnapshots(_ name: [UInt8]) -> Bool {
+        metadata.snapshotDirectories.contains(name)
+    }
+
+    /// The volume of an inode in a delegated or cached directory.
+    func cachedVolume(of inode: InodeID) -> VolumeID? {
+        try? known(about: inode) { (part) throws(FileError) in try part.attributes(of: inode).volume
+        }
+    }
+
+    private func lookupEntry(
+        _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation?
+    ) throws(FileError) -> (attributes: Attributes, isCurrent: Bool) {
         if let own = try delegations.ask({ $0.lookup(parent, name, now: $1) }) {
             data.names.record(own, in: parent, name)
             return (overlaid(own: own), true)
@@ -304,6 +330,12 @@ extension FileSystem {
             try data.flusher.settleClosedFiles(before: doomed, deadline)
         }
         guard let doomed else { return try done(body([])) }
+        // A volume keeps the file as a deleted one, with all its content (V11).
+        if victim?.volume != VolumeID.none, let node = table.node(doomed),
+            !node.state.withLock({ $0.buffer.isClean })
+        {
+            try data.flusher.settle(node, deadline)
+        }
         let isRetained = references.retainRemoved(doomed)
         do throws(FileError) {
             try done(body(isRetained ? [masters.session(deadline).id] : []))
@@ -393,7 +425,7 @@ extension FileSystem {
     ) throws(FileError) -> (entries: [DirectoryEntry], atEnd: Bool) {
         let limit = UInt32(max(1, min(limit, Limits.directoryPage)))
         let page = try readPage(inode, cookie, limit, withAttributes, deadline(cancellation))
-        if delegations.isEnabled {
+        if delegations.isEnabled, !inode.isHistorical {
             let subdirectories = page.entries.filter { $0.kind == .directory }.map(\.inode)
             metadata.policy.withLock {
                 $0.noteListing(

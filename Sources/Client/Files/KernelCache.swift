@@ -70,6 +70,8 @@ package final class KernelCache: Sendable {
     /// Calls `reply` with the time for which the kernel may cache an inode or its entries, because
     /// no other client can change them until then. The time is nil if the inode is not delegated.
     package func withCacheTTL<Value>(_ inode: InodeID, _ reply: (Interval?) -> Value) -> Value {
+        // The content of a snapshot never changes, but the list of snapshots does.
+        if inode.isHistorical { return reply(inode.isSnapshotList ? nil : Limits.kernelTTL) }
         guard let (directory, ttl) = delegations.enterWithTTL(inode) else { return reply(nil) }
         defer { delegations.leave(directory, ttl: ttl) }
         return reply(ttl)

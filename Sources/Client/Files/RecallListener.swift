@@ -1,5 +1,5 @@
 // Polls the leader for recalls: append rights, delegations, cached directories and buffered writes
-// that other clients are waiting for. The same thread retries unlocks that have failed.
+// that other clients are waiting for, and write leases. The same thread retries failed unlocks.
 
 import Base
 import FileTree
@@ -14,14 +14,16 @@ final class RecallListener: Sendable {
     private let metadata: MetadataClient
     private let data: DataPath
     private let table: OpenTable
+    private let volumes: VolumeReleaser
     private let ending = Cancellation()
     private var delegations: DelegationCache { metadata.delegations }
     private var held: HeldLocks { data.locks }
 
-    init(metadata: MetadataClient, data: DataPath, table: OpenTable) {
+    init(metadata: MetadataClient, data: DataPath, table: OpenTable, volumes: VolumeReleaser) {
         self.metadata = metadata
         self.data = data
         self.table = table
+        self.volumes = volumes
     }
 
     /// Ends the thread. The masters release the remaining locks when the session closes.
@@ -82,6 +84,8 @@ final class RecallListener: Sendable {
                 }
             } else if case .flush(let inodes)? = reply {
                 flush(inodes, session)
+            } else if case .volume(.recalls(let recalls))? = reply {
+                volumes.add(recalls)
             } else {
                 held.pauseBeforeRetry()
             }

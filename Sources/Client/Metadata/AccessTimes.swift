@@ -29,7 +29,8 @@ final class AccessTimes: Sendable {
 
     /// Records a read of an inode with these attributes.
     func note(_ found: Attributes, now: Timestamp) {
-        guard rule != .never, rule.wants(overlaid(found), now: now) else { return }
+        guard rule != .never, !found.inode.isHistorical, rule.wants(overlaid(found), now: now)
+        else { return }
         let time = max(now, found.changed + Interval(nanoseconds: 1))
         state.withLock { state in
             if state.isFull { return }

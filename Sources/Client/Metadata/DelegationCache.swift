@@ -45,11 +45,13 @@ final class DelegationCache: Sendable {
     private let ending = Cancellation()
     /// Whether the client uses delegations.
     let isEnabled: Bool
+    let writeLeases: WriteLeases
 
     init(masters: MasterSession, routes: SetRoutes, isEnabled: Bool) {
         self.masters = masters
         self.routes = routes
         self.isEnabled = isEnabled
+        writeLeases = WriteLeases(masters: masters, routes: routes)
     }
 
     /// Runs `body` under the lock. Returns nil if there is no live session.
@@ -105,18 +107,19 @@ final class DelegationCache: Sendable {
         isRecoverable: Bool = false
     ) throws(FileError) -> Outcome? {
         guard isEnabled else { return nil }
-        let time = masters.writeTime()
-        let isSquashed = masters.ownKey?.squashesRoot ?? false
-        let made = try state.wait(deadline) { state -> Local<Outcome>? in
-            guard state.session?.isDead == false,
-                let change = isSquashed ? state.core.withoutRoot(change) : change
-            else { return .masters }
-            // Wait for the next renewal: the journal of an expired session would be lost.
-            let now = BootClock.now()
-            guard state.session?.hasLease(at: now) == true else { return nil }
-            let made = state.core.make(change, at: time, now: now, isRecoverable: isRecoverable)
-            if case .later = made { return nil }
-            return made
+        var pass: WriteLeases.Pass?
+        defer { if let pass { writeLeases.leave(pass) } }
+        var (made, missing) = try apply(change, deadline, isRecoverable, hasPass: false)
+        while let need = missing, need.kind != .optional {
+            if let old = exchange(&pass, with: nil) { writeLeases.leave(old) }
+            do throws(FileError) {
+                pass = try lease(for: need, deadline)
+            } catch {
+                // The masters make the changes in a volume that is being removed.
+                guard error == .notFound else { throw error }
+                break
+            }
+            (made, missing) = try apply(change, deadline, isRecoverable, hasPass: pass != nil)
         }
         switch made {
         case .done(.failed(let error)): throw error
@@ -129,6 +132,55 @@ final class DelegationCache: Sendable {
             return nil
         }
     }
+    /// Applies a change to the core, or returns the write lease that is missing for that.
+    private func apply(
+        _ change: Change, _ deadline: Deadline, _ isRecoverable: Bool, hasPass: Bool
+    ) throws(FileError) -> (Local<Outcome>, LeaseNeed?) {
+        let time = masters.writeTime()
+        let isSquashed = masters.ownKey?.squashesRoot ?? false
+        return try state.wait(deadline) { state -> (Local<Outcome>, LeaseNeed?)? in
+            guard let session = state.session, !session.isDead,
+                let change = isSquashed ? state.core.withoutRoot(change) : change
+            else { return (.masters, nil) }
+            // Wait for the next renewal: the journal of an expired session would be lost.
+            let now = BootClock.now()
+            guard session.hasLease(at: now) else { return nil }
+            let need = state.core.leaseNeed(of: change)
+            let terms = need.flatMap { writeLeases.admit($0, in: session, hasPass: hasPass) }
+            if need != nil, terms == nil { return (.masters, need) }
+            let made = state.core.make(
+                change, at: time, now: now, isRecoverable: isRecoverable, terms: terms)
+            if case .later = made { return nil }
+            if let need, case .done(let outcome) = made, outcome.isSuccess {
+                writeLeases.spend(need)
+            }
+            return (made, nil)
+        }
+    }
+    private func lease(for need: LeaseNeed, _ deadline: Deadline) throws(FileError)
+        -> WriteLeases.Pass?
+    {
+        if need.kind == .continuation {
+            try writeLeases.hold(need.volume, deadline)
+            return nil
+        }
+        // A conversion recalls the directories whose labels it changes.
+        let label = VolumeLabel(volume: need.volume, epoch: writeLeases.epoch)
+        return try enterVolume(label, need: VolumeUsage(files: need.files), deadline)
+    }
+    /// Like `WriteLeases.enter`. Removals in the journal count before a quota is reported (V8).
+    func enterVolume(_ label: VolumeLabel, need: VolumeUsage, _ deadline: Deadline)
+        throws(FileError) -> WriteLeases.Pass?
+    {
+        do throws(FileError) {
+            return try writeLeases.enter(label, need: need, deadline)
+        } catch {
+            guard error == .quota, isEnabled else { throw error }
+            try confirm(deadline)
+            return try writeLeases.enter(label, need: need, deadline)
+        }
+    }
+
     /// Waits for a lock on a delegated file. Returns whether it is still held, or nil if the file
     /// is not delegated. Errors: deadlock, interrupted, timedOut.
     func isHeld(

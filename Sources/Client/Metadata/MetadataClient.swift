@@ -13,14 +13,17 @@ final class MetadataClient: Sendable {
     let masters: MasterSession
     let delegations: DelegationCache
     let leases: LeaseCache
+    let snapshotDirectories: SnapshotDirectories
     let fileDelegations = FileDelegations()
     let policy = Mutex(GrantPolicy())
     let changedDirectories = ChangedDirectories()
+    var writeLeases: WriteLeases { delegations.writeLeases }
 
     init(masters: MasterSession, delegations: DelegationCache) {
         self.masters = masters
         self.delegations = delegations
         leases = LeaseCache(masters: masters)
+        snapshotDirectories = SnapshotDirectories(masters: masters)
     }
 
     /// Sends a query in `session`, or in the live session if there is one.

@@ -105,7 +105,7 @@ extension FuseOperations {
         table.setattr = { request, number, wanted, set, _ in
             of(request).setattr(FuseRequest(raw: request!), number, wanted!, set)
         }
-        table.statfs = { request, _ in of(request).statfs(FuseRequest(raw: request!)) }
+        table.statfs = { of($0).statfs(FuseRequest(raw: $0!), $1) }
         table.getxattr = { of($0).getxattr(FuseRequest(raw: $0!), $1, $2!, $3) }
         table.listxattr = { of($0).listxattr(FuseRequest(raw: $0!), $1, $2) }
         table.setxattr = { request, number, name, value, size, flags in

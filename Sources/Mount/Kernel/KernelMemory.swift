@@ -137,7 +137,9 @@ extension FuseOperations {
         let place = place()
         var number = nodes.withLock { $0.number(of: found.inode, at: place) }
         if number == nil, let request {
-            let mayRename = Caller(of: request.raw, .untilKilled).mayBeRenaming
+            // Several paths lead to a directory in a snapshot, and each keeps its own node.
+            let mayRename =
+                found.inode.isHistorical || Caller(of: request.raw, .untilKilled).mayBeRenaming
             number = nodes.withLock {
                 $0.number(of: found.inode, at: place)
                     ?? $0.number(

@@ -88,6 +88,9 @@ final class FuseOperations: Sendable {
         _ request: FuseRequest, _ found: Attributes?, named name: UnsafePointer<CChar>,
         in parent: fuse_ino_t, isCurrent: Bool = true
     ) {
+        if found == nil, (try? fileSystem.mayNameSnapshots(self.name(name))) == true {
+            return request.fail(.notFound)
+        }
         let number = found.flatMap {
             retain($0, at: try? .init(parent, self.name(name)), for: request)
         }
@@ -265,9 +268,9 @@ final class FuseOperations: Sendable {
         }
     }
 
-    func statfs(_ request: FuseRequest) {
+    func statfs(_ request: FuseRequest, _ number: fuse_ino_t) {
         let found = request.attempt { (cancellation) throws(FileError) in
-            try fileSystem.statistics(cancellation)
+            try fileSystem.statistics(at: inode(number), cancellation)
         }
         guard let found else { return }
         let page = UInt(Limits.page)

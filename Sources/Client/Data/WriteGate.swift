@@ -1,0 +1,168 @@
+// Admits the calls that change the content of files: each gets the write lease of the file's
+// volume, the allowance for its growth, and a thawed file (V1, V3, V8).
+//
+// Invariant: a call passes the gate before it takes the file's turn or the right to append. A drain
+// therefore never waits for a call that is waiting for the lease.
+
+import Base
+import Caching
+import Platform
+import Wire
+
+final class WriteGate: Sendable {
+    /// How far a call can extend a file.
+    enum Growth {
+        case upTo(UInt64)
+        case by(UInt64)
+
+        func bytes(from size: UInt64) -> UInt64 {
+            switch self {
+            case .upTo(let end): end > Limits.fileSize ? 0 : end - min(end, size)
+            case .by(let count): count
+            }
+        }
+    }
+    /// A call's exclusive right to write or truncate a file, until `end`.
+    struct Turn {
+        fileprivate let node: OpenInode
+        fileprivate let pass: WriteLeases.Pass
+        fileprivate let size: UInt64
+    }
+
+    private let metadata: MetadataClient
+    private let routes: SetRoutes
+    private var leases: WriteLeases { metadata.writeLeases }
+
+    init(metadata: MetadataClient, routes: SetRoutes) {
+        self.metadata = metadata
+        self.routes = routes
+    }
+
+    /// Passes the gate and calls `beginWrite`. A truncation needs no thaw, because the masters
+    /// perform it if one is due. Errors: quota, readOnly, stale, interrupted, timedOut.
+    func begin(_ node: OpenInode, _ growth: Growth, thaws: Bool = true, _ deadline: Deadline)
+        throws(FileError) -> Turn
+    {
+        while true {
+            let (label, known) = node.state.withLock { ($0.label, $0.size) }
+            guard let pass = try enter(label, of: node, growth.bytes(from: known), deadline) else {
+                continue
+            }
+            do throws(FileError) {
+                if thaws, pass.barrier > .none { try thaw(node, for: pass.barrier, deadline) }
+                try node.beginWrite(deadline)
+            } catch {
+                leases.leave(pass, unused: pass.bytes)
+                throw error
+            }
+            let size = pass.volume == .none ? known : node.state.withLock { $0.size }
+            let turn = Turn(node: node, pass: pass, size: size)
+            if growth.bytes(from: size) <= pass.bytes { return turn }
+            // The file was truncated meanwhile.
+            end(turn)
+        }
+    }
+
+    func end(_ turn: Turn) {
+        let (pass, before) = (turn.pass, turn.size)
+        let size = pass.volume == .none ? before : turn.node.state.withLock { $0.size }
+        turn.node.endWrite()
+        leases.leave(pass, unused: pass.bytes - min(pass.bytes, size - min(size, before)))
+    }
+
+    /// Runs the truncation of a file that is not open. `body` receives the present size.
+    func truncating<Value>(
+        to size: UInt64, _ deadline: Deadline, file: () throws(FileError) -> Attributes,
+        _ body: (UInt64) throws(FileError) -> Value
+    ) throws(FileError) -> Value {
+        var removed: VolumeID?
+        while true {
+            let epoch = leases.epoch
+            let found = try file()
+            if found.inode.isHistorical { throw .readOnly }
+            let isOutside = found.kind != .file || found.volume == removed
+            let label = VolumeLabel(volume: isOutside ? .none : found.volume, epoch: epoch)
+            let pass: WriteLeases.Pass?
+            do throws(FileError) {
+                pass = try enter(label, Growth.upTo(size).bytes(from: found.size), deadline)
+            } catch {
+                guard error == .notFound else { throw error }
+                removed = found.volume
+                continue
+            }
+            guard let pass else { continue }
+            defer { leases.leave(pass) }
+            return try body(found.size)
+        }
+    }
+
+    /// Precedes each request that changes a file's chunks. It has work only after the end of a
+    /// session, whose surviving writes need a new lease and may follow a barrier (K14).
+    func ensureWritable(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
+        while true {
+            let label = node.state.withLock { $0.label }
+            if label.volume == .none { return }
+            do throws(FileError) {
+                return try thaw(node, for: try leases.hold(label.volume, deadline), deadline)
+            } catch {
+                guard error == .notFound else { throw error }
+                try relabel(node, label, isRemoved: true, deadline)
+            }
+        }
+    }
+
+    /// Returns nil if the file has a new label.
+    private func enter(
+        _ label: VolumeLabel, of node: OpenInode, _ bytes: UInt64, _ deadline: Deadline
+    ) throws(FileError) -> WriteLeases.Pass? {
+        var isRemoved = false
+        do throws(FileError) {
+            if let pass = try enter(label, bytes, deadline) { return pass }
+        } catch {
+            guard error == .notFound else { throw error }
+            isRemoved = true
+        }
+        try relabel(node, label, isRemoved: isRemoved, deadline)
+        return nil
+    }
+    private func enter(_ label: VolumeLabel, _ bytes: UInt64, _ deadline: Deadline)
+        throws(FileError) -> WriteLeases.Pass?
+    {
+        try metadata.delegations.enterVolume(label, need: VolumeUsage(bytes: bytes), deadline)
+    }
+
+    /// Replaces an outdated label (V9). An orphan can keep the label of a removed volume.
+    private func relabel(
+        _ node: OpenInode, _ old: VolumeLabel, isRemoved: Bool, _ deadline: Deadline
+    ) throws(FileError) {
+        let epoch = leases.epoch
+        guard case .entry(let file) = try metadata.outcome(of: .attributes(node.inode), deadline)
+        else { throw .io }
+        let volume = isRemoved && file.volume == old.volume ? .none : file.volume
+        node.state.withLock {
+            if $0.label == old { $0.relabel(VolumeLabel(volume: volume, epoch: epoch)) }
+        }
+    }
+
+    /// Thaws a file unless it has been thawed since the barrier, or its session has ended.
+    private func thaw(_ node: OpenInode, for barrier: BarrierNumber, _ deadline: Deadline)
+        throws(FileError)
+    {
+        let (stamp, session) = node.state.withLock { ($0.stamp, $0.session) }
+        guard stamp < barrier else { return }
+        do throws(FileError) {
+            try metadata.delegations.suspending(node.inode, deadline) {
+                () throws(FileError) -> (Void, Attributes?, Layout?) in
+                let change = Change.volume(.thaw(node.inode))
+                let outcome = try metadata.change(change, session: session, deadline)
+                guard case .opened(let attributes, let layout) = outcome else { throw .io }
+                routes.learn(layout.sets)
+                node.state.update { $0.adoptThaw(attributes, layout) }
+                return ((), attributes, layout)
+            }
+        } catch {
+            // Nothing is sent before the file has resumed and passed `ensureWritable`.
+            guard error == .io, session.isDead else { throw error }
+        }
+    }
+}

@@ -1,0 +1,147 @@
+// Answers the leader's recalls that concern volumes, and returns idle write leases (V2, V9).
+//
+// Invariants:
+//  1. A lease is returned only when every write under it is answered, and its sizes, open ends and
+//     journal entries are committed.
+//  2. The work needs no thread of the caller and no lock of a kernel.
+
+import Base
+import Caching
+import Logging
+import Platform
+import Wire
+
+final class VolumeReleaser: Sendable {
+    /// The interval between two checks for idle leases.
+    private static let turn = Interval.seconds(5)
+
+    private let metadata: MetadataClient
+    private let data: DataPath
+    private let table: OpenTable
+    private let files: FileReleaser
+    private let recalls = Monitor<Set<VolumeRecall>>([])
+    private let ending = Cancellation()
+    private var leases: WriteLeases { metadata.writeLeases }
+    private var delegations: DelegationCache { metadata.delegations }
+
+    init(metadata: MetadataClient, data: DataPath, table: OpenTable, files: FileReleaser) {
+        self.metadata = metadata
+        self.data = data
+        self.table = table
+        self.files = files
+    }
+
+    func add(_ received: [VolumeRecall]) { recalls.update { $0.formUnion(received) } }
+    func close() {
+        ending.cancel()
+        recalls.update { _ in }
+    }
+
+    /// Runs on its own thread until `close`.
+    func run() {
+        var nextTurn = BootClock.now() + Self.turn
+        while !ending.isCancelled {
+            let recall = recalls.wait(atMost: nextTurn - BootClock.now()) { all -> VolumeRecall?? in
+                if ending.isCancelled { return .some(nil) }
+                // Writers of other clients may be waiting for a release.
+                return (all.filter { $0.kind == .release }.min() ?? all.min()).map { .some($0) }
+            }
+            if case let recall?? = recall { answer(recall) }
+            guard BootClock.now() >= nextTurn else { continue }
+            add(leases.volumes(isIdle: true).map { VolumeRecall(.release, $0.rawValue) })
+            nextTurn = BootClock.now() + Self.turn
+        }
+    }
+
+    private func answer(_ recall: VolumeRecall) {
+        let limit = recall.kind == .flush ? RecallListener.releaseTimeout : Limits.barrierPause
+        let deadline = Deadline(at: BootClock.now() + limit, cancellation: ending)
+        var isForgotten = false
+        // Repetitions that arrive during the work are answered with it, and later ones are new.
+        func forget() {
+            if !exchange(&isForgotten, with: true) { recalls.withLock { _ = $0.remove(recall) } }
+        }
+        defer { forget() }
+        guard let session = metadata.masters.liveSession else { return }
+        do throws(FileError) {
+            switch recall.kind {
+            case .flush:
+                try settle(recall.volume, deadline)
+                forget()
+                _ = try metadata.query(.volume(.flushed(recall.volume)), session: session, deadline)
+            case .release:
+                defer { leases.set(.open, of: recall.volume) }
+                let number = try drain(recall.volume, deadline)
+                forget()
+                try send(.release(recall.volume, through: number), session)
+            case .refresh:
+                // Most of the data is sent while the writers continue.
+                try settle(nil, Deadline(RecallListener.releaseTimeout, ending))
+                let pause = Deadline(Limits.barrierPause, ending)
+                try leases.refresh(pause) { () throws(FileError) in
+                    try settle(nil, pause)
+                    try files.release(metadata.fileDelegations.inodes, pause)
+                }
+                forget()
+                try send(.refreshed(recall.subject), session)
+            }
+        } catch {
+            // The leader repeats its recall.
+            clientLog.debug("the \(recall.kind) recall \(recall.subject) is delayed: \(error)")
+        }
+    }
+
+    /// Returns all leases of a client that is closing and has settled its writes. A session that
+    /// ends with a lease is fenced, which would delay the next barrier.
+    func releaseAll(in session: ClientSession) {
+        do throws(FileError) {
+            for volume in leases.volumes(isIdle: false) {
+                try send(.release(volume, through: leases.surrender(volume)), session)
+            }
+        } catch {
+            clientLog.debug("the write leases end with the session: \(error)")
+        }
+    }
+
+    private func send(_ change: VolumeChange, _ session: ClientSession) throws(FileError) {
+        _ = try metadata.change(.volume(change), session: session, Deadline(Limits.requestTimeout))
+    }
+
+    /// Closes the gate of a volume and drops its lease. Returns the number for the release.
+    private func drain(_ volume: VolumeID, _ deadline: Deadline) throws(FileError) -> UInt64 {
+        if let number = leases.beginDrain(volume) { return number }
+        while true {
+            try leases.awaitCalls(in: volume, deadline)
+            try data.flusher.settle(busyFiles(in: volume), deadline)
+            leases.set(.closed, of: volume)
+            // A file of an ended session can resume in this volume without passing its gate.
+            if busyFiles(in: volume).isEmpty { break }
+            leases.set(.draining, of: volume)
+            try deadline.pause(.milliseconds(1))
+        }
+        for inode in delegations.inspect({ $0.openEnds(in: volume) }) ?? [] {
+            try delegations.closeEnd(of: inode, deadline)
+        }
+        let delegated = metadata.fileDelegations.inodes.filter { inode in
+            table.node(inode)?.state.withLock { $0.label.volume == volume } ?? true
+        }
+        try files.release(delegated, deadline)
+        try delegations.confirm(deadline)
+        return leases.surrender(volume)
+    }
+
+    /// Commits the writes so far to a volume, or to all files, and the journal.
+    private func settle(_ volume: VolumeID?, _ deadline: Deadline) throws(FileError) {
+        try data.flusher.settle(busyFiles(in: volume), deadline)
+        try delegations.confirm(deadline)
+    }
+
+    private func busyFiles(in volume: VolumeID?) -> [OpenInode] {
+        table.nodes.filter { node in
+            node.state.withLock { state in
+                (volume == nil || state.label.volume == volume)
+                    && (!state.buffer.isClean || state.writes.isWriting)
+            }
+        }
+    }
+}

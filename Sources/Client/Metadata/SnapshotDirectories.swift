@@ -1,0 +1,44 @@
+// The name under which each volume shows its snapshots. No cached directory lists that entry, so a
+// lookup that misses in a cache must go to the masters if it has this name.
+
+import Base
+import Platform
+import Synchronization
+import Wire
+
+final class SnapshotDirectories: Sendable {
+    /// A change of the name takes this long to reach a client.
+    private static let lifetime = Interval.seconds(1)
+
+    private let masters: MasterSession
+    private let names = Mutex<[VolumeID: (name: [UInt8], expiry: Instant)]>([:])
+
+    init(masters: MasterSession) { self.masters = masters }
+
+    /// Whether the name is known to be hidden in some volume.
+    func contains(_ name: [UInt8]) -> Bool {
+        name == VolumeSettings.defaultSnapshotDirectory
+            || names.withLock { $0.values.contains { $0.name == name } }
+    }
+
+    /// Errors: interrupted and timedOut, unless an older name is known.
+    func name(in volume: VolumeID, _ deadline: Deadline) throws(FileError) -> [UInt8] {
+        let known = names.withLock { $0[volume] }
+        if let known, BootClock.now() < known.expiry { return known.name }
+        var name = known?.name ?? VolumeSettings.defaultSnapshotDirectory
+        do throws(FileError) {
+            // Delegated directories remain usable while the masters elect a leader.
+            let limit = known == nil ? deadline : Deadline(MasterSession.briefTimeout)
+            let reply = try masters.sendQuery(.volume(.snapshotDirectory(volume)), limit)
+            if case .bytes(let current) = reply { name = current }
+        } catch {
+            if known == nil, error == .interrupted || error == .timedOut { throw error }
+        }
+        let expiry = BootClock.now() + Self.lifetime
+        names.withLock { names in
+            if names.count >= Limits.volumes { names = [:] }
+            names[volume] = (name, expiry)
+        }
+        return name
+    }
+}
