@@ -102,6 +102,8 @@ package struct ChunkServerCore: NodeCore {
     var load = DiskLoad()
     var clientUse = ClientUse()
     var permits = PermitBook()
+    /// A leader has said that the cell has volumes. It says so before any orders.
+    package internal(set) var hasVolumes = false
     /// Clients with keys of their own, and the numbers of these.
     var guests: [ConnectionID: UInt64] = [:]
     /// Requests without a good permit.
@@ -184,7 +186,7 @@ package struct ChunkServerCore: NodeCore {
 
     private mutating func take(_ frame: Frame, from peer: Peer) {
         switch (frame.kind, peer) {
-        case (.writeRequest, .client(let connection)):
+        case (.writeRequest, .client(let connection)), (.fillRequest, .client(let connection)):
             takeWrite(frame, Asker(connection: connection, request: frame.request))
         case (.readRequest, .client(let connection)), (.pageRequest, .client(let connection)):
             takeRead(frame, Asker(connection: connection, request: frame.request))
@@ -198,7 +200,17 @@ package struct ChunkServerCore: NodeCore {
         case (.auditRequest, .master) where phase == .serving: answerAudit(frame, from: peer)
         case (.permits, .master):
             if let secret = try? PermitSecret(frame) { permits.learn(secret, now: now) }
+        case (.volumeNotice, .master): takeNotice(frame, from: peer)
         default: break
+        }
+    }
+
+    private mutating func takeNotice(_ frame: Frame, from master: Peer) {
+        do throws(DecodeError) {
+            permits.learn(barrier: try VolumeNotice(frame).lastBarrier)
+            hasVolumes = true
+        } catch {
+            alarm("invalid volume notice from \(master): \(error)")
         }
     }
 

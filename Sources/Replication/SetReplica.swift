@@ -399,7 +399,7 @@ package struct SetReplica: Hashable, Sendable {
         case .lease(let sent): giveLease(sent, to: sender)
         case .granted(let sent): takeLease(sent, from: sender)
         // The host's.
-        case .query, .stale, .compare, .compared, .copy, .copied: break
+        case .query, .stale, .compare, .compared, .copy, .copied, .distrust: break
         }
     }
 }

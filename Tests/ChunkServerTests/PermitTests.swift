@@ -101,6 +101,20 @@ extension TestCell {
         #expect(cell.use(permit(by: secret(1))) == done)
     }
 
+    @Test("A permit from before a barrier allows only reads without cuts")
+    func barrier() {
+        var cell = TestCell.visited()
+        let seconds = Int64(Limits.permitTime.wholeSeconds)
+        cell.announceVolumes(lastBarrier: .zero + .seconds(2))
+        // A deposed leader does not take the barrier back.
+        cell.announceVolumes(lastBarrier: .zero + .seconds(1))
+        #expect(cell.use(permit(seconds: seconds + 2)) == [.unpermitted, .done])
+        var cutting = cell.context(truncation: 1, cuts: [Cut(truncation: 1, size: 0)])
+        cutting.permits = [permit(seconds: seconds + 2)]
+        #expect(cell.use(cutting) == refused)
+        #expect(cell.use(permit(seconds: seconds + 3)) == done)
+    }
+
     @Test("Who may read cuts nothing, and a copy takes permits for both files")
     func sideDoors() {
         var cell = TestCell.visited()

@@ -71,6 +71,25 @@ struct InstantDisk {
         }
         return count
     }
+    /// Replaces a number in the headers of records without payload, with the right checksums.
+    mutating func forge(header number: UInt32, as other: UInt32) -> Int {
+        var count = 0
+        let (old, new) = (little(Checksum(value: number)), little(Checksum(value: other)))
+        for (file, content) in files {
+            for start in stride(from: 0, to: content.count - 64, by: 64)
+            where content[start] == 77 && Array(content[start..<start + 4]) == Array("MLRR".utf8) {
+                let header = (8..<12).reversed().reduce(0) { $0 << 8 | Int(content[start + $1]) }
+                var record = Array(content[start..<start + 64 + header])
+                guard Array(record.suffix(4)) == old else { continue }
+                record.replaceSubrange((record.count - 4)..., with: new)
+                let sum = Checksum(of: Array(record[..<60] + record[64...]))
+                record.replaceSubrange(60..<64, with: little(sum))
+                files[file]?.replaceSubrange(start..<start + record.count, with: record)
+                count += 1
+            }
+        }
+        return count
+    }
     private func little(_ sum: Checksum) -> [UInt8] {
         (0..<4).map { UInt8(truncatingIfNeeded: sum.value >> (8 * UInt32($0))) }
     }

@@ -7,6 +7,8 @@
 //   most agree            they are right: the primary writes the block anew as they have it, as a
 //                         record of its own, and all are alike again
 //   no majority           the copy with the highest record is right: the others lost a write
+//   most lack the block   in a cell with volumes, zeros would hide a lower layer (V4): the others
+//                         fetch the block's records again, and learn that they are gone
 //   neither decides       nothing is changed; an operator must look: the dispute stays in the
 //                         status until a later pass finds the copies alike
 //
@@ -193,10 +195,15 @@ extension ChunkServerCore {
             let digests = open.answers.compactMap { answer in
                 answer.digests[offset].map { (disk: answer.disk, digest: $0) }
             }
-            if Set(digests.map(\.digest.content)).count > 1 { settle(open, block, digests) }
+            if Set(digests.map { version($0.digest) }).count > 1 { settle(open, block, digests) }
         }
         store.noteCompared(
             bytes: store.storedBytes(open.request.chunk, open.request.range), now: now)
+    }
+
+    /// What must be equal on all members; nil for an absent block, where that differs from zeros.
+    private func version(_ digest: BlockDigest) -> Checksum? {
+        hasVolumes && digest.newest == .none ? nil : digest.content
     }
 
     /// Copies of a block differ, and the checksums of all are right.
@@ -204,15 +211,18 @@ extension ChunkServerCore {
         _ open: Comparison, _ block: Int, _ digests: [(disk: DiskID, digest: BlockDigest)]
     ) {
         let replica = sets[open.set].replica
-        func count(_ content: Checksum) -> Int { digests.count { $0.digest.content == content } }
+        let versions = digests.map { version($0.digest) }
         let newest = digests.map(\.digest.newest).max() ?? .none
         // Where one has the bytes they are not lost.
         let known = digests.filter { $0.digest.content != StoredBlock.lostDigest }
         let last = known.filter { $0.digest.newest == newest }
-        var right = known.first { count($0.digest.content) * 2 > digests.count }
+        var right = known.first { copy in
+            versions.count { $0 == version(copy.digest) } * 2 > digests.count
+        }
         if right == nil, Set(last.map(\.digest.content)).count == 1 { right = last.first }
         let own = digests.first { $0.disk == disk }?.digest
-        let odd = digests.filter { $0.digest.content != right?.digest.content }.map(\.disk)
+        let correct = right.flatMap { version($0.digest) }
+        let odd = digests.filter { right == nil || version($0.digest) != correct }
         let verdict =
             right == nil
             ? "the correct replica cannot be determined"
@@ -220,11 +230,22 @@ extension ChunkServerCore {
         alarm(
             "set \(replica.set) chunk \(open.request.chunk) block \(block): copies differ at "
                 + "record \(open.request.number), on disks "
-                + odd.map { "\($0)" }.joined(separator: ", ") + ": " + verdict)
+                + odd.map { "\($0.disk)" }.joined(separator: ", ") + ": " + verdict)
         store.noteDifference(isDisputed: right == nil)
         guard let own, let right else { return }
         var request = open.request
         (request.first, request.count) = (UInt16(block), 1)
+        guard correct != nil else {
+            for copy in odd {
+                request.number = copy.digest.newest
+                if copy.disk == disk {
+                    distrust(request, open.set)
+                } else {
+                    send(.distrust(request), to: copy.disk, open.set)
+                }
+            }
+            return
+        }
         let rewrite = Rewrite(
             request: request, set: open.set, epoch: open.epoch, truncation: open.truncation,
             newest: own.newest, content: right.digest.content)
@@ -234,6 +255,21 @@ extension ChunkServerCore {
             scrub.awaitContent(of: rewrite)
             send(.copy(request), to: right.disk, open.set)
         }
+    }
+
+    mutating func takeDistrust(
+        _ request: CompareRequest, from sender: DiskID, _ epoch: Epoch, _ index: Int
+    ) {
+        let replica = sets[index].replica
+        guard replica.isBackup, replica.promised == epoch, replica.adopted == epoch,
+            replica.configuration?.primary == sender
+        else { return }
+        distrust(request, index)
+    }
+
+    private mutating func distrust(_ request: CompareRequest, _ index: Int) {
+        guard store.newest(request.chunk, Int(request.first)) == request.number else { return }
+        apply(store.distrust(sets[index].replica.set, request.chunk, block: request.first))
     }
 
     private mutating func read(_ request: CompareRequest, for waiter: Waiter, _ set: SetID) {

@@ -146,6 +146,8 @@ extension ChunkServerCore {
             takeCopy(request, from: message.sender, message.epoch, index)
         case .copied(let request, let extent):
             takeCopied(request, extent, message.epoch, index)
+        case .distrust(let request):
+            takeDistrust(request, from: message.sender, message.epoch, index)
         // They count as lost until the cleaner has made room, and are sent again (C20).
         case .prepare, .fetched:
             if store.takesNumbered(data: message.payloadLength) {

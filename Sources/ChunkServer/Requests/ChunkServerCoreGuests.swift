@@ -12,14 +12,24 @@ struct PermitBook: Sendable {
     /// The newest last.
     private var secrets: [PermitSecret] = []
     private var heard = Instant.zero
+    /// The log time of the cell's last barrier; nil if none is known.
+    private var lastBarrier: Timestamp?
 
     mutating func learn(_ secret: PermitSecret, now: Instant) {
         // A leader may not know yet that it is none; masters loaded from a dump count anew.
         let isOlder = secret.number < secrets.last?.number ?? 0
         if isOlder, now - heard < Limits.serverSilence { return }
+        if isOlder { lastBarrier = lastBarrier.map { min($0, secret.time) } }
         secrets.removeAll { $0.number >= secret.number }
         secrets = secrets.suffix(Self.kept - 1) + [secret]
         heard = now
+    }
+    mutating func learn(barrier: Timestamp) {
+        if barrier > lastBarrier ?? .zero { lastBarrier = barrier }
+    }
+    /// Whether the permit's chunk may have been frozen since the permit was issued (V10).
+    func predatesBarrier(_ permit: Permit) -> Bool {
+        lastBarrier.map { permit.until <= $0 + Limits.permitTime } ?? false
     }
     /// No leader was heard since the start.
     var isEmpty: Bool { secrets.isEmpty }
@@ -56,6 +66,10 @@ extension ChunkServerCore {
             guard context.truncation <= permit.truncation,
                 context.cuts.allSatisfy({ $0.truncation <= permit.truncation })
             else { return .unpermitted }
+            // A read that carries cuts changes the chunk too.
+            let changes =
+                wanted.contains(.write) || !context.cuts.isEmpty && permit.rights.contains(.write)
+            if changes, permits.predatesBarrier(permit) { return .unpermitted }
             checked = chunk
         }
         return nil

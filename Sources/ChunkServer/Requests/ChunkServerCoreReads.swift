@@ -58,6 +58,15 @@ extension ChunkServerCore {
             status: status, epoch: epoch, number: .none, blocks: 0, isLast: true, pieces: [])
     }
 
+    /// The refusal of a block that is given up. The layer worker copies the loss (V6).
+    private static func loss(of request: ReadRequest, _ epoch: Epoch) -> ReadReply {
+        let extent = Extent(
+            lost: request.chunk, block: request.block, start: 0, length: UInt32(Limits.block))
+        var reply = refusal(.damaged, epoch)
+        reply.pieces = [Piece(extent: extent, visible: extent.length)]
+        return reply
+    }
+
     private mutating func refuse(_ asker: Asker, _ status: ChunkStatus, _ index: Int) {
         if transfers.removeValue(forKey: asker) != nil {
             return finish(asker, WriteReply(status: .notServing, epoch: .none, number: .none))
@@ -243,6 +252,7 @@ extension ChunkServerCore {
         }
         recent.add(size, now: now)
         let epoch = sets[read.set].replica.promised
+        if blocks.first == .lost { return finish(read.asker, Self.loss(of: read.request, epoch)) }
         guard answered > 0 else { return refuse(read.asker, .damaged, read.set) }
         if let narrowed = read.asker.pages.flatMap({ PageRequest.narrow(pieces, to: $0) }) {
             (pieces, answered) = (narrowed, 0)

@@ -22,6 +22,12 @@ struct PendingWrite: Sendable {
     var request: WriteRequest
     /// Stored bytes.
     var size: Int
+    var kind = Kind.write
+
+    enum Kind: Hashable, Sendable {
+        case write
+        case fill(needsChunk: Bool)
+    }
 }
 
 extension ChunkServerCore {
@@ -30,9 +36,12 @@ extension ChunkServerCore {
             core.send(asker, WriteReply(status: status, epoch: epoch, number: .none))
         }
         guard phase == .serving else { return refuse(&self, .notServing, .none) }
-        guard let request = try? WriteRequest(frame), isWellFormed(request) else {
-            return refuse(&self, .invalid, .none)
-        }
+        let fill = frame.kind == .fillRequest ? try? FillRequest(frame) : nil
+        // Only the layer worker copies lost blocks.
+        let mayLose = fill != nil && guests[asker.connection] == nil
+        guard let request = fill?.write ?? (try? WriteRequest(frame)),
+            isWellFormed(request, allowsLoss: mayLose), fill?.hasDistinctBlocks ?? true
+        else { return refuse(&self, .invalid, .none) }
         let chunks = request.extents.lazy.map(\.chunk)
         if let status = refusal(asker, request.context, chunks, .write) {
             return refuse(&self, status, .none)
@@ -51,16 +60,18 @@ extension ChunkServerCore {
         }
         clientUse.add(
             request.context.session, bytes: request.extents.reduce(0) { $0 + Int($1.length) })
-        sets[index].waiting.append(PendingWrite(asker: asker, request: request, size: size))
+        let kind = fill.map { PendingWrite.Kind.fill(needsChunk: $0.needsChunk) } ?? .write
+        sets[index].waiting.append(
+            PendingWrite(asker: asker, request: request, size: size, kind: kind))
         backlog.add(bytes: size, to: index)
     }
 
     /// Extents with good checksums, of one chunk if there are cuts: truncation and cuts are said
     /// once for all.
-    private func isWellFormed(_ request: WriteRequest) -> Bool {
+    private func isWellFormed(_ request: WriteRequest, allowsLoss: Bool) -> Bool {
         let chunk = request.extents[0].chunk
         return request.extents.allSatisfy {
-            ($0.chunk == chunk || request.context.cuts.isEmpty) && $0.codec != .lost
+            ($0.chunk == chunk || request.context.cuts.isEmpty) && ($0.codec != .lost || allowsLoss)
                 && isSound(.write($0))
         }
             && request.context.hasSoundCuts
@@ -125,7 +136,7 @@ extension ChunkServerCore {
         number(&taken, index)
     }
 
-    private mutating func number(_ taken: inout [WriteDraft], _ index: Int) {
+    mutating func number(_ taken: inout [WriteDraft], _ index: Int) {
         guard !taken.isEmpty else { return }
         let writes = taken
         taken = []
@@ -157,6 +168,9 @@ extension ChunkServerCore {
             guard context.truncation >= truncation(of: chunk, index) else { return .outdated }
             guard !isLost(chunk, context) else { return .invalid }
             checked = chunk
+        }
+        if case .fill(let needsChunk) = write.kind {
+            return startFill(write, needsChunk: needsChunk, index, &taken)
         }
         var drafts: [RecordDraft] = []
         var hasNew = false

@@ -80,6 +80,9 @@ package enum ReplicationBody: Hashable, Sendable {
     case copy(CompareRequest)
     /// The whole block, as it is there now.
     case copied(CompareRequest, Extent)
+    /// Most members lack this block, whose last record is the request's number. The receiver
+    /// fetches its records again. Sent only in a cell with volumes (V4).
+    case distrust(CompareRequest)
 }
 
 /// What a member has promised to a primary: nobody takes its place before this is over (C11).
@@ -196,7 +199,8 @@ extension ReplicationMessage {
             if case .record(let record) = result { record.encodeHeader(into: &writer) }
         case .lease(let sent), .granted(let sent):
             writer.write(UInt64(bitPattern: sent.nanoseconds))
-        case .compare(let request), .copy(let request): request.encode(into: &writer)
+        case .compare(let request), .copy(let request), .distrust(let request):
+            request.encode(into: &writer)
         case .copied(let request, let extent):
             request.encode(into: &writer)
             extent.encodeHeader(into: &writer)
@@ -238,6 +242,7 @@ extension ReplicationBody {
         case .compared: 14
         case .copy: 15
         case .copied: 16
+        case .distrust: 17
         }
     }
 
@@ -282,6 +287,7 @@ extension ReplicationBody {
         case 13: self = .compare(try CompareRequest(from: &reader))
         case 14: self = .compared(try CompareAnswer(from: &reader))
         case 15: self = .copy(try CompareRequest(from: &reader))
+        case 17: self = .distrust(try CompareRequest(from: &reader))
         case 16:
             self = .copied(
                 try CompareRequest(from: &reader), try Extent(from: &reader, payload: &payload))

@@ -72,15 +72,28 @@ extension DiskStore {
     }
 
     /// How many bytes are stored of each of these blocks, with the records of `read`. nil: some
-    /// records are lost.
+    /// records are lost. Only a block without extents has 0, so that a given-up block still hides
+    /// the layers below it (V4).
     package func stored(
         set: SetID, chunk: ChunkID, blocks: Range<Int>, through: RecordNumber? = nil
     ) -> [UInt32]? {
         guard let ledger = ledger(set) else { return blocks.map { _ in 0 } }
         guard !ledger.isTailUnknown, ledger.holes.isEmpty else { return nil }
         return piles(ledger, chunk, blocks, through).map { pile in
-            UInt32(clamping: pile.reduce(0) { $0 + Int($1.place.payloadLength) })
+            UInt32(clamping: pile.reduce(0) { $0 + max(1, Int($1.place.payloadLength)) })
         }
+    }
+
+    /// The blocks of a chunk that have an extent that is prepared and not committed.
+    package func preparedBlocks(_ set: SetID, _ chunk: ChunkID) -> Set<UInt16> {
+        var blocks: Set<UInt16> = []
+        for entry in ledger(set)?.prepared ?? [] {
+            guard case .write(let extent) = entry.record.body, extent.chunk == chunk else {
+                continue
+            }
+            blocks.insert(extent.block)
+        }
+        return blocks
     }
 
     /// Reads a whole record, prepared or committed; the answer is `.record` with the token.

@@ -65,6 +65,17 @@ extension DiskStore {
         scrubber.isUnsaved = true
     }
 
+    /// Marks the records of a block as damaged, so that the other members' versions replace them.
+    package mutating func distrust(_ set: SetID, _ chunk: ChunkID, block: UInt16) -> [StoreOutput] {
+        guard let state = chunks[chunk], state.set == set else { return [] }
+        return state.entries(Int(block)).map { entry in
+            let item = ReadItem(
+                number: entry.number, epoch: entry.epoch, place: entry.place,
+                visible: entry.visible, slot: 0, order: 0)
+            return damaged(set, item, DamagedPlace(chunk: chunk, block: block), \.found)
+        }
+    }
+
     /// The chunks of a set, ascending. Slow.
     package func chunks(of set: SetID) -> [ChunkID] {
         chunks.slots.ids(of: set).sorted()
