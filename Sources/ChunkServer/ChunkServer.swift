@@ -42,10 +42,12 @@ package final class ChunkServer: Sendable {
 
     /// Opens the disk's folder, listens, and serves. `halted` is called once, on another thread,
     /// when the core gives up: it should be stopped, though its last messages may still go out.
+    /// `volumesEnabled` is called once, on the loop, when it learns that the cell has volumes.
     /// Blocks until it listens; not for event loops. Throws what keeps it from listening or from
     /// opening the folder.
     package init(
         _ server: ServerConfiguration, _ options: Options, logger: Logger,
+        volumesEnabled: @escaping @Sendable () -> Void = {},
         halted: @escaping @Sendable (String) -> Void
     ) throws(NodeError) {
         loop = try NodeLoop.start(server, logger: logger, halted: halted) { address in
@@ -56,7 +58,12 @@ package final class ChunkServer: Sendable {
                     address: address, masters: server.masters.map(\.id),
                     segmentSize: options.segmentSize, scrub: options.scrub,
                     index: options.index))
-            return HostedCore(step: { core.turn($0, $1) }, validKeys: { core.permits.validKeys })
+            return HostedCore(
+                step: { core.turn($0, $1) }, validKeys: { core.permits.validKeys },
+                hasVolumes: {
+                    if core.hasVolumes { volumesEnabled() }
+                    return core.hasVolumes
+                })
         }
     }
 

@@ -99,11 +99,17 @@ package typealias CoreStep = ([NodeEvent], NodeTime) -> (effects: [NodeEffect], 
 package struct HostedCore {
     let step: CoreStep
     let validKeys: () -> ValidKeys
+    let hasVolumes: () -> Bool
 
-    /// Both closures refer to the same core.
-    package init(step: @escaping CoreStep, validKeys: @escaping () -> ValidKeys) {
+    /// All closures refer to the same core. Once `hasVolumes` has returned true, the loop refuses
+    /// older releases and does not call it again.
+    package init(
+        step: @escaping CoreStep, validKeys: @escaping () -> ValidKeys,
+        hasVolumes: @escaping () -> Bool = { false }
+    ) {
         self.step = step
         self.validKeys = validKeys
+        self.hasVolumes = hasVolumes
     }
 }
 

@@ -8,6 +8,8 @@
 //  2. The core is stepped at its wake time at the latest, and never after it has halted.
 //  3. No two live processes with the same identity are connected to this server (S8).
 //  4. Connections with a retired cell key or an invalid client key end within about a second.
+//  5. In a cell with volumes, no connection has a version below `Hello.withVolumes`. An older
+//     client would read the gaps of a layer as zeros.
 
 package import Base
 package import Logging
@@ -98,6 +100,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private var isHolding = false
     private var admission: Admission
     private var gate = KeyGate()
+    private var hasVolumes = false
     /// After a change, the core receives this at the start of the next turn.
     private var surroundings = NodeSurroundings(space: DiskSpace(), connections: ConnectionCounts())
     private var hasNewSurroundings = true
@@ -223,6 +226,7 @@ extension NodeLoop {
         inbox = []
         let (effects, wakeTime) = core.step(events, time)
         self.wakeTime = wakeTime
+        if !hasVolumes, core.hasVolumes() { closeOlderLinks() }
         for effect in effects where !isStopped { carryOut(effect, time.now) }
         for link in unflushed {
             unflushedTags.remove(link.tag)
@@ -345,6 +349,28 @@ extension NodeLoop {
         guard identity.role == .master else { return }
         surroundings.clientHosts[connection] = host
         hasNewSurroundings = true
+    }
+}
+
+// The minimum protocol version.
+extension NodeLoop {
+    private func refusal(ofVersion version: UInt16) -> Refused? {
+        guard hasVolumes, version < Hello.withVolumes else { return nil }
+        return Refused(
+            reason: .version,
+            text: "this cell has had volumes, so it needs protocol version \(Hello.withVolumes) "
+                + "or later: upgrade martlet on this host")
+    }
+
+    private func closeOlderLinks() {
+        hasVolumes = true
+        for link in links where link.isOpen { closeIfOlder(link) }
+    }
+
+    private func closeIfOlder(_ link: Link) {
+        guard let refusal = link.peer.flatMap({ refusal(ofVersion: $0.version) }) else { return }
+        logger.info("closing the connection with \(link.name): its release lacks volumes")
+        link.refuse(refusal)
     }
 }
 
@@ -484,8 +510,10 @@ extension NodeLoop {
     /// same identity. Its host may have lost power.
     private static var silence: TimeAmount { .seconds(3) }
 
-    /// Refuses invalid client keys, duplicate identities, and connections from this process itself.
+    /// Refuses older releases, invalid client keys, duplicate identities, and connections from this
+    /// process itself.
     package func admit(_ caller: ProvenPeer) -> Refused? {
+        if let refusal = refusal(ofVersion: caller.version) { return refusal }
         guard caller.identity.role != .client else { return admit(client: caller) }
         let name = "\(caller.identity.role.words) \(caller.identity.node)"
         if caller.identity == identity, caller.instance == dialer.credentials.instance {
@@ -533,6 +561,7 @@ extension NodeLoop {
             }
         }
         reportKeys(on: link)
+        closeIfOlder(link)
     }
 
     /// Queues a frame for the next turn.

@@ -97,6 +97,7 @@ final class ToyNode: Sendable {
     let halted = Mutex<String?>(nil)
     let keys = KeyRing(key)
     let validKeys = Mutex<[UInt64]>([])
+    let hasVolumes = Mutex(false)
     let folder: String
     private let loop = Mutex<NodeLoop?>(nil)
 
@@ -118,7 +119,8 @@ final class ToyNode: Sendable {
                 var core = ToyCore(journal)
                 return HostedCore(
                     step: { core.turn($0, $1) },
-                    validKeys: { ValidKeys(ids: self.validKeys.withLock { $0 }, isCurrent: true) })
+                    validKeys: { ValidKeys(ids: self.validKeys.withLock { $0 }, isCurrent: true) },
+                    hasVolumes: { self.hasVolumes.withLock { $0 } })
             })
         loop.withLock { $0 = started }
     }
