@@ -38,8 +38,8 @@ package struct Command: Hashable, Sendable {
         case begin(round: UInt64, leader: MasterID)
         /// Records the current state of a chunk server and its disks. -> done or conflict
         case registerServer(ServerRecord, disks: [DiskRecord])
-        /// A new set in epoch 1 on these disks. -> set or conflict
-        case createSet(members: [DiskID], primary: DiskID, minMembers: UInt8 = 1)
+        /// A new set in epoch 1 on these disks. Goal 0 follows the cell. -> set or conflict
+        case createSet(members: [DiskID], primary: DiskID, minMembers: UInt8 = 1, goal: UInt8 = 0)
         /// Compare-and-set (C1). Takes effect if the epoch follows the current one, the primary is
         /// a current member (C2), and at most one member is new: a learner that has caught up (C9).
         /// `incarnations` is in member order (C10). -> set or conflict

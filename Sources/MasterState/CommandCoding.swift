@@ -50,11 +50,11 @@ extension Command {
             writer.write(5 as UInt8)
             server.encode(into: &writer)
             writer.writeList(disks) { $1.encode(into: &$0) }
-        case .createSet(let members, let primary, let minMembers):
+        case .createSet(let members, let primary, let minMembers, let goal):
             writer.write(6 as UInt8)
             writer.writeList(members) { $0.write($1) }
             writer.write(primary)
-            writer.write(minMembers)
+            writer.write(minMembers | goal << 4)
         case .changeEpoch(let configuration, let incarnations):
             writer.write(7 as UInt8)
             configuration.encode(into: &writer)
@@ -170,10 +170,7 @@ extension Command {
                 disks: try reader.readList(bound: Bound.list) { (reader) throws(DecodeError) in
                     try DiskRecord(from: &reader)
                 })
-        case 6:
-            .createSet(
-                members: try reader.readNames(), primary: try reader.read(),
-                minMembers: try reader.read())
+        case 6: try readNewSet(&reader)
         case 7:
             .changeEpoch(
                 try SetConfiguration(from: &reader), incarnations: try reader.readNames())
@@ -270,4 +267,11 @@ extension ByteReader {
     fileprivate mutating func readNames<Name: Identifier>() throws(DecodeError) -> [Name] {
         try readList(bound: Bound.list) { (reader) throws(DecodeError) in try reader.read() }
     }
+}
+
+/// The goal shares a byte with `minMembers`, so a cell without volumes logs what it always did.
+private func readNewSet(_ reader: inout ByteReader) throws(DecodeError) -> Command.Action {
+    let members: [DiskID] = try reader.readNames()
+    let (primary, last) = (try reader.read(DiskID.self), try reader.read(UInt8.self))
+    return .createSet(members: members, primary: primary, minMembers: last & 0x0F, goal: last >> 4)
 }

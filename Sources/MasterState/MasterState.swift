@@ -79,8 +79,8 @@ package struct MasterState: Sendable {
         case .raise(let format): raise(format)
         case .balance(let plan):
             do throws(Refusal) { try balance(plan) } catch { return .refused(error) }
-        case .createSet(let members, let primary, let minMembers):
-            return cluster.createSet(members, primary, minMembers)
+        case .createSet(let members, let primary, let minMembers, let goal):
+            return cluster.createSet(members, primary, minMembers, goal: goal)
         case .changeEpoch(let configuration, let incarnations):
             return changeEpoch(configuration, incarnations)
         case .adoptSet(let configuration, let base, let incarnations):

@@ -129,7 +129,7 @@ extension CellOverview {
         // Programs compare the state of a healthy set. The other states are explanations.
         let text = service(of: set)
         return JSON([
-            "id": set.id.rawValue, "epoch": set.configuration.epoch.rawValue, "goal": status.goal,
+            "id": set.id.rawValue, "epoch": set.configuration.epoch.rawValue, "goal": goal(of: set),
             "serving": set.isServing, "state": text == "serving" ? "serves" : text,
             "full": set.isFull,
             "chunks": set.chunks, "stored": set.stored, "members": members, "task": taskJSON(set),

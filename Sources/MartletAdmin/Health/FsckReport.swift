@@ -81,6 +81,7 @@ package struct FsckReport: Report {
     ) -> String {
         let disk = finding.disk.map { overview.name(of: $0) } ?? ""
         let set = overview.set(finding.set)
+        let goal = set.map(overview.goal) ?? Int(overview.status.goal)
         let members = set?.configuration.members.count ?? 0
         switch finding.kind {
         case .missing:
@@ -95,8 +96,8 @@ package struct FsckReport: Report {
             return "the replica on \(disk) has damaged records" + (way.map { "; " + $0 } ?? "")
         case .stale: return "the replica on \(disk) is at an older epoch"
         case .unavailable: return "\(disk) is a member and is down"
-        case .under: return "\(members) of \(overview.status.goal) replicas"
-        case .over: return "\(members) replicas, but the goal is \(overview.status.goal)"
+        case .under: return "\(members) of \(goal) replicas"
+        case .over: return "\(members) replicas, but the goal is \(goal)"
         case .misplaced:
             let better = finding.better.map { overview.name(of: $0) } ?? ""
             return

@@ -87,7 +87,9 @@ struct HealthText {
             return "\(who): writes are blocked; set \(first?.id.description ?? ""): "
                 + service(of: first?.id)
         case .setUnderReplicated:
-            return "\(who): fewer than \(overview.status.goal) replicas; "
+            let isUniform = overview.followingSetCount == overview.setCount
+            let goal = isUniform ? "\(overview.status.goal) replicas" : "their goal of replicas"
+            return "\(who): fewer than \(goal); "
                 + Redundancy(overview.status, overview.operations).text
         case .copyIncomplete: return "a member of \(who) has a missing or outdated replica"
         case .copiesMisplaced:

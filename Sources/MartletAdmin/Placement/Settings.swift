@@ -73,12 +73,12 @@ package struct SettingsReport: PlainReport {
     private var balance: UInt8 { overview.facts.settings.balance ?? Limits.balancePercent }
     private var goal: UInt8 { overview.status.goal }
     private var pending: Int {
-        overview.setCount - overview.setCount(members: Int(goal)...Int(goal))
+        overview.followingSetCount - overview.setCount(members: Int(goal)...Int(goal))
     }
 
     package var text: String {
-        let progress =
-            " (\(overview.setCount - pending) of \(overview.setCount) sets have reached it)"
+        let total = overview.followingSetCount
+        let progress = " (\(total - pending) of \(total) sets have reached it)"
         let values: [(SettingName, String)] = [
             (.journal, overview.operations.usesJournals ? "on" : "off"),
             (.repairDelay, Amounts.duration(delay)),
@@ -129,16 +129,16 @@ package struct GoalChange {
         guard overview.status.goal == goal else {
             throw MartletError(.failed, "the goal was changed to \(overview.status.goal)")
         }
-        let wanted = min(servers, Int(goal))...Int(goal)
+        let wanted = max(1, min(servers, Int(goal)))...Int(goal)
         let done = overview.setCount(members: wanted)
         let blocker =
-            try done == overview.setCount
+            try done == overview.followingSetCount
             ? nil
             : overview.blocker(admin) {
-                !wanted.contains($0.configuration.members.count)
+                $0.configuration.goal == 0 && !wanted.contains($0.configuration.members.count)
             }
         return TaskProgress(
-            done: done, mark: overview.copied, total: overview.setCount, unit: "sets",
+            done: done, mark: overview.copied, total: overview.followingSetCount, unit: "sets",
             blocker: blocker,
             left: TaskProgress.left(
                 bytes: overview.operations.repairBytes, overview.operations.copyRate))

@@ -101,7 +101,7 @@ private struct SetExplanation {
         self.set = set
         self.overview = overview
         places = PlaceExplanation(
-            members: set.configuration.members, goal: Int(overview.status.goal), in: overview.view)
+            members: set.configuration.members, goal: overview.goal(of: set), in: overview.view)
     }
 
     private func reason(_ member: MemberPlace) -> String {
@@ -128,7 +128,7 @@ private struct SetExplanation {
             else { return task }
             return task + ", about \(seconds) s without other copies running"
         }
-        let goal = Int(overview.status.goal)
+        let goal = overview.goal(of: set)
         let members = set.configuration.members.count
         if members < goal { return "the leader is about to start a repair" }
         if members > goal {
@@ -148,7 +148,7 @@ private struct SetExplanation {
         }
         var lines = [
             "set \(set.id), epoch \(configuration.epoch): \(configuration.members.count) of "
-                + "\(overview.status.goal) replicas; \(overview.service(of: set))",
+                + "\(overview.goal(of: set)) replicas; \(overview.service(of: set))",
             "  \(set.chunks) chunks, \(Amounts.human(set.stored)) stored per replica", "",
             table(rows), "",
         ]

@@ -51,6 +51,10 @@ package struct FileLocations {
         unknown = chunks.filter { !known.contains($0.set) }.map(\.chunk.index)
     }
 
+    /// The lowest goal of the file's sets; the cell's goal if it has no chunks.
+    private var goal: Int {
+        sets.map { overview.goal(of: $0.set) }.min() ?? Int(overview.status.goal)
+    }
     private var chunkCount: Int { sets.reduce(unknown.count) { $0 + $1.chunks.count } }
     private var allChunks: UInt64 {
         (attributes.size + UInt64(Limits.chunk) - 1) / UInt64(Limits.chunk)
@@ -74,7 +78,6 @@ package struct FileLocations {
     }
 
     func head(_ show: NameStyle) -> String {
-        let goal = overview.status.goal
         var lines = [
             show(path),
             "  \(attributes.kind), inode \(attributes.inode), size \(attributes.size) "
@@ -115,7 +118,7 @@ package struct FileLocations {
     func json(sets: [JSON]) -> JSON {
         JSON([
             "id": attributes.inode.rawValue, "path": path, "kind": "\(attributes.kind)",
-            "size": attributes.size, "goal": overview.status.goal, "chunks": chunkCount,
+            "size": attributes.size, "goal": goal, "chunks": chunkCount,
             "fewest_copies": fewestCopies, "stored_estimate": storedEstimate, "sets": sets,
         ])
     }

@@ -481,7 +481,9 @@ extension MasterCore {
         switch change {
         case .openSession(let nonce, let label): return .openSession(nonce: nonce, label: label)
         case .create(var creation):
-            creation.set = creation.kind == .file ? chooseSet(avoiding: unreachable) : nil
+            let fixed = metadata.tree.goal(of: creation.parent)
+            creation.set =
+                creation.kind == .file ? chooseSet(fixed: fixed, avoiding: unreachable) : nil
             creation.isOpen = false
             change = .create(creation)
         case .unlink(let parent, let name, let own):
@@ -495,7 +497,10 @@ extension MasterCore {
                 flags: flags, holders: holders, whiteout: left)
         case .allocate(let inode, let first, let wanted):
             let count = min(wanted.count, Limits.chunksPerAllocation)
-            guard let sets = chooseSets(count, avoiding: unreachable) else { return nil }
+            let fixed = metadata.tree.goal(of: inode)
+            guard let sets = chooseSets(count, fixed: fixed, avoiding: unreachable) else {
+                return nil
+            }
             change = .allocate(inode, first: first, sets: sets)
         default: break
         }

@@ -264,11 +264,14 @@ extension MasterCore {
         }
     }
 
-    /// Where a client may have new files begin.
-    mutating func reservedSets(avoiding servers: Set<ServerID> = []) -> [SetView] {
+    /// Where a client may have new files begin. `fixed` is their volume's goal, or 0.
+    mutating func reservedSets(fixed: UInt8 = 0, avoiding servers: Set<ServerID> = []) -> [SetView]
+    {
         var sets: [SetID] = []
         for _ in 0..<Limits.reservedSets {
-            if let set = chooseSet(avoiding: servers), !sets.contains(set) { sets.append(set) }
+            if let set = chooseSet(fixed: fixed, avoiding: servers), !sets.contains(set) {
+                sets.append(set)
+            }
         }
         return sets.sorted().compactMap { metadata.cluster.setView($0, isUp: isUp) }
     }

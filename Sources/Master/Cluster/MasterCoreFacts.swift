@@ -66,7 +66,7 @@ extension MasterCore {
                 && !homes.contains(rest.server.unit)
         }
         guard set.members.count >= Int(set.minMembers),
-            set.members.count + Set(away.map(\.server.unit)).count >= goal
+            set.members.count + Set(away.map(\.server.unit)).count >= goal(of: set)
         else { return nil }
         return away.map { $0.until - logTime }.max()
     }

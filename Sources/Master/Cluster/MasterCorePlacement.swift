@@ -6,6 +6,8 @@
 //     register.
 //  3. Closing a set only steers new chunks away from it. A closed set still takes writes, and
 //     chunks that were placed earlier, so reopening it changes nothing for its replicas.
+//  4. Each goal in use has its own open sets (V12). A parameter `fixed` is a volume's goal, or 0
+//     for the sets that follow the cell's goal.
 
 import Base
 import Consensus
@@ -16,17 +18,19 @@ import Wire
 
 extension SetTable {
     /// Usable sets with room, all of whose members take chunks.
-    func forEachOpen(in view: ClusterView, _ body: (SetState) -> Void) {
+    func forEachOpen(in view: ClusterView, fixed: UInt8, _ body: (SetState) -> Void) {
         for id in open {
-            guard let state = self[id] else { continue }
+            guard let state = self[id], state.record.configuration.goal == fixed else { continue }
             let members = state.record.configuration.members
             if members.allSatisfy(view.takesChunks), view.hasHub(members) { body(state) }
         }
     }
     /// Where chunks may go (invariant 1).
-    func choices<Choice>(in view: ClusterView, as choice: (SetState) -> Choice) -> [Choice] {
+    func choices<Choice>(in view: ClusterView, fixed: UInt8, as choice: (SetState) -> Choice)
+        -> [Choice]
+    {
         var (best, highest): ([Choice], Int) = ([], 0)
-        forEachOpen(in: view) { state in
+        forEachOpen(in: view, fixed: fixed) { state in
             let rank = state.record.configuration.members.count * 2 + (state.isServing ? 1 : 0)
             if rank > highest { (best, highest) = ([], rank) }
             if rank == highest { best.append(choice(state)) }
@@ -110,22 +114,42 @@ extension MasterCore {
                 flushTime: report?.flushTime ?? 0, isGray: isGray(record.id),
                 hasFailed: !isUp(record))
         }
-        let resting = metadata.resting.map(\.server)
         var view = ClusterView(servers: servers, disks: disks, sets: [])
         view.links = links
-        view.rest(resting, goal: goal)
-        let places = disks.count { view.obstacle($0.id) == nil }
-        view.takesFull = places < PlacementPolicy.minimum(goal: goal)
         view.setSize = configuration.setSize
+        prepare(&view, for: goal)
         return view
+    }
+
+    /// Decides whether servers in maintenance and full disks are needed for this goal.
+    private func prepare(_ view: inout ClusterView, for goal: Int) {
+        view.rest(metadata.resting.map(\.server), goal: goal)
+        let places = view.disks.count { view.obstacle($0.id) == nil }
+        view.takesFull = places < PlacementPolicy.minimum(goal: goal)
     }
 
     /// Completes a view with the sets to which chunks may go.
     @inline(never)
-    func addingOpenSets(to disks: ClusterView) -> ClusterView {
+    func addingOpenSets(to disks: ClusterView, fixed: UInt8 = 0) -> ClusterView {
         var view = disks
-        view.replaceSets(sets.choices(in: disks) { openSet($0, in: disks) })
+        view.replaceSets(sets.choices(in: disks, fixed: fixed) { openSet($0, in: disks) })
         return view
+    }
+
+    /// A complete view for each fixed goal in use.
+    @inline(never)
+    func goalViews(of disks: ClusterView) -> [UInt8: ClusterView] {
+        var views: [UInt8: ClusterView] = [:]
+        for fixed in lead?.conditions.volumeGoals ?? [] {
+            var view = disks
+            prepare(&view, for: Int(fixed))
+            views[fixed] = addingOpenSets(to: view, fixed: fixed)
+        }
+        return views
+    }
+
+    private func view(for fixed: UInt8) -> ClusterView? {
+        fixed == 0 ? lead?.view : lead?.goalViews[fixed]
     }
 
     private func openSet(_ state: SetState, in view: ClusterView) -> ClusterView.OpenSet {
@@ -188,8 +212,9 @@ extension MasterCore {
 
     /// The set of a new file's first chunk; nil while there is none. If all open sets have their
     /// primary on servers in `avoiding`, the primary of the chosen set is moved.
-    mutating func chooseSet(avoiding: Set<ServerID> = []) -> SetID? {
-        guard let view = lead?.view,
+    mutating func chooseSet(fixed: UInt8 = 0, avoiding: Set<ServerID> = []) -> SetID? {
+        let goal = replicaCount(for: fixed)
+        guard let view = view(for: fixed),
             let choice = PlacementPolicy.chooseSet(
                 for: goal, in: view, avoiding: avoiding, random: &random)
         else { return nil }
@@ -198,17 +223,19 @@ extension MasterCore {
     }
 
     /// Sets for so many chunks of one file; nil while there is none.
-    mutating func chooseSets(_ count: Int, avoiding: Set<ServerID> = []) -> [SetID]? {
+    mutating func chooseSets(_ count: Int, fixed: UInt8 = 0, avoiding: Set<ServerID> = [])
+        -> [SetID]?
+    {
         var sets: [SetID] = []
         for _ in 0..<count {
-            guard let set = chooseSet(avoiding: avoiding) else { return nil }
+            guard let set = chooseSet(fixed: fixed, avoiding: avoiding) else { return nil }
             sets.append(set)
         }
         return sets
     }
 
     /// With fewer members a set takes no writes (C5).
-    var minMembers: UInt8 { UInt8(min(2, goal)) }
+    func minMembers(for fixed: UInt8) -> UInt8 { UInt8(min(2, replicaCount(for: fixed))) }
 
     // MARK: New sets
 
@@ -232,20 +259,27 @@ extension MasterCore {
         configuration.setSize < 1 << 20 ? Self.setsPerRound : Limits.openSetsPerDisk
     }
 
-    /// Keeps `openSetsPerDisk` usable sets on every disk that is up.
+    /// Keeps `openSetsPerDisk` usable sets of each goal on every disk that is up.
     mutating func createSets() {
         let now = time.now
         lead?.copysets.expire(now: now)
-        guard hasLoadedSets, !proposals.isPending(.createSet), var view = lead?.view,
+        guard hasLoadedSets, !proposals.isPending(.createSet) else { return }
+        createSets(fixed: 0)
+        for fixed in lead?.conditions.volumeGoals ?? [] { createSets(fixed: fixed) }
+    }
+
+    private mutating func createSets(fixed: UInt8) {
+        guard var view = view(for: fixed),
             let since = lead.map({ max($0.since, $0.lastRegistration) })
         else { return }
-        let (wanted, disks) = (openSetsPerDisk, disksForNewSets(in: view))
+        let (now, goal) = (time.now, replicaCount(for: fixed))
+        let (wanted, disks) = (openSetsPerDisk, disksForNewSets(in: view, goal: goal))
         guard
-            !view.links.isIntact || disks.count < view.disks.count
+            fixed != 0 || !view.links.isIntact || disks.count < view.disks.count
                 || disks.contains(where: { sets.openCount(on: $0.id) < wanted })
         else { return }
         let allowed = Set(disks.map(\.id))
-        var counts = openCounts(among: allowed, view)
+        var counts = openCounts(among: allowed, fixed: fixed, view)
         var lacking = disks.preferring { !view.isSlow($0) }.map(\.id)
             .filter { counts[$0] ?? 0 < wanted }
         lacking.shuffle(using: &random)
@@ -253,7 +287,7 @@ extension MasterCore {
             lacking.removeAll { counts[$0] ?? 0 >= wanted }
             guard let disk = lacking.min(by: { counts[$0] ?? 0 < counts[$1] ?? 0 }) else { return }
             var random = random
-            let choice = drawMembers(including: disk, among: allowed, view, &random)
+            let choice = drawMembers(goal, including: disk, among: allowed, view, &random)
             self.random = random
             guard let choice,
                 units(choice.members, view) == goal || now - since >= Self.registrationTime
@@ -261,8 +295,9 @@ extension MasterCore {
                 lacking.removeAll { $0 == disk }
                 continue
             }
-            let reopened = reopenSet(on: disk, like: choice.members, among: allowed, view)
-            if reopened == nil { createSet(choice) }
+            let reopened = reopenSet(
+                on: disk, like: choice.members, fixed: fixed, among: allowed, view)
+            if reopened == nil { createSet(choice, fixed: fixed) }
             for member in reopened?.members ?? choice.members { counts[member, default: 0] += 1 }
             view.countPrimary(reopened?.primary ?? choice.primary)
         }
@@ -270,16 +305,20 @@ extension MasterCore {
 
     /// Disks of servers that were not heard yet are not counted on.
     @inline(never)
-    private func disksForNewSets(in view: ClusterView) -> [ClusterView.Disk] {
+    private func disksForNewSets(in view: ClusterView, goal: Int) -> [ClusterView.Disk] {
         view.disks.filter { disk in
             view.obstacle(disk.id) == nil && servers.read(disk.server) { $0.heard != nil } == true
-        }.preferring { !view.isIsolated($0.server) }.preferring { !awaitsProbe($0.server) }
+        }.preferring { !view.isIsolated($0.server) }.preferring {
+            !awaitsProbe($0.server, goal: goal)
+        }
     }
 
     /// For each disk, the open sets that have no member outside `allowed`.
-    private func openCounts(among allowed: Set<DiskID>, _ view: ClusterView) -> [DiskID: Int] {
+    private func openCounts(among allowed: Set<DiskID>, fixed: UInt8, _ view: ClusterView)
+        -> [DiskID: Int]
+    {
         var counts: [DiskID: Int] = [:]
-        sets.forEachOpen(in: view) { state in
+        sets.forEachOpen(in: view, fixed: fixed) { state in
             let members = state.record.configuration.members
             guard members.allSatisfy(allowed.contains) else { return }
             for member in members { counts[member, default: 0] += 1 }
@@ -289,7 +328,7 @@ extension MasterCore {
 
     @inline(never)
     private func drawMembers(
-        including disk: DiskID, among allowed: Set<DiskID>, _ view: ClusterView,
+        _ goal: Int, including disk: DiskID, among allowed: Set<DiskID>, _ view: ClusterView,
         _ random: inout SeededRandom
     ) -> MemberChoice? {
         PlacementPolicy.chooseMembers(
@@ -297,17 +336,20 @@ extension MasterCore {
             copysets: { copysets(of: $0) })
     }
 
-    private mutating func createSet(_ choice: MemberChoice) {
+    private mutating func createSet(_ choice: MemberChoice, fixed: UInt8) {
         noteCopyset(choice.members)
         report("proposes a set: \(choice.reason.text { name(of: $0) })")
         submit(
-            .createSet(members: choice.members, primary: choice.primary, minMembers: minMembers),
+            .createSet(
+                members: choice.members, primary: choice.primary,
+                minMembers: minMembers(for: fixed), goal: fixed),
             for: .createSet)
     }
 
     /// Reopens a healthy, half-empty set of the disk that is placed as well as one on `model`.
     private mutating func reopenSet(
-        on disk: DiskID, like model: [DiskID], among allowed: Set<DiskID>, _ view: ClusterView
+        on disk: DiskID, like model: [DiskID], fixed: UInt8, among allowed: Set<DiskID>,
+        _ view: ClusterView
     ) -> SetConfiguration? {
         guard metadata.format >= CellFacts.policyFormat else { return nil }
         for id in lead?.reusable.next(on: disk, limit: Self.reuseCandidates) ?? [] {
@@ -319,7 +361,8 @@ extension MasterCore {
                 continue
             }
             let set = state.record.configuration
-            guard state.isServing, !state.isChanging, state.task == nil, !set.acceptsLoss,
+            guard set.goal == fixed, state.isServing, !state.isChanging, state.task == nil,
+                !set.acceptsLoss,
                 !state.condition.isDamaged, set.members.allSatisfy(allowed.contains),
                 view.hasHub(set.members), PlacementPolicy.isAsGood(set.members, as: model, in: view)
             else { continue }

@@ -20,6 +20,12 @@ extension MasterCore {
         if policy.isGoalConfirmed { return Int(policy.goal) }
         return max(policy.isSeeded ? Int(policy.goal) : configuration.goal, lead?.inferredGoal ?? 1)
     }
+    /// The number of members that a set should have (V12).
+    func goal(of set: SetConfiguration) -> Int { set.goal(or: goal) }
+    /// The same for the sets of a fixed goal, where 0 stands for the cell's goal.
+    func replicaCount(for fixed: UInt8) -> Int { fixed == 0 ? goal : Int(fixed) }
+    /// The lowest goal of the cell and its volumes, as of the last round.
+    var lowestGoal: Int { min(goal, Int(lead?.conditions.volumeGoals.first ?? .max)) }
     var trashTime: Interval {
         metadata.policy.isSeeded ? metadata.policy.trashTime : configuration.trashTime
     }
@@ -73,7 +79,7 @@ extension MasterCore {
     /// Whether the membership in a report is evidence of the goal.
     private func reflectsGoal(_ report: SetReport) -> Bool {
         // An empty stray replica may date from before an operator lowered the goal.
-        guard let set = metadata.cluster.set(report.set),
+        guard let set = metadata.cluster.set(report.set), set.configuration.goal == 0,
             report.epoch >= set.configuration.epoch || report.prepared > .none
         else { return false }
         if report.members.count > 2 || metadata.restore.isHeld(report.set) { return true }

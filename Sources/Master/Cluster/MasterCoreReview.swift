@@ -25,6 +25,7 @@ package struct MasterWork: Hashable, Sendable {
 struct CellConditions: Equatable, Sendable {
     var goal = 0
     var enforcedGoal: Int?
+    var volumeGoals: [UInt8] = []
     var trashTime = Interval.zero
     var adoption = Adoption.notOrdered
     var unreportedDisk: DiskID?
@@ -87,8 +88,9 @@ extension MasterCore {
             let view = viewOfDisks()
             lead?.roundStep = view.map { .openSets($0, isPeriodic: isPeriodic) }
         case .openSets(let disks, let isPeriodic):
-            let view = addingOpenSets(to: disks)
+            let (view, goalViews) = (addingOpenSets(to: disks), goalViews(of: disks))
             lead?.view = view
+            lead?.goalViews = goalViews
             work.sets += UInt64(sets.open.count)
             _ = sets.takeOpenChange()
             lead?.roundStep = .finish(isPeriodic: isPeriodic)
@@ -155,7 +157,8 @@ extension MasterCore {
 
     private var cellConditions: CellConditions {
         CellConditions(
-            goal: goal, enforcedGoal: metadata.settings.enforcedGoal, trashTime: trashTime,
+            goal: goal, enforcedGoal: metadata.settings.enforcedGoal,
+            volumeGoals: metadata.tree.volumeGoals, trashTime: trashTime,
             adoption: metadata.restore.adoption, unreportedDisk: unreportedDisk)
     }
 

@@ -23,6 +23,7 @@
 
 package import Base
 package import Consensus
+import FileTree
 import MasterState
 package import Node
 import Store
@@ -215,6 +216,8 @@ package struct MasterCore: NodeCore, Sendable {
     package var applied: Slot { paxos?.delivered ?? .none }
     /// What the log may have in it, as far as it was applied.
     package var format: UInt16 { metadata.format }
+    /// Whether the cell has had a volume, so that older releases are refused.
+    var hasVolumes: Bool { metadata.tree.hasVolumes }
     /// The digest of its metadata; equal on all masters that applied the same slots.
     package var stateDigest: Digest { metadata.digest() }
 

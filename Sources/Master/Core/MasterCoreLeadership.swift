@@ -165,6 +165,8 @@ struct Leadership: Sendable {
     var shares = FileSystemShares()
     /// As of the last round.
     var view = ClusterView(servers: [], disks: [], sets: [])
+    /// The same for each fixed goal that a volume has, with the open sets of that goal.
+    var goalViews: [UInt8: ClusterView] = [:]
     /// What permits are made with.
     var secret: [UInt8] = []
     /// Orders and cuts whose confirmation is on its way.

@@ -67,7 +67,7 @@ extension MasterCore {
             $0.isUp && !$0.isRefused && metadata.cluster.server($0.id) != nil
                 && versions[.server($0.id), default: 0] >= Hello.withDiagnostics
         }
-        for server in servers where awaitsProbe(server.id) {
+        for server in servers where awaitsProbe(server.id, goal: lowestGoal) {
             guard let peer = servers.first(where: { $0.id.unit != server.id.unit }) else { break }
             lead?.links.suspect(peer.id, server.id)
         }
@@ -101,7 +101,7 @@ extension MasterCore {
 
     /// Whether new sets should avoid the server until a probe has reached it. A set of goal 1
     /// serves without any link, so a closed port would show only when a client's write waits.
-    func awaitsProbe(_ server: ServerID) -> Bool {
+    func awaitsProbe(_ server: ServerID, goal: Int) -> Bool {
         goal == 1 && versions[.server(server), default: 0] >= Hello.withDiagnostics
             && lead?.links.wasReached(server) == false
     }
@@ -208,7 +208,7 @@ extension MasterCore {
 
     /// A set of goal 1 has no backup that could take over, so MasterCoreRepair moves its replica.
     private mutating func relocate(_ set: SetConfiguration, awayFrom servers: Set<ServerID>) {
-        guard metadata.settings.enforcedGoal == 1, let view = lead?.view,
+        guard metadata.settings.enforcedGoal.map(set.goal(or:)) == 1, let view = lead?.view,
             view.disks.contains(where: { disk in
                 !servers.contains(disk.server) && view.obstacle(disk.id) == nil
                     && view.connects(set.primary, to: [disk.id])

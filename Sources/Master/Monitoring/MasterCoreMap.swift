@@ -89,7 +89,7 @@ extension MasterCore {
 
     /// Every change of a set ends here, within the budget of a turn.
     mutating func didReview(_ state: SetState) {
-        let (current, goal) = (state.record.configuration, goal)
+        let (current, goal) = (state.record.configuration, goal(of: state.record.configuration))
         var (repairBytes, copyRate) = (UInt64(0), UInt64(0))
         if state.task?.kind == .repair {
             let stored = replica(state, current.primary)?.stored ?? 0

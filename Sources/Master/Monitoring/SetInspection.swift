@@ -31,7 +31,8 @@ extension SetStatus {
     }
 
     /// Whether the set is regular, as far as that does not depend on the rest of the cell.
-    func isSound(goal: Int) -> Bool {
+    func isSound(goal cellGoal: Int) -> Bool {
+        let goal = configuration.goal(or: cellGoal)
         let (members, epoch) = (configuration.members, configuration.epoch)
         guard isServing, !isFrozen, held == nil, task == nil, members.count == goal else {
             return false

@@ -17,6 +17,7 @@ struct SetTotals: Sendable {
         var members: UInt8 = 0
         var progress: UInt8 = 0
         var isOpen = false
+        var hasFixedGoal = false
     }
     /// What only few sets contribute.
     private struct Extra: Sendable {
@@ -53,9 +54,10 @@ struct SetTotals: Sendable {
             stored: set.stored, repairBytes: repairBytes,
             repairStart: set.repairWait.map { now + .seconds(Int64($0)) } ?? .zero,
             members: UInt8(clamping: members), progress: set.task.map { 1 &+ $0.percent } ?? 0,
-            isOpen: set.isServing && !set.isFull)
+            isOpen: set.isServing && !set.isFull, hasFixedGoal: set.configuration.goal != 0)
         // A former member of an under-replicated set may rejoin it, so it is not a stray.
-        let strays = members < goal ? [] : set.strays.filter { $0.stored > 0 }
+        let strays =
+            members < set.configuration.goal(or: goal) ? [] : set.strays.filter { $0.stored > 0 }
         let isPlain = strays.isEmpty && copyRate == 0 && set.task?.to == nil
         let extra = isPlain ? nil : Extra(strays: strays, copyRate: copyRate, target: set.task?.to)
         replace(set.id, entry, extra)
@@ -91,7 +93,7 @@ struct SetTotals: Sendable {
         progress &+= sign &* UInt64(entry.progress)
         if entry.isOpen { openSets &+= sign }
         while setsByMembers.count <= entry.members { setsByMembers.append(0) }
-        setsByMembers[Int(entry.members)] &+= sign
+        setsByMembers[entry.hasFixedGoal ? 0 : Int(entry.members)] &+= sign
         if entry.repairStart > .zero { repairStarts.add(sign, to: entry.repairStart) }
     }
     private mutating func add(_ extra: Extra, sign: UInt64) {

@@ -31,7 +31,7 @@ struct Departures: Sendable {
         else { return }
         for disk in next.members { times[disk] = nil }
         guard next.members.count < old.members.count else { return }
-        widestMembership = max(widestMembership, old.members.count)
+        if old.goal == 0 { widestMembership = max(widestMembership, old.members.count) }
         if times.count > Self.bound { times = [:] }
         for disk in old.members where !next.members.contains(disk) {
             let known = times[disk] ?? (command.time, command.time)
@@ -99,7 +99,7 @@ extension MasterCore {
                 !lost.contains(member) && isUsable(member)
                     && replica(state, member).map { !$0.hasRot } ?? false
             }
-            return there < goal
+            return there < goal(of: state.record.configuration)
         }
         var found = lost.compactMap { metadata.cluster.setIDs(on: $0).first(where: isNeeded) }
         // Of the other sets, only those that are not healthy can lack replicas.

@@ -57,7 +57,7 @@ extension MasterCore {
 
     private func task(of state: SetState, _ move: ReplicaMove?) -> SetTask? {
         let members = state.record.configuration.members
-        if members.count < goal { return SetTask(kind: .repair) }
+        if members.count < goal(of: state.record.configuration) { return SetTask(kind: .repair) }
         if hasSurplus(state.record.configuration) { return nil }
         if let from = members.first(where: metadata.cluster.isDraining) {
             return SetTask(kind: .drain, from: from)
@@ -416,7 +416,8 @@ extension MasterCore {
     /// disk, and every member serves it (C14, S6). One that left by a failure is retained a while.
     func discardable(of state: SetState) -> [DiskID] {
         let current = state.record.configuration
-        guard state.replicas.count > current.members.count, current.members.count >= goal,
+        guard state.replicas.count > current.members.count,
+            current.members.count >= goal(of: current),
             state.isServing, !state.isWaiting, !state.isChanging, !state.condition.isDamaged
         else { return [] }
         return replicas(of: state).filter { copy in

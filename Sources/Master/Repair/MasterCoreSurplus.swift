@@ -6,6 +6,7 @@
 //  2. A replica is removed only while the set serves on all members and those that stay are sound.
 
 import Base
+import FileTree
 import MasterState
 import Node
 import Placement
@@ -16,24 +17,33 @@ extension MasterCore {
     func requiredMembers(of set: SetConfiguration) -> Int {
         Int(
             metadata.settings.enforcedGoal == nil
-                ? set.minMembers : min(set.minMembers, minMembers))
+                ? set.minMembers : min(set.minMembers, minMembers(for: set.goal)))
     }
 
     /// The `minMembers` of a set's next epoch. It rises only once the set has enough members, so
     /// raising the goal never blocks writes.
     func nextMinMembers(of set: SetConfiguration, count: Int) -> UInt8 {
-        metadata.settings.enforcedGoal != nil && count >= minMembers ? minMembers : set.minMembers
+        let least = minMembers(for: set.goal)
+        return metadata.settings.enforcedGoal != nil && count >= least ? least : set.minMembers
     }
 
     func hasSurplus(_ set: SetConfiguration) -> Bool {
-        metadata.settings.enforcedGoal != nil && set.members.count > goal
+        metadata.settings.enforcedGoal != nil && set.members.count > goal(of: set)
     }
 
-    /// Whether the set has surplus replicas, or its `minMembers` does not match the goal.
+    /// Whether the set is empty and no volume has its goal. It then follows the cell again, so that
+    /// it is reused and raises no alarm for a goal that nobody wants.
+    func hasUnusedGoal(_ record: SetRecord) -> Bool {
+        let fixed = record.configuration.goal
+        return fixed != 0 && metadata.cluster.set(record.key)?.chunks == 0
+            && !metadata.tree.volumeGoals.contains(fixed)
+    }
+
+    /// Whether the set has surplus replicas, an unused goal, or another goal's `minMembers`.
     func needsResize(_ state: SetState) -> Bool {
         let set = state.record.configuration
         return !state.isFrozen && !state.isWaiting
-            && (hasSurplus(set)
+            && (hasSurplus(set) || hasUnusedGoal(state.record)
                 || set.minMembers != nextMinMembers(of: set, count: set.members.count))
     }
 
@@ -60,6 +70,7 @@ extension MasterCore {
     private mutating func keptMembers(of state: SetState, source: DiskID?) -> [DiskID]? {
         guard let view = lead?.view else { return nil }
         let set = state.record.configuration
+        let goal = goal(of: set)
         var kept = set.members.filter { replica(state, $0)?.hasRot == false }
         guard kept.count >= min(goal, set.members.count) else { return nil }
         while kept.count > goal {

@@ -8,6 +8,7 @@
 
 import Base
 import Consensus
+import FileTree
 import MasterState
 import Node
 import Wire
@@ -92,6 +93,10 @@ extension MasterCore {
         next.wantsAllSets = requestsAllSets(
             of: server, inventory, answering: history.report,
             hasUnreported: isKnown ? hasUnreported : nil)
+        // A chunk server must know of volumes before it serves any set.
+        if metadata.tree.hasVolumes, versions[.server(server), default: 0] >= Hello.withVolumes {
+            send(.server(server), VolumeNotice(lastBarrier: metadata.tree.lastBarrierTime).frame())
+        }
         if isSmallCell || orders.admitSecret(to: server, keys: keys, now: time.now) {
             tellSecret(to: server, keys: keys)
         }

@@ -33,7 +33,8 @@ extension MasterCore {
     /// Derives a set's condition from the reports and from the disks as of the last round.
     func condition(of state: SetState, _ record: SetRecord) -> SetCondition {
         let set = record.configuration
-        var condition = SetCondition(isShort: set.members.count < goal, blocksFences: false)
+        var condition = SetCondition(
+            isShort: set.members.count < goal(of: set), blocksFences: false)
         guard state.held == nil else { return condition }
         (condition.isUp, condition.isCurrent) = (true, true)
         var (isHeard, enforcesFences) = (false, false)
@@ -197,13 +198,14 @@ extension MasterCore {
         next.members = members
         next.primary = primary
         next.minMembers = nextMinMembers(of: old, count: members.count)
+        if hasUnusedGoal(state.record) { next.goal = 0 }
         sets.update(old.set) { $0.isChanging = true }
         submit(.changeEpoch(next, incarnations: incarnations), for: .changeEpoch(old.set))
     }
 
     /// Nothing of a set is damaged any more, and it is not copied anywhere, which might find more.
     private func isLossOver(of set: SetConfiguration, _ present: [SetReport]) -> Bool {
-        set.members.count >= goal && present.allSatisfy { !$0.hasRot }
+        set.members.count >= goal(of: set) && present.allSatisfy { !$0.hasRot }
     }
 
     /// The one that has most; the old primary among equals.

@@ -31,6 +31,7 @@ struct SetsOnDisk: Equatable, Sendable {
     private(set) var unreportedCount = 0
     /// Sets that are held after a restore do not count.
     private(set) var primaryCount = 0
+    /// Sets with a fixed goal do not count.
     private(set) var openCount = 0
 
     fileprivate mutating func change(_ set: SetID, from old: Roles, to new: Roles) {
@@ -186,7 +187,8 @@ extension SetState {
             return discards.contains(disk) ? [.stray, .discard] : .stray
         }
         var roles: SetsOnDisk.Roles = []
-        if !record.isFull { roles.formUnion(isUsable ? [.notFull, .open] : .notFull) }
+        if !record.isFull { roles.insert(.notFull) }
+        if isOpen, record.configuration.goal == 0 { roles.insert(.open) }
         if !isFrozen, condition.unconfigured >> index & 1 == 1 { roles.insert(.unconfigured) }
         if !isFrozen, condition.unreported >> index & 1 == 1 { roles.insert(.unreported) }
         if disk == record.configuration.primary, held == nil {

@@ -216,13 +216,16 @@ package struct ClusterMap: Sendable {
     // MARK: Replica sets
 
     mutating func createSet(
-        _ members: [DiskID], _ primary: DiskID, _ minMembers: UInt8
+        _ members: [DiskID], _ primary: DiskID, _ minMembers: UInt8, goal: UInt8
     ) -> Outcome {
-        guard isMemberList(members), members.contains(primary) else { return .conflict }
+        guard isMemberList(members), members.contains(primary), goal <= Limits.volumeGoal else {
+            return .conflict
+        }
         lastSet += 1
-        let configuration = SetConfiguration(
+        var configuration = SetConfiguration(
             set: SetID(rawValue: lastSet), epoch: Epoch.none.next, primary: primary,
             members: members, minMembers: minMembers)
+        configuration.goal = goal
         setTable.put(
             SetRecord(
                 configuration: configuration,
@@ -243,6 +246,9 @@ package struct ClusterMap: Sendable {
     ) -> Outcome {
         guard var record = setTable[configuration.set] else { return .conflict }
         var old = record.configuration
+        let enforcedGoal = enforcedGoal.map(old.goal(or:))
+        // An empty set may give up its fixed goal (V12).
+        if record.chunks == 0, configuration.goal == 0 { old.goal = 0 }
         if let enforcedGoal, Int(configuration.minMembers) == min(2, enforcedGoal) {
             old.minMembers = configuration.minMembers
         }
@@ -281,7 +287,8 @@ package struct ClusterMap: Sendable {
         let members = configuration.members
         guard base >= record.configuration.epoch, base.rawValue < .max - Limits.loadedEpochs,
             configuration.epoch.rawValue == base.rawValue + Limits.loadedEpochs,
-            configuration.minMembers == record.configuration.minMembers, isMemberList(members),
+            configuration.minMembers == record.configuration.minMembers,
+            configuration.goal == record.configuration.goal, isMemberList(members),
             members.contains(configuration.primary), incarnations.count == members.count,
             zip(members, incarnations).allSatisfy({ disks[$0]?.incarnation == $1 })
         else { return false }
@@ -312,10 +319,11 @@ package struct ClusterMap: Sendable {
 
     /// Whether a set exists and can take `count` more chunks. `isFull` only advises the leader,
     /// which chose the set earlier. A journal's choice stands even if the set has filled since.
-    func accepts(_ count: Int, in set: SetID, isReplay: Bool) -> Bool {
+    /// The leader's choice must have the file's fixed `goal`, which may have changed since (V12).
+    func accepts(_ count: Int, in set: SetID, goal: UInt8, isReplay: Bool) -> Bool {
         if isReplay { return setTable.contains(set) }
         guard set != SetID(rawValue: 0), let record = setTable[set] else { return false }
-        return Int(record.chunks) + count <= Limits.setChunks
+        return record.configuration.goal == goal && Int(record.chunks) + count <= Limits.setChunks
     }
     mutating func addChunk(to set: SetID) { setTable.addChunks(1, to: set) }
     mutating func removeChunks(_ count: Int, from set: SetID) {

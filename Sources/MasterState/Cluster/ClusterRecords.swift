@@ -69,7 +69,7 @@ extension SetConfiguration {
     /// none is left and an operator accepts the loss, a former member resumes (decision 0020).
     package func mayFollow(_ old: SetConfiguration) -> Bool {
         epoch.rawValue > 0 && epoch.rawValue - 1 == old.epoch.rawValue && set == old.set
-            && minMembers == old.minMembers
+            && minMembers == old.minMembers && goal == old.goal
             && members.contains(primary)
             && (old.members.contains(primary) || acceptsLoss && members == [primary])
             && (members.count >= min(Int(old.minMembers), old.members.count)

@@ -42,12 +42,18 @@ struct SetRecords: Sendable {
         fileprivate let trashGeneration: UInt32
         fileprivate var chunks: UInt32
         fileprivate let primaryIndex: UInt8
-        fileprivate let minMembers: UInt8
+        /// `minMembers` in the lower half, and the fixed goal in the upper half.
+        fileprivate let sizes: UInt8
         fileprivate let acceptsLoss: Bool
         fileprivate var isFull: Bool
 
         fileprivate var primary: DiskID { members[Int(primaryIndex)] }
-        fileprivate var width: Int { max(members.count, min(Int(minMembers), Limits.members)) }
+        fileprivate var minMembers: UInt8 { sizes & 0x0F }
+        fileprivate var goal: UInt8 { sizes >> 4 }
+        /// A set with a fixed goal says nothing about the cell's goal.
+        fileprivate var width: Int {
+            goal == 0 ? max(members.count, min(Int(minMembers), Limits.members)) : 0
+        }
     }
 
     private struct Entry: Keyed, Sendable {
@@ -100,6 +106,7 @@ struct SetRecords: Sendable {
             set: set.key, epoch: set.epoch, primary: set.primary, members: set.members,
             minMembers: set.minMembers)
         configuration.acceptsLoss = set.acceptsLoss
+        configuration.goal = set.goal
         return SetRecord(
             configuration: configuration, incarnations: set.incarnations, isFull: set.isFull,
             chunks: set.chunks, number: set.number,
@@ -142,7 +149,8 @@ struct SetRecords: Sendable {
             key: id, epoch: configuration.epoch, members: shared.members,
             incarnations: shared.incarnations, number: record.number, memberLeft: record.memberLeft,
             trashGeneration: trashGeneration, chunks: record.chunks,
-            primaryIndex: UInt8(primaryIndex), minMembers: configuration.minMembers,
+            primaryIndex: UInt8(primaryIndex),
+            sizes: configuration.minMembers & 0x0F | configuration.goal << 4,
             acceptsLoss: configuration.acceptsLoss, isFull: record.isFull)
         packed.insert(new)
         widths[new.width] += 1

@@ -52,14 +52,18 @@ extension MasterState {
         case .journal(let entries): return replay(entries, by: session)
         case .create(var creation) where creation.kind == .file:
             guard let set = creation.set else { break }
-            if !cluster.accepts(1, in: set, isReplay: context.isReplay) { creation.set = nil }
+            let goal = tree.goal(of: creation.parent)
+            if !cluster.accepts(1, in: set, goal: goal, isReplay: context.isReplay) {
+                creation.set = nil
+            }
             let outcome = try tree.perform(.create(creation), by: session, context)
             if creation.set != nil { cluster.addChunk(to: set) }
             return outcome
         case .allocate(let inode, let first, let sets):
             let missing = try tree.missingChunks(of: inode, first: first, count: sets.count)
+            let goal = tree.goal(of: inode)
             let accepted = missing.filter {
-                cluster.accepts(missing.count, in: sets[$0], isReplay: context.isReplay)
+                cluster.accepts(missing.count, in: sets[$0], goal: goal, isReplay: context.isReplay)
             }
             guard accepted.count == missing.count || context.isReplay else { return .retry }
             for offset in accepted { cluster.addChunk(to: sets[offset]) }

@@ -144,6 +144,7 @@ package struct CellCheck: Sendable {
             // A stray replica on a server that is down cannot be deleted, and blocks nothing.
             for copy in set.strays where domains.isUp(copy.disk) { add(.orphan, copy.disk) }
         }
+        let goal = current.goal(or: goal)
         if members.count < goal { add(.under) }
         if members.count > goal { add(.over) }
         if let (disk, better) = domains.misplaced(members) {
