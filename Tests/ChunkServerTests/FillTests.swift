@@ -12,11 +12,13 @@ private let new = [UInt8](repeating: 2, count: 1_000)
 
 extension TestCell {
     fileprivate mutating func fill(
-        _ extents: [Extent], needsChunk: Bool = false, _ context: ChunkContext? = nil
+        _ extents: [Extent], needsChunk: Bool = false, since: UInt64 = 0,
+        _ context: ChunkContext? = nil
     ) -> UInt64 {
         let unused = RequestNumber(rawValue: 0)
         let write = WriteRequest(
-            context: context ?? self.context(), sequence: unused, firstUnacked: unused,
+            context: context ?? self.context(), sequence: RequestNumber(rawValue: since),
+            firstUnacked: unused,
             extents: extents)
         return ask(primary, FillRequest(write, needsChunk: needsChunk))
     }
@@ -84,6 +86,19 @@ extension TestCell {
         cell.run(.seconds(2))
         #expect(cell.status(of: cell.fill([extent])) == .outdated)
         #expect(cell.blocks(on: cell.primary) == [])
+    }
+
+    @Test("An empty chunk is filled only while the set would remember its deletion")
+    func forgotten() {
+        var cell = TestCell()
+        #expect(cell.status(of: cell.fill([cell.extent(old)], needsChunk: true, since: 1)) == .done)
+        let extents = (0..<64).map { cell.extent([1], chunk: 1, block: $0) }
+        for round in 0..<64 as Range<UInt64> {
+            #expect(cell.status(of: cell.write(cell.primary, 1 + round * 64, extents)) == .done)
+        }
+        let late = [cell.extent(old, chunk: 2)]
+        #expect(cell.status(of: cell.fill(late, needsChunk: true, since: 1)) == .outdated)
+        #expect(cell.status(of: cell.fill(late, needsChunk: true, since: 4_000)) == .done)
     }
 
     @Test("A fill with two chunks, or with two extents of one block, is invalid")

@@ -32,7 +32,9 @@ extension ChunkServerCore {
         guard !store.lacksRecords(context.set) else { return .notServing }
         let prepared = store.preparedBlocks(context.set, chunk)
         let isEmpty = prepared.isEmpty && store.blockCount(chunk) == 0
-        if store.isDropped(chunk) || needsChunk && isEmpty { return .outdated }
+        let since = RecordNumber(rawValue: fill.request.sequence.rawValue)
+        let mayBeGone = isEmpty && !store.remembersDrops(context.set, from: since)
+        if store.isDropped(chunk) || needsChunk && mayBeGone { return .outdated }
         let absent = fill.request.extents.filter {
             !prepared.contains($0.block) && store.newest(chunk, Int($0.block)) == .none
         }

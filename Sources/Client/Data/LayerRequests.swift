@@ -99,6 +99,7 @@ struct LayerRequests: Sendable {
     /// Sends each list of extents as one request. The result is as for `Layers.fill`.
     func fill(
         _ frames: [[Extent]], into layer: ChunkLayer, cuts: [Cut], needsChunk: Bool,
+        aliveBefore: RecordNumber,
         _ session: ClientSession, _ deadline: Deadline
     ) throws(FileError) -> RecordNumber? {
         var (pending, number, round) = (frames, RecordNumber.none, 0)
@@ -113,9 +114,9 @@ struct LayerRequests: Sendable {
             let sent = Array(pending.prefix(Self.concurrentFills))
             pending.removeFirst(sent.count)
             let calls = sent.map { extents -> Call in
-                let unused = RequestNumber(rawValue: 0)
                 let write = WriteRequest(
-                    context: context, sequence: unused, firstUnacked: unused, extents: extents)
+                    context: context, sequence: RequestNumber(rawValue: aliveBefore.rawValue),
+                    firstUnacked: RequestNumber(rawValue: 0), extents: extents)
                 return (FillRequest(write, needsChunk: needsChunk).frame(), primary, round == 0)
             }
             let waiting = pending.count

@@ -176,10 +176,11 @@ final class Layers: Sendable {
     }
 
     /// Writes those of the blocks that a layer lacks (V4), under its truncation number. Returns a
-    /// record number that covers them. Errors: noSpace, io, accessDenied.
+    /// record number that covers them. No record before `aliveBefore` has deleted the layer.
+    /// Errors: noSpace, io, accessDenied.
     func fill(
         _ extents: [Extent], into layer: ChunkLayer, cuts: [Cut] = [], needsChunk: Bool,
-        session: ClientSession, _ deadline: Deadline
+        aliveBefore: RecordNumber = .none, session: ClientSession, _ deadline: Deadline
     ) throws(FileError) -> RecordNumber? {
         var frames: [[Extent]] = []
         var bytes = 0
@@ -192,7 +193,8 @@ final class Layers: Sendable {
             frames[frames.count - 1].append(extent)
         }
         return try requests.fill(
-            frames, into: layer, cuts: cuts, needsChunk: needsChunk, session, deadline)
+            frames, into: layer, cuts: cuts, needsChunk: needsChunk, aliveBefore: aliveBefore,
+            session, deadline)
     }
 }
 

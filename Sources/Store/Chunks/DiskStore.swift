@@ -143,6 +143,12 @@ package struct DiskStore: Sendable {
     }
     /// Whether the chunk was dropped here, not long ago.
     package func isDropped(_ chunk: ChunkID) -> Bool { dropped[chunk] != nil }
+    /// Whether every drop from this record on is remembered until the next request is committed.
+    package func remembersDrops(_ set: SetID, from number: RecordNumber) -> Bool {
+        // A request adds its extents and its cuts.
+        let reach = lastPrepared(set).rawValue + UInt64(Limits.preparedRecords)
+        return number != .none && number.rawValue >= reach - min(reach, SetLedger.dropMemory)
+    }
     /// The highest truncation number whose committed trim of the chunk was applied; 0 if none was.
     package func appliedTruncation(_ chunk: ChunkID) -> UInt32 { chunks[chunk]?.truncation ?? 0 }
     /// Records of the set are lost of which nothing is known: any block may be too old.

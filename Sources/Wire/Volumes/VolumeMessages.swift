@@ -212,14 +212,15 @@ package struct VolumeNotice: Message {
 }
 
 /// Inherited blocks for a higher layer. The primary writes only those that the layer lacks (V4).
-/// A repetition therefore changes nothing, and the sequence numbers are unused. The reply is a
+/// A repetition therefore changes nothing, and needs no sequence number. The reply is a
 /// `WriteReply`.
 package struct FillRequest: Message {
     package static let kind = FrameKind.fillRequest
     /// Extents of one chunk, at most one for each block.
     package var write: WriteRequest
-    /// The request is outdated unless the chunk has content. This keeps a late request from
-    /// reviving a deleted chunk.
+    /// Keeps a late request from reviving a deleted chunk. The request is outdated if the chunk is
+    /// empty, unless the set still remembers all deletions from record `write.sequence` on. The
+    /// sender knows that no earlier record deleted the chunk; 0 if it knows nothing.
     package var needsChunk: Bool
 
     package init(_ write: WriteRequest, needsChunk: Bool) {

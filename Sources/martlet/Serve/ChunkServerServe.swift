@@ -3,6 +3,7 @@
 import ArgumentParser
 import Base
 import ChunkServer
+import Client
 import Logging
 import MartletAdmin
 import MartletKit
@@ -109,7 +110,11 @@ struct ChunkServerServe: ParsableCommand {
         let index =
             memory.map { IndexConfiguration(memory: $0) }
             ?? IndexConfiguration(sharedBy: disks.count)
-        let running = DiskLoops(count: disks.count - absent.count, logger: logger)
+        let targets = masters.map { MasterTarget(id: $0.id, address: $0.address) }
+        let worker = WorkerThread(
+            target: CellTarget(cell: cell, keys: keys, masters: targets), name: name, logger: logger
+        )
+        let running = DiskLoops(count: disks.count - absent.count, worker: worker, logger: logger)
         for (position, disk) in disks.enumerated() {
             guard !absent.contains(disk.path) else {
                 // As one that failed: the others go on.

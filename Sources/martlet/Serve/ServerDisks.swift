@@ -96,9 +96,11 @@ final class DiskLoops: Sendable {
     }
     private let states: Mutex<[State]>
     private let count: Int
+    private let worker: WorkerThread
     private let logger: Logger
 
-    init(count: Int, logger: Logger) {
+    init(count: Int, worker: WorkerThread, logger: Logger) {
+        self.worker = worker
         states = Mutex([])
         self.count = count
         self.logger = logger
@@ -116,7 +118,9 @@ final class DiskLoops: Sendable {
         // What fails here fails again, with its reason, where the loop opens the folder.
         try? LocalFile.makeDirectories(configuration.folder)
         do throws(NodeError) {
-            let server = try ChunkServer(configuration, options, logger: logger) { reason in
+            let server = try ChunkServer(
+                configuration, options, logger: logger, volumesEnabled: worker.start
+            ) { reason in
                 logger.critical("halted: \(reason)")
                 self.end(index, isRemoved: reason == ChunkServer.removed)
             }
@@ -153,6 +157,7 @@ final class DiskLoops: Sendable {
 
     /// Ends them all.
     func stop() {
+        worker.stop()
         let servers = states.withLock { states in
             states.compactMap { state in
                 if case .serving(let server) = state { server } else { nil }
