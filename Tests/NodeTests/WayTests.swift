@@ -8,6 +8,15 @@ import Testing
 import Transport
 import Wire
 
+extension Dialer {
+    fileprivate func connect(by way: Way) throws -> PeerConnection {
+        let outcome = Mutex<Result<PeerConnection, TransportError>?>(nil)
+        connect(by: way, to: way.address) { result in outcome.withLock { $0 = result } }
+        for _ in 0..<10_000 where outcome.withLock({ $0 == nil }) { usleep(1_000) }
+        return try #require(outcome.withLock { $0 }).get()
+    }
+}
+
 struct WayTests {
     private func client() -> Dialer {
         Dialer(identity: PeerIdentity(cell: cell, role: .client, node: 1), keys: KeyRing(key))
@@ -59,6 +68,25 @@ struct WayTests {
         _ = try client.connect(to: node.address).call(frame, timeout: .seconds(10))
         for _ in 0..<5_000 where node.halted.withLock({ $0 == nil }) { usleep(1_000) }
         #expect(node.halted.withLock { $0 }?.contains("check --key") == true)
+    }
+
+    @Test("Once the cell has volumes, an older client is disconnected and refused")
+    func olderRelease() throws {
+        let node = try ToyNode(master(1))
+        defer { node.stop() }
+        let client = client()
+        defer { client.shutDown() }
+        let newest = Way(to: node.address)
+        let older = try #require(newest.next(after: .refused(.version, ""), to: node.address))
+        let old = try client.connect(by: older)
+        let new = try client.connect(to: node.address)
+        node.hasVolumes.withLock { $0 = true }
+        _ = try new.call(Frame(kind: .writeRequest, head: [1]), timeout: .seconds(10))
+        for _ in 0..<5_000 where old.isOpen { usleep(1_000) }
+        guard case .refused(.version, let text)? = old.end else { throw TransportError.timedOut }
+        #expect(text.contains("upgrade"))
+        #expect(throws: TransportError.refused(.version, text)) { try client.connect(by: older) }
+        #expect(new.isOpen)
     }
 
     @Test("A client that is held back for long is told that the server is busy")

@@ -144,8 +144,15 @@ package final class Dialer: Sendable {
         to address: PeerAddress, expects: (@Sendable (PeerIdentity) -> Bool)? = nil,
         result: @escaping @Sendable (Result<PeerConnection, TransportError>) -> Void
     ) {
+        connect(by: Way(to: address), to: address, expects: expects, result: result)
+    }
+    /// The same, beginning with this way.
+    package func connect(
+        by way: Way, to address: PeerAddress, expects: (@Sendable (PeerIdentity) -> Bool)? = nil,
+        result: @escaping @Sendable (Result<PeerConnection, TransportError>) -> Void
+    ) {
         let loop = ownGroup?.next() ?? eventLoop
-        connect(by: Way(to: address), to: address, on: loop, expects: expects, result: result)
+        connect(by: way, to: address, on: loop, expects: expects, result: result)
     }
     private func connect(
         by way: Way, to address: PeerAddress, on eventLoop: any EventLoop,
