@@ -1,6 +1,8 @@
-// explore: explores a replica set, or the masters' Paxos, in a scope of choice, and prints what it
-// found.
+// explore: explores a replica set, the masters' Paxos, or the layers of a chunk, in a scope of
+// choice, and prints what it found.
 //
+//   explore layers [--depth N] [--writes N] [--truncations N] [--snapshots N] [--jobs N]
+//           [--other-merges N] [--reads N] [--without RULE] [--limit STATES]
 //   explore masters [--leaderships N] [--proposals N] [--reads N] [--restarts N]
 //           [--losses N] [--duplicates N] [--slow-disks] [--led] [--replaces] [--limit STATES]
 //   explore [--changes N] [--writes N] [--retries N] [--restarts N] [--silences N]
@@ -70,6 +72,31 @@ private func parseMasters(_ words: ArraySlice<String>) -> (scope: PaxosScope, li
     return (scope, limit)
 }
 
+/// The same for layers. `LayerRule` has the names of the rules.
+private func parseLayers(_ words: ArraySlice<String>) -> (scope: LayerScope, limit: Int)? {
+    let counts: [String: WritableKeyPath<LayerScope, Int>] = [
+        "--depth": \.depth, "--writes": \.writes, "--truncations": \.truncations,
+        "--snapshots": \.snapshots, "--jobs": \.jobs, "--other-merges": \.otherMerges,
+        "--reads": \.reads,
+    ]
+    var scope = LayerScope()
+    var limit = Int.max
+    var rest = words
+    while let word = rest.popFirst() {
+        guard let text = rest.popFirst() else { return nil }
+        if word == "--without", let rule = LayerRule(rawValue: text) {
+            scope.broken = rule
+        } else if word == "--limit", let value = Int(text) {
+            limit = value
+        } else if let count = counts[word], let value = Int(text), (0...7).contains(value) {
+            scope[keyPath: count] = value
+        } else {
+            return nil
+        }
+    }
+    return (1...3).contains(scope.depth) ? (scope, limit) : nil
+}
+
 @main
 enum Program {
     static func main() {
@@ -78,6 +105,9 @@ enum Program {
         if words.first == "masters" {
             guard let (scope, limit) = parseMasters(words.dropFirst()) else { usage() }
             run(PaxosModel(scope), limit)
+        } else if words.first == "layers" {
+            guard let (scope, limit) = parseLayers(words.dropFirst()) else { usage() }
+            run(LayerModel(scope), limit)
         } else {
             guard let (scope, limit) = parse(Array(words)) else { usage() }
             run(ReplicaModel(scope), limit)
@@ -85,7 +115,7 @@ enum Program {
     }
 
     private static func usage() -> Never {
-        print("usage: explore [masters] [--restarts N] …; see the head of its source")
+        print("usage: explore [masters|layers] [--restarts N] …; see the head of its source")
         exit(2)
     }
 
