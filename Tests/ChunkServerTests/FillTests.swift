@@ -124,7 +124,6 @@ extension TestCell {
     @Test("Scrub does not write zeros over a block that most members lack", arguments: [0, 1])
     func scrubbed(offset: Int) {
         var cell = TestCell()
-        cell.announceVolumes()
         let odd = (cell.primary + offset) % 3
         let zeros = cell.extent([UInt8](repeating: 0, count: 100), block: 1)
         _ = cell.write(cell.primary, 1, [cell.extent(old), zeros])
@@ -142,9 +141,14 @@ extension TestCell {
             return reply?.stored.prefix(3).map { $0 > 0 }
         }
         #expect(blocks(odd) == [true, true, true])
+        cell.announceVolumes()
         cell.scrub.start(asRun: 1)
         cell.run(.seconds(20))
         #expect(cell.alarms.contains { $0.contains("copies differ") })
         for index in cell.servers.indices { #expect(blocks(index) == [true, false, true]) }
+        cell.kill(odd)
+        cell.start(odd)
+        cell.run(.seconds(3))
+        #expect(blocks(odd) == [true, false, true])
     }
 }

@@ -146,3 +146,23 @@ func registration() {
     #expect(cell.metadata.cluster.diskRecords.map(\.id.rawValue) == [1, 2, 3])
     cell.expectEqualTwins()
 }
+
+@Test("A set keeps its fixed goal, unless it is empty and follows the cell again (V12)")
+func fixedGoal() throws {
+    var cell = Cell()
+    let members = [disk(1), disk(2)]
+    cell.expect(.conflict, .createSet(members: members, primary: disk(1), goal: 8))
+    let action = Command.Action.createSet(
+        members: members, primary: disk(1), minMembers: 2, goal: 7)
+    var writer = ByteWriter(capacity: 64)
+    Command(time: .zero, action: action).encode(into: &writer)
+    var reader = ByteReader(writer.bytes)
+    #expect(try Command(from: &reader).action == action)
+    guard case .set(var next) = cell.run(action) else { throw FileError.io }
+    #expect(cell.metadata.cluster.set(next.set)?.configuration == next)
+    #expect(next.goal == 7 && next.minMembers == 2)
+    (next.epoch, next.goal) = (next.epoch.next, 2)
+    cell.expect(.conflict, .changeEpoch(next, incarnations: incarnations(1, 1)))
+    next.goal = 0
+    cell.expect(.set(next), .changeEpoch(next, incarnations: incarnations(1, 1)))
+}

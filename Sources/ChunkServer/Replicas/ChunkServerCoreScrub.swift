@@ -8,7 +8,7 @@
 //                         record of its own, and all are alike again
 //   no majority           the copy with the highest record is right: the others lost a write
 //   most lack the block   in a cell with volumes, zeros would hide a lower layer (V4): the others
-//                         fetch the block's records again, and learn that they are gone
+//                         replace the block's records with empty ones
 //   neither decides       nothing is changed; an operator must look: the dispute stays in the
 //                         status until a later pass finds the copies alike
 //
@@ -269,7 +269,10 @@ extension ChunkServerCore {
 
     private mutating func distrust(_ request: CompareRequest, _ index: Int) {
         guard store.newest(request.chunk, Int(request.first)) == request.number else { return }
-        apply(store.distrust(sets[index].replica.set, request.chunk, block: request.first))
+        let outputs = store.distrust(sets[index].replica.set, request.chunk, block: request.first)
+        apply(outputs)
+        // A member that still had such a record in its log would send it back.
+        for case .damaged(_, _, let number) in outputs { step(index, .loaded(number, .superseded)) }
     }
 
     private mutating func read(_ request: CompareRequest, for waiter: Waiter, _ set: SetID) {

@@ -81,7 +81,7 @@ package enum ReplicationBody: Hashable, Sendable {
     /// The whole block, as it is there now.
     case copied(CompareRequest, Extent)
     /// Most members lack this block, whose last record is the request's number. The receiver
-    /// fetches its records again. Sent only in a cell with volumes (V4).
+    /// gives its records up. Sent only in a cell with volumes (V4).
     case distrust(CompareRequest)
 }
 

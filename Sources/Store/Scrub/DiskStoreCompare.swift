@@ -65,7 +65,7 @@ extension DiskStore {
         scrubber.isUnsaved = true
     }
 
-    /// Marks the records of a block as damaged, so that the other members' versions replace them.
+    /// Marks the records of a block as damaged, so that they can be replaced.
     package mutating func distrust(_ set: SetID, _ chunk: ChunkID, block: UInt16) -> [StoreOutput] {
         guard let state = chunks[chunk], state.set == set else { return [] }
         return state.entries(Int(block)).map { entry in
