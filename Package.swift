@@ -111,14 +111,15 @@ let package = Package(
         module(
             "MartletKit", "Base", "Platform", "FileTree", "Wire", "Transport", "Client", log,
             settings: unoptimized),
+        module("VolumeTools", "Base", "Platform", "Wire", "Client", "MartletKit"),
         module(
             "MartletAdmin", "Base", "Platform", "Placement", "Wire", "Transport", "Node", "Master",
             "Client",
-            "MartletKit", log, settings: unoptimized),
+            "MartletKit", "VolumeTools", log, settings: unoptimized),
         program(
             "martlet", "Base", "Platform", "Store", "Wire", "Transport", "Node", "Master",
             "ChunkServer",
-            "Client", "Mount", "MartletKit", "MartletAdmin", log, arguments,
+            "Client", "Mount", "MartletKit", "VolumeTools", "MartletAdmin", log, arguments,
             path: "Sources/martlet", files: ["Page/index.html", "Page/page.css", "Page/page.js"],
             settings: unoptimized),
 
@@ -164,6 +165,7 @@ let package = Package(
         tests("StoreTests", "Base", "Store", "DiskModel", optimized: true),
         tests("StyleTests", "Base", "Wire", optimized: true),
         tests("TransportTests", "Base", "Wire", "Transport", nioCore, nioPosix, nioSSL),
+        tests("VolumeToolsTests", "Base", "VolumeTools"),
         tests("WireTests", "Base", "Wire"),
     ]
 )

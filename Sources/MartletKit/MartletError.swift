@@ -93,7 +93,9 @@ public struct MartletError: Error, CustomStringConvertible, Sendable {
             switch error {
             case .timedOut:
                 "no answer in time; check `martlet status`, or raise the timeout (--deadline)"
-            case .readOnly: "\(Self.text(of: EROFS)) (the client key is read-only)"
+            case .readOnly:
+                "\(Self.text(of: EROFS)) (the client key is read-only, or the path is in a "
+                    + "snapshot or a mirror)"
             default: Self.text(of: error.errno)
             }
         self.init(status, "\(what): \(reason)")

@@ -44,6 +44,7 @@ struct Main {
         [
             Put.self, Get.self, List.self, Cat.self, StatCommand.self, MakeDirectory.self,
             Remove.self, Move.self, DiskUsage.self, Verify.self, Info.self, Explain.self,
+            VolumeCommand.self, SnapshotCommand.self, CloneCommand.self, DeletedCommand.self,
         ]
     }
     private static func unusableName(in arguments: [String]) -> String? {
@@ -93,7 +94,7 @@ struct Martlet: ParsableCommand {
             environment variables MARTLET_CELL and MARTLET_KEY.
             """,
         version: Version.text,
-        groupedSubcommands: [setup, files, monitoring, administration])
+        groupedSubcommands: [setup, files, volumes, monitoring, administration])
 
     private static let setup = CommandGroup(
         name: "Setup",
@@ -106,6 +107,11 @@ struct Martlet: ParsableCommand {
         subcommands: [
             Put.self, Get.self, List.self, Cat.self, StatCommand.self, MakeDirectory.self,
             Remove.self, Move.self, DiskUsage.self, DiskFree.self, SyncCommand.self,
+        ])
+    private static let volumes = CommandGroup(
+        name: "Volume",
+        subcommands: [
+            VolumeCommand.self, SnapshotCommand.self, CloneCommand.self, DeletedCommand.self,
         ])
     private static let monitoring = CommandGroup(
         name: "Monitoring",

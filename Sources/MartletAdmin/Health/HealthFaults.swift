@@ -15,6 +15,8 @@ extension CellDiagnostics {
             (.clientCannotReach, blockedClients.count), (.clientLostWrites, lossyClients.count),
             (.keyRotationUnfinished, rotation.masters.count + rotation.servers.count),
             (.keyExpiring, expiringKeys.count),
+            (.volumeNearlyFull, volumes.count { $0.percent > 0 }),
+            (.snapshotMissed, volumes.count { $0.overdueSeconds > 0 }),
         ]
         return counts.filter { $0.1 > 0 }.map { .diagnosed($0.0) }
     }
@@ -96,7 +98,7 @@ extension CellOverview {
                         + Amounts.duration(UInt64(key.seconds))
                         + " and is used by \(counted(key.sessions, "client"))")
             }
-        default: []
+        default: diagnostics.volumes.compactMap { $0.fault(code) }
         }
     }
 
@@ -128,6 +130,21 @@ extension CellOverview {
     }
     private func counted(_ count: UInt32, _ noun: String) -> String {
         "\(count) \(noun)" + (count == 1 ? "" : "s")
+    }
+}
+
+extension VolumeFault {
+    fileprivate func fault(_ code: HealthFinding.Code) -> HealthFault? {
+        let volume = "volume \(String(name: path))"
+        switch code {
+        case .volumeNearlyFull where percent > 0:
+            return HealthFault(subjects: [volume], text: "\(volume) uses \(percent) % of its quota")
+        case .snapshotMissed where overdueSeconds > 0:
+            let time = Amounts.duration(UInt64(overdueSeconds))
+            return HealthFault(
+                subjects: [volume], text: "a scheduled snapshot of \(volume) is \(time) overdue")
+        default: return nil
+        }
     }
 }
 

@@ -90,8 +90,22 @@ extension CellEvent {
         case .joinedFrom: "\(name.prefix { $0 != " " }) was used from\(name.drop { $0 != " " })"
         case .rotationStarted: "key rotation started: servers accept the old and the new cell key"
         case .rotationFinished: "key rotation finished: every running server accepts one cell key"
+        case .volumeCreated: "volume \(show(name)) was created"
+        case .volumeChanged: "the settings of volume \(show(name)) were changed"
+        case .volumeRemoved: "volume \(show(name)) became an ordinary directory"
+        case .volumePromoted: "volume \(show(name)) was promoted and is writable"
+        case .deletedPurgedEarly:
+            "deleted files of volume \(show(name)) were purged early to free space or memory"
+        case .snapshotCreated: "\(snapshot(show)) was taken"
+        case .snapshotRemoved: "\(snapshot(show)) was removed"
+        case .snapshotMissed: "the scheduled \(snapshot(show)) could not be taken"
         case .copiesLeft, .copiesMade, .replicasRemoved: preconditionFailure("counts sets")
         }
+    }
+    private func snapshot(_ show: NameStyle) -> String {
+        let path = name.drop { $0 != "/" }
+        return "snapshot \(show(String(name.prefix { $0 != "/" }))) of volume "
+            + show(String(path.hasPrefix("//") ? path.dropFirst() : path))
     }
     private var outageStart: String {
         Amounts.local(time + .seconds(-Int64(UInt32(clamping: subject))))

@@ -10,13 +10,14 @@ import Glibc
 package import MartletKit
 import Platform
 package import Transport
+import VolumeTools
 
 /// The raw values are the routes below /api.
 package enum WebQuery: String, CaseIterable, Sendable {
-    case health, status, top, rebalance, clients, events, list, info, explain
+    case health, status, top, rebalance, clients, events, list, info, explain, volumes, snapshots
 
     /// Whether the query needs a path or the name of a server.
-    package var takesSubject: Bool { self == .list || self == .info || self == .explain }
+    package var takesSubject: Bool { [.list, .info, .explain, .snapshots].contains(self) }
 }
 
 /// Runs the queries of one master against its own cell. Calls block.
@@ -92,6 +93,10 @@ package struct WebBackend: Sendable {
                 try FileLocations(try RemotePath(subject), admin, try admin.overview(with: []))
             ])
         case .explain: return try ExplainReport(try ExplainReport.Subject(subject), admin)
+        case .volumes: return try VolumeReport(VolumeService(admin.fileSystem, admin.cancellation))
+        case .snapshots:
+            let service = VolumeService(admin.fileSystem, admin.cancellation)
+            return try SnapshotReport(try RemotePath(subject), service)
         case .top:
             let sampler = try TopSampler(admin, serverLimit: sampledServers)
             defer { sampler.close() }

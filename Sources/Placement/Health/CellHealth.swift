@@ -181,6 +181,8 @@ package struct HealthFinding: Hashable, Sendable {
         case clientLostWrites = "CLIENT_LOST_WRITES"
         case keyRotationUnfinished = "KEY_ROTATION_UNFINISHED"
         case keyExpiring = "KEY_EXPIRING"
+        case volumeNearlyFull = "VOLUME_NEARLY_FULL"
+        case snapshotMissed = "SNAPSHOT_MISSED"
 
         /// Of a finding that lasts.
         package var severity: Severity {

@@ -56,17 +56,6 @@ struct SettingsCommand: ParsableCommand {
         print(SettingsReport(try admin.overview(with: []), only: name), asJSON: json)
     }
 
-    private func confirm(_ warning: String) throws(MartletError) {
-        guard isatty(0) == 1 else {
-            throw MartletError(
-                .refusedAsUnsafe, "\(warning). Nothing was changed; add --yes to confirm")
-        }
-        write(error: "martlet: \(warning). Continue? [y/N]")
-        guard ["y", "yes"].contains(readLine()?.lowercased() ?? "") else {
-            throw MartletError(.refusedAsUnsafe, "nothing was changed")
-        }
-    }
-
     private func follow(_ goal: UInt8, _ admin: Admin) throws(MartletError) {
         let change = try GoalChange(following: goal, admin)
         guard !wait.detach else { return }

@@ -215,6 +215,26 @@ const pages = {
       }), "No clients are connected.")];
   },
 
+  async volumes(path) {
+    const link = (page, text, target) => make("a", { href: "#/" + page + "/" + encodeURIComponent(target) }, text);
+    if (path) {
+      const found = await ask("snapshots", path);
+      return [make("h1", {}, "Snapshots of ", link("files", found.volume, found.volume)),
+        table(["name", "taken", "kind", { number: "size" }, { number: "files" }, "holds"], found.snapshots.reverse().map((snapshot) => [
+          { wide: link("files", snapshot.id, snapshot.path) }, time(snapshot.time), snapshot.kind,
+          { number: bytes(snapshot.bytes) }, { number: count(snapshot.files) }, snapshot.holds.join(", ")]), "No snapshots."),
+        make("p", {}, make("a", { href: "#/volumes" }, "all volumes"))];
+    }
+    const usage = (used, quota, format) => (quota === null ? format(used)
+      : make("div", {}, format(used) + " of " + format(quota), usageBar(percent(used, quota))));
+    const schedule = (volume) => ["hourly", "daily"].filter((kind) => volume[kind] > 0).map((kind) => volume[kind] + " " + kind).join(", ") || "–";
+    return [make("h1", {}, "Volumes"),
+      table(["volume", "used", "files", "goal", { number: "snapshots" }, "schedule", { number: "deleted" }, "state"], (await ask("volumes")).volumes.map((volume) => [
+        { wide: link("volumes", volume.id, volume.id) }, usage(volume.bytes, volume.quota_bytes, bytes), usage(volume.files, volume.quota_files, count),
+        volume.goal ?? "cell", { number: count(volume.snapshots) }, schedule(volume), { number: bytes(volume.deleted_bytes) }, volume.text]),
+      "No volumes. martlet volume create makes one.")];
+  },
+
   async events() {
     const found = await ask("events");
     return [make("h1", {}, "Events of the last week"),

@@ -1,0 +1,25 @@
+// The requests with which commands manage volumes, snapshots and deleted files.
+
+package import Base
+package import Wire
+
+extension FileSystem {
+    /// Errors: notSupported (the leader runs an older release), stale (the snapshot is removed).
+    package func ask(_ query: VolumeQuery, _ cancellation: Cancellation? = nil) throws(FileError)
+        -> VolumeReply
+    {
+        switch try metadata.query(.volume(query), deadline(cancellation)) {
+        case .volume(let reply): return reply
+        case .outcome(.failed(let error)): throw error
+        case .outcome(.refused): throw .stale
+        default: throw .io
+        }
+    }
+
+    /// Applies a change exactly once (M12). The client must not use a journal.
+    package func submit(_ change: VolumeChange, _ cancellation: Cancellation? = nil)
+        throws(FileError) -> Outcome
+    {
+        try metadata.change(.volume(change), deadline(cancellation))
+    }
+}

@@ -1,0 +1,75 @@
+// The snapshots of a volume, and its deleted files.
+
+package import Base
+package import MartletKit
+package import VolumeTools
+package import Wire
+
+package struct SnapshotReport: Report {
+    private let volume: VolumeStatus
+    private let snapshots: [VolumeSnapshot]
+
+    package init(_ snapshots: [VolumeSnapshot], of volume: VolumeStatus) {
+        (self.snapshots, self.volume) = (snapshots, volume)
+    }
+    package init(_ path: RemotePath, _ service: VolumeService) throws(MartletError) {
+        let volume = try service.volume(at: path)
+        self.init(try service.snapshots(of: volume), of: volume)
+    }
+
+    package func text(_ show: NameStyle) -> String {
+        guard !snapshots.isEmpty else { return "no snapshots" }
+        return table(
+            [["NAME", "TAKEN", "KIND", "SIZE", "FILES", "HOLDS"]]
+                + snapshots.map {
+                    [
+                        show($0.name), Amounts.local($0.time), "\($0.kind)",
+                        Amounts.human($0.usage.bytes), "\($0.usage.files)",
+                        $0.holds.isEmpty ? "-" : $0.holds.map(show).joined(separator: ", "),
+                    ]
+                })
+    }
+
+    package var json: JSON {
+        let directory = volume.path.appending(volume.snapshotDirectory)
+        let rows = snapshots.map {
+            JSON([
+                "id": $0.name, "time": Amounts.time($0.time), "kind": "\($0.kind)",
+                "identity": String($0.identity, radix: 16), "bytes": $0.usage.bytes,
+                "files": $0.usage.files, "holds": $0.holds,
+                "path": directory.appending(Array($0.name.utf8)).name,
+            ])
+        }
+        return JSON(["schema": 1, "volume": volume.path.name, "snapshots": rows])
+    }
+}
+
+package struct DeletedReport: Report {
+    private let files: [DeletedFile]
+
+    package init(_ files: [DeletedFile]) { self.files = files }
+
+    package func text(_ show: NameStyle) -> String {
+        guard !files.isEmpty else { return "no deleted files" }
+        return table(
+            [["DELETED", "MODE", "SIZE", "PATH"]]
+                + files.map {
+                    [
+                        Amounts.local($0.time), Amounts.mode($0.attributes),
+                        $0.attributes.kind == .file ? Amounts.human($0.attributes.size) : "-",
+                        show($0.path.name),
+                    ]
+                })
+    }
+
+    package var json: JSON {
+        let rows = files.map {
+            JSON([
+                "id": $0.path.name, "deleted": Amounts.time($0.time),
+                "kind": "\($0.attributes.kind)", "size": $0.attributes.size,
+                "modified": Amounts.time($0.attributes.modified),
+            ])
+        }
+        return JSON(["schema": 1, "entries": rows])
+    }
+}

@@ -1,0 +1,126 @@
+// The state of a volume that receives snapshots, and its recovery after an interruption (V13).
+//
+//   incoming   staged snapshot   the live tree
+//   0          none              equals the base
+//   set        none              equals the base, plus the staging directory
+//   set        exists            is being changed; the staged snapshot has the state before that
+//
+// The incoming snapshot is taken when the live tree is complete. From then on only `conclude` is
+// left to do.
+
+package import Base
+import Client
+package import MartletKit
+import Wire
+
+package struct Mirror {
+    /// The tag with which the base is held.
+    static let tag = "receive"
+    static let stagedSnapshot = StreamCatalog.stagingName.text
+
+    private let service: VolumeService
+    private let progress: ToolProgress
+    private(set) var volume: VolumeStatus
+    private(set) var snapshots: [VolumeSnapshot]
+
+    var path: String { volume.path.name }
+    var state: MirrorState { volume.volume.mirror ?? MirrorState() }
+    var base: VolumeSnapshot? { snapshots.first { $0.id == state.base } }
+
+    package init(at path: RemotePath, _ service: VolumeService, _ progress: ToolProgress)
+        throws(MartletError)
+    {
+        (self.service, self.progress) = (service, progress)
+        volume = try service.volume(at: path)
+        snapshots = try service.snapshots(of: volume)
+    }
+
+    mutating func refresh() throws(MartletError) {
+        guard let status = try service.status(of: volume.volume.id) else {
+            throw MartletError(.notFound, "the volume has been removed")
+        }
+        (volume, snapshots) = (status, try service.snapshots(of: status))
+    }
+
+    /// Records a state, and makes this session the only one that can change the volume.
+    mutating func save(_ change: (inout MirrorState) -> Void = { _ in }) throws(MartletError) {
+        var state = state
+        change(&state)
+        try service.perform(.mirror(volume.volume.id, state), "cannot receive")
+        volume.volume.mirror = state
+    }
+
+    /// Takes over an existing mirror, and finishes a stream that lacked only its conclusion.
+    mutating func claim() throws {
+        try refresh()
+        guard volume.volume.mirror != nil else { return }
+        try save()
+        if let received = snapshots.first(where: { $0.identity == state.incoming }) {
+            try conclude(received)
+        }
+    }
+
+    /// Undoes the changes that an interrupted stream has made outside the staging directory.
+    mutating func rewind() throws {
+        try refresh()
+        guard let staged = snapshots.first(where: { $0.name == Self.stagedSnapshot }) else {
+            return
+        }
+        try TreeRestore(volume, service, progress).reset(to: staged.id)
+        try removeStagedSnapshot()
+    }
+
+    /// Makes the live tree equal to the base, or empty if there is none.
+    mutating func discardIncoming() throws {
+        if state.base != .none, base == nil {
+            throw MartletError(.notFound, "the last received snapshot has been removed")
+        }
+        try save { $0.position = .start }
+        try TreeRestore(volume, service, progress).reset(to: base?.id)
+        try removeStagedSnapshot()
+        try purgeStaged()
+    }
+
+    /// Makes a received snapshot the base.
+    mutating func conclude(_ received: VolumeSnapshot) throws {
+        try service.setHold(Self.tag, on: received, true)
+        for old in snapshots where old.id != received.id && old.holds.contains(Self.tag) {
+            try service.setHold(Self.tag, on: old, false)
+        }
+        try removeStagedSnapshot()
+        try purgeStaged()
+        try save { ($0.base, $0.incoming, $0.position) = (received.id, 0, .start) }
+    }
+
+    private mutating func removeStagedSnapshot() throws {
+        try refresh()
+        for staged in snapshots where staged.name == Self.stagedSnapshot {
+            try service.perform(.removeSnapshot(staged.id), "snapshot '\(staged.name)'")
+        }
+    }
+
+    /// The volume keeps what is removed from the staging directory like any deleted file.
+    private func purgeStaged() throws {
+        let staging = try RemotePath(volume.path.appending(StreamCatalog.stagingName).text)
+        try DeletedFiles(service, at: staging).purge(ToolProgress())
+    }
+
+    /// Makes the volume writable, in the state of the snapshot that it returns.
+    package mutating func promote() throws(MartletError) -> VolumeSnapshot? {
+        guard volume.volume.mirror != nil else {
+            throw MartletError(.failed, "\(path) receives no snapshots and is already writable")
+        }
+        let path = path
+        return try describing(path) {
+            try claim()
+            if state.incoming != 0, state.base != .none, base == nil {
+                try rewind()
+                Warnings.report("remove \(path)/\(Self.stagedSnapshot), an incomplete stream")
+            } else if state.incoming != 0 {
+                try discardIncoming()
+            }
+            try service.perform(.mirror(volume.volume.id, nil), "cannot promote")
+            return base
+        }
+    }
+}

@@ -1,0 +1,89 @@
+// The progress and the interruption of a long command, and its parallel requests.
+
+import Base
+package import MartletKit
+import Synchronization
+
+package final class ToolProgress: Sendable {
+    package struct State: Sendable {
+        /// What the command is doing. The count of objects starts over with each phase.
+        package fileprivate(set) var phase = ""
+        package fileprivate(set) var objects = 0
+        /// File data that was sent or received.
+        package fileprivate(set) var bytes: UInt64 = 0
+        package fileprivate(set) var isInterrupted = false
+    }
+    private let current = Mutex(State())
+
+    package init() {}
+
+    package var state: State { current.withLock { $0 } }
+
+    /// Makes the command stop at its next safe point.
+    package func interrupt() { current.withLock { $0.isInterrupted = true } }
+
+    /// A safe point.
+    package func check() throws(MartletError) {
+        if state.isInterrupted { throw MartletError(.interrupted, "interrupted") }
+    }
+
+    func begin(_ phase: String) { current.withLock { ($0.phase, $0.objects) = (phase, 0) } }
+
+    func add(objects: Int = 0, bytes: Int = 0) {
+        current.withLock {
+            $0.objects += objects
+            $0.bytes += UInt64(bytes)
+        }
+    }
+}
+
+/// Runs `body`, and prefixes the message of its error with `what`.
+func describing<Value>(_ what: @autoclosure () -> String, _ body: () throws -> Value)
+    throws(MartletError) -> Value
+{
+    do {
+        return try body()
+    } catch let error as FileError {
+        throw MartletError(file: error, what())
+    } catch var error as MartletError {
+        error.message = "\(what()): \(error.message)"
+        throw error
+    } catch {
+        throw MartletError(.failed, "\(what()): \(error)")
+    }
+}
+
+private final class FirstFailure: Sendable {
+    let error = Mutex<(any Error)?>(nil)
+}
+
+/// Maps items on several threads, so that the masters commit many requests together. After an
+/// error, no further item starts.
+@discardableResult func concurrently<Item: Sendable, Value: Sendable>(
+    _ items: [Item], threads: Int = 16, _ body: @escaping @Sendable (Item) throws -> Value
+) throws -> [Value] {
+    guard items.count > 1 else { return try items.map(body) }
+    let failure = FirstFailure()
+    let results = inParallel(items, threads: threads) { item -> Value? in
+        guard failure.error.withLock({ $0 == nil }) else { return nil }
+        do {
+            return .some(try body(item))
+        } catch {
+            failure.error.withLock { $0 = $0 ?? error }
+            return nil
+        }
+    }
+    if let error = failure.error.withLock({ $0 }) { throw error }
+    return results.compactMap { $0 }
+}
+
+extension Array {
+    func batches(of size: Int) -> [[Element]] {
+        stride(from: 0, to: count, by: size).map { Array(self[$0..<Swift.min($0 + size, count)]) }
+    }
+
+    /// Groups the elements by a key, in ascending order of the keys.
+    func grouped<Key: Hashable & Comparable>(by key: (Element) -> Key) -> [[Element]] {
+        Dictionary(grouping: self, by: key).sorted { $0.key < $1.key }.map(\.value)
+    }
+}

@@ -1,0 +1,241 @@
+// Finds volumes and snapshots by name, and sends the changes that manage them.
+//
+// Invariants of this module:
+//  1. Nothing prints or ends the process, and every call blocks.
+//  2. The client uses no journal, so each change is durable when its call returns.
+
+package import Base
+package import Client
+package import MartletKit
+import Platform
+package import Wire
+
+package struct VolumeService: Sendable {
+    package struct Listing: Sendable {
+        package var volumes: [VolumeStatus] = []
+        /// The cell has had a volume, and refuses older releases.
+        package var isEnabled = false
+        /// The hard link that cancelled the last conversion.
+        package var conflict: [UInt8]?
+    }
+    private static let barrierAttempts = 3
+
+    package let fileSystem: FileSystem
+    private let cancellation: Cancellation?
+
+    /// `cancellation` interrupts queries. Changes always run to their end.
+    package init(_ fileSystem: FileSystem, _ cancellation: Cancellation? = nil) {
+        self.fileSystem = fileSystem
+        self.cancellation = cancellation
+    }
+
+    // MARK: Queries
+
+    func ask(_ query: VolumeQuery, _ what: String) throws(MartletError) -> VolumeReply {
+        do throws(FileError) {
+            return try fileSystem.ask(query, cancellation)
+        } catch {
+            throw error == .notSupported ? .olderMasters : MartletError(file: error, what)
+        }
+    }
+
+    /// The volumes with IDs from `first` on; with `isOnePage`, at least the first of them.
+    private func list(from first: UInt32, isOnePage: Bool) throws(MartletError) -> Listing {
+        var listing = Listing()
+        var cursor: VolumeID? = VolumeID(rawValue: first - 1)
+        while let last = cursor, listing.volumes.isEmpty || !isOnePage {
+            guard
+                case .volumes(let page, let next, let isEnabled, let conflict) = try ask(
+                    .volumes(after: last), "volume list")
+            else { throw MartletError(file: .io, "volume list") }
+            listing.volumes += page.filter { $0.volume.state != .removed }
+            (cursor, listing.isEnabled, listing.conflict) = (next, isEnabled, conflict)
+        }
+        return listing
+    }
+
+    package func list() throws(MartletError) -> Listing { try list(from: 1, isOnePage: false) }
+
+    package func status(of id: VolumeID) throws(MartletError) -> VolumeStatus? {
+        guard id != .none else { return nil }
+        return try list(from: id.rawValue, isOnePage: true).volumes.first { $0.volume.id == id }
+    }
+
+    package func resolve(_ path: RemotePath, followLast: Bool = true) throws(MartletError)
+        -> Attributes
+    {
+        try attempt(path.text) { () throws(FileError) in
+            try fileSystem.resolve(path.bytes, followLast: followLast, cancellation)
+        }
+    }
+
+    /// The volume whose directory is `path`.
+    package func volume(at path: RemotePath) throws(MartletError) -> VolumeStatus {
+        let found = try resolve(path)
+        let enclosing = try status(of: found.volume)
+        if let enclosing, enclosing.volume.root == found.inode { return enclosing }
+        // During a conversion, the directory may have the label of another volume.
+        if let own = try list().volumes.first(where: { $0.volume.root == found.inode }) {
+            return own
+        }
+        throw MartletError(
+            .notFound,
+            "\(path.text) is not a volume"
+                + (enclosing.map { "; it is in the volume \($0.path.name)" }
+                    ?? "; martlet volume create makes it one"))
+    }
+
+    private func allSnapshots(of volume: VolumeStatus) throws(MartletError) -> [VolumeSnapshot] {
+        guard case .snapshots(let all) = try ask(.snapshots(volume.volume.id), volume.path.name)
+        else { throw MartletError(file: .io, volume.path.name) }
+        return all.filter { $0.volume == volume.volume.id }.sorted { $0.id < $1.id }
+    }
+
+    /// The snapshots of a volume without the temporary ones, oldest first.
+    package func snapshots(of volume: VolumeStatus) throws(MartletError) -> [VolumeSnapshot] {
+        try allSnapshots(of: volume).filter { $0.kind != .temporary }
+    }
+
+    package func snapshot(_ name: String, of volume: VolumeStatus) throws(MartletError)
+        -> VolumeSnapshot
+    {
+        let all = try snapshots(of: volume)
+        if let found = all.first(where: { $0.name == name }) { return found }
+        throw MartletError(
+            .notFound,
+            "\(volume.path.name) has no snapshot '\(name)' (martlet snapshot list)."
+                + NearestName.hint(for: name, of: all.map(\.name)))
+    }
+
+    // MARK: Changes
+
+    /// A refusal is an error that gives the reason. A barrier that times out is repeated (V2).
+    package func perform(_ change: VolumeChange, _ what: String) throws(MartletError) {
+        var attempts = 1
+        while let refusal = try refusal(of: change, what) {
+            let isBarrier = refusal.cause == .leaseHeld || refusal.cause == .truncationPending
+            guard isBarrier, attempts < Self.barrierAttempts else {
+                let isUnknown = refusal.cause == .unknownVolume || refusal.cause == .unknownSnapshot
+                throw MartletError(isUnknown ? .notFound : .refusedAsUnsafe, "\(what): \(refusal)")
+            }
+            Warnings.report(
+                "\(what): \(refusal). Trying again in \(Limits.barrierRetry.wholeSeconds) s")
+            BootClock.sleep(Limits.barrierRetry)
+            attempts += 1
+        }
+    }
+
+    private func refusal(of change: VolumeChange, _ what: String) throws(MartletError) -> Refusal? {
+        do throws(FileError) {
+            switch try fileSystem.submit(change) {
+            case .done: return nil
+            case .refused(let refusal): return refusal
+            default: throw FileError.io
+            }
+        } catch {
+            throw error == .notSupported ? .olderMasters : MartletError(file: error, what)
+        }
+    }
+
+    @discardableResult package func takeSnapshot(
+        _ name: String, of volume: VolumeStatus, kind: VolumeSnapshot.Kind = .manual,
+        identity: UInt64 = .random(in: 1 ... .max)
+    ) throws(MartletError) -> VolumeSnapshot {
+        let what = "snapshot '\(name)' of \(volume.path.name)"
+        try perform(.snapshot(volume.volume.id, name: name, kind, identity: identity), what)
+        guard let taken = try allSnapshots(of: volume).last(where: { $0.identity == identity })
+        else { throw MartletError(.failed, "\(what) was taken, but has been removed since") }
+        return taken
+    }
+
+    /// Takes a snapshot named `before-ACTION-DATETHHMMSS`, in UTC.
+    func takeSafetySnapshot(before action: String, of volume: VolumeStatus) throws(MartletError)
+        -> VolumeSnapshot
+    {
+        let now = WallClock.now()
+        let seconds = now.nanoseconds / 1_000_000_000 % 3_600
+        let hour = VolumeSnapshot.name(of: .hourly, at: now).drop { $0 != "-" }
+        let stem =
+            "before-\(action)\(hour)\("\(10_000 + seconds / 60 * 100 + seconds % 60)".suffix(4))"
+        let used = Set(try snapshots(of: volume).map(\.name))
+        var (name, number) = (stem, 1)
+        while used.contains(name) {
+            number += 1
+            name = "\(stem)-\(number)"
+        }
+        return try takeSnapshot(name, of: volume)
+    }
+
+    /// Runs `body` with an unlisted snapshot of the volume's present state.
+    func withTemporarySnapshot<Value>(
+        of volume: VolumeStatus, _ body: (BarrierNumber) throws -> Value
+    ) throws -> Value {
+        let name = "temporary-" + String(UInt64.random(in: 0 ... .max), radix: 16)
+        let snapshot = try takeSnapshot(name, of: volume, kind: .temporary)
+        // If the removal fails, the end of the session removes it.
+        defer { try? perform(.removeSnapshot(snapshot.id), name) }
+        return try body(snapshot.id)
+    }
+
+    package func setHold(_ tag: String, on snapshot: VolumeSnapshot, _ isHeld: Bool)
+        throws(MartletError)
+    {
+        try perform(.hold(snapshot.id, tag: tag, isHeld: isHeld), "snapshot '\(snapshot.name)'")
+    }
+
+    /// Sends items in full batches, several at a time. All targets must be in one volume. Returns
+    /// the inode that each item has created or changed.
+    @discardableResult func clone(_ items: [CloneItem], _ progress: ToolProgress) throws
+        -> [InodeID]
+    {
+        try concurrently(items.batches(of: Limits.clonedItems), threads: 4) { batch in
+            switch try fileSystem.submit(.clone(batch)) {
+            case .cloned(let inodes) where inodes.count == batch.count:
+                progress.add(objects: batch.count)
+                return inodes
+            case .refused(let refusal): throw MartletError(.refusedAsUnsafe, "\(refusal)")
+            default: throw FileError.io
+            }
+        }.flatMap { $0 }
+    }
+}
+
+extension FileSystem {
+    /// The live object that a name refers to; nil if there is none.
+    func find(_ name: [UInt8], in parent: InodeID) throws(FileError) -> Attributes? {
+        do throws(FileError) {
+            let found = try lookup(parent, name)
+            return found.inode.isHistorical ? nil : found
+        } catch {
+            if error == .notFound { return nil }
+            throw error
+        }
+    }
+
+    func remove(_ name: [UInt8], _ kind: FileKind, in parent: InodeID) throws(FileError) {
+        if kind == .directory { return try removeDirectory(parent, name) }
+        try unlink(parent, name)
+    }
+
+    /// Removes the entries of a directory whose subdirectories are empty.
+    func removeEntries(of directory: InodeID) throws {
+        while true {
+            let page = try readDirectory(
+                directory, after: 0, limit: Limits.directoryPage, withAttributes: false)
+            try concurrently(page.entries) { try self.remove($0.name, $0.kind, in: directory) }
+            if page.atEnd { return }
+        }
+    }
+
+    /// Clears the immutable and append-only flags, if the inode has any.
+    func clearFlags(of object: Attributes) throws(FileError) {
+        guard object.isFlagged else { return }
+        var changes = AttributeChanges()
+        changes.flags = []
+        _ = try setAttributes(object.inode, changes, size: nil)
+    }
+}
+
+extension Attributes {
+    var isFlagged: Bool { !flags.isDisjoint(with: .settable) }
+}

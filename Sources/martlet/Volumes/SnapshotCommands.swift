@@ -1,0 +1,183 @@
+// `martlet snapshot create|remove|hold|release|list|schedule`.
+
+import ArgumentParser
+import Base
+import MartletAdmin
+import MartletKit
+import VolumeTools
+import Wire
+
+struct SnapshotCommand: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "snapshot", abstract: "Take, compare, restore and send snapshots of volumes.",
+        subcommands: [
+            SnapshotCreate.self, SnapshotList.self, SnapshotRemove.self, SnapshotHold.self,
+            SnapshotRelease.self, SnapshotSchedule.self, SnapshotDiff.self, SnapshotRestore.self,
+            SnapshotSend.self, SnapshotReceive.self,
+        ])
+}
+
+/// Validates the name of a snapshot, of a hold or of the directory of snapshots.
+func snapshotName(_ text: String, _ what: String) throws(MartletError) -> String {
+    guard VolumeSnapshot.isName(text), !text.unicodeScalars.contains(where: { $0.nameByte != nil })
+    else {
+        throw MartletError(
+            .usage,
+            "\(what) '\(text)': expected 1 to \(Limits.snapshotName) bytes of UTF-8 without '/' or "
+                + "control characters, other than '.' and '..'")
+    }
+    return text
+}
+
+/// The arguments of a command that acts on one snapshot.
+struct SnapshotArguments: ParsableArguments {
+    @Argument(help: "The volume.")
+    var path: String
+    @Argument(help: "The name of the snapshot.")
+    var name: String
+    @Flag(help: "Print JSON.")
+    var json = false
+    @OptionGroup var cell: CellOptions
+
+    /// Runs `body` with the snapshot. It returns the text to print, and the snapshot for --json.
+    fileprivate func act(
+        _ label: String, _ body: (VolumeService, VolumeStatus) throws -> (String, VolumeSnapshot)
+    ) throws {
+        let path = try RemotePath(path)
+        _ = try snapshotName(name, "the snapshot name")
+        try cell.withVolumes(label) { service in
+            let volume = try service.volume(at: path)
+            let (text, snapshot) = try body(service, volume)
+            json ? print(SnapshotReport([snapshot], of: volume), asJSON: true) : print(text)
+        }
+    }
+}
+
+struct SnapshotCreate: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "create", abstract: "Take a snapshot of a volume.",
+        discussion: """
+            The snapshot contains every call that returned on any mount before this command began, \
+            but no dirty pages of memory mappings. Writers pause briefly. Each directory of the \
+            volume shows the snapshot under .snapshots/NAME.
+            """)
+
+    @OptionGroup var arguments: SnapshotArguments
+
+    mutating func run() throws {
+        try arguments.act("snapshot create") { service, volume in
+            let snapshot = try service.takeSnapshot(arguments.name, of: volume)
+            let path = volume.path.appending(volume.snapshotDirectory)
+                .appending(Array(snapshot.name.utf8))
+            return ("created \(path.name.shown)", snapshot)
+        }
+    }
+}
+
+struct SnapshotRemove: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "remove", abstract: "Remove a snapshot.",
+        discussion: "The snapshot disappears at once. Its space is freed in the background.")
+
+    @OptionGroup var arguments: SnapshotArguments
+
+    mutating func run() throws {
+        try arguments.act("snapshot remove") { service, volume in
+            let snapshot = try service.snapshot(arguments.name, of: volume)
+            let tags = snapshot.holds.isEmpty ? "" : " (tags: \(abridged(snapshot.holds, to: 8)))"
+            try service.perform(.removeSnapshot(snapshot.id), "snapshot '\(snapshot.name)'" + tags)
+            return ("removed snapshot \(snapshot.name.shown)", snapshot)
+        }
+    }
+}
+
+struct SnapshotHold: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "hold", abstract: "Protect a snapshot from removal and from expiry.")
+
+    @OptionGroup var arguments: SnapshotArguments
+    @Option(help: "The name of the hold. A snapshot stays until all its holds are released.")
+    var tag = "keep"
+
+    mutating func run() throws {
+        let tag = try snapshotName(tag, "--tag")
+        try arguments.act("snapshot hold") { service, volume in
+            try service.setHold(tag, on: try service.snapshot(arguments.name, of: volume), true)
+            let held = try service.snapshot(arguments.name, of: volume)
+            return ("snapshot \(held.name.shown) is held by \(abridged(held.holds, to: 8))", held)
+        }
+    }
+}
+
+struct SnapshotRelease: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "release", abstract: "Release a hold of a snapshot.")
+
+    @OptionGroup var arguments: SnapshotArguments
+    @Option(help: "The name of the hold, as shown by `martlet snapshot list`.")
+    var tag = "keep"
+
+    mutating func run() throws {
+        let tag = try snapshotName(tag, "--tag")
+        try arguments.act("snapshot release") { service, volume in
+            var snapshot = try service.snapshot(arguments.name, of: volume)
+            var holds: String {
+                snapshot.holds.isEmpty
+                    ? "is not held" : "is held by \(abridged(snapshot.holds, to: 8))"
+            }
+            guard snapshot.holds.contains(tag) else {
+                throw MartletError(
+                    .notFound, "snapshot '\(snapshot.name)' has no hold '\(tag)'; it \(holds)")
+            }
+            try service.setHold(tag, on: snapshot, false)
+            snapshot.holds.removeAll { $0 == tag }
+            return ("snapshot \(snapshot.name.shown) \(holds)", snapshot)
+        }
+    }
+}
+
+struct SnapshotList: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "list", abstract: "List the snapshots of a volume, oldest first.",
+        discussion: "SIZE is the sum of the file sizes in a snapshot, not the space that it takes.")
+
+    @Argument(help: "The volume.")
+    var path: String
+    @Flag(help: "Print JSON.")
+    var json = false
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        let path = try RemotePath(path)
+        try cell.withVolumes("snapshot list") { print(try SnapshotReport(path, $0), asJSON: json) }
+    }
+}
+
+struct SnapshotSchedule: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "schedule", abstract: "Take snapshots every hour or every day.",
+        discussion: """
+            The masters take the snapshots and keep the given number of each kind. Held snapshots \
+            do not expire. Without options, the command shows the schedule.
+            """)
+
+    @Argument(help: "The volume.")
+    var path: String
+    @Option(help: "The number of hourly snapshots to keep; 0 takes none.")
+    var hourly: UInt16?
+    @Option(help: "The number of daily snapshots to keep; 0 takes none.")
+    var daily: UInt16?
+    @Flag(help: "Print JSON.")
+    var json = false
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        let path = try RemotePath(path)
+        try cell.withVolumes("snapshot schedule") { service in
+            let volume = try service.volume(at: path)
+            var settings = volume.volume.settings
+            (settings.hourly, settings.daily) = (hourly ?? settings.hourly, daily ?? settings.daily)
+            try service.configure(volume, settings, asJSON: json)
+        }
+    }
+}

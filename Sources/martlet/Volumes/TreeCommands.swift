@@ -1,0 +1,98 @@
+// `martlet clone`, `martlet snapshot diff` and `martlet snapshot restore`.
+
+import ArgumentParser
+import Base
+import MartletAdmin
+import MartletKit
+import Platform
+import VolumeTools
+
+struct CloneCommand: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "clone", abstract: "Make a writable copy that shares data with its source.",
+        discussion: """
+            The source is a file or a directory in a snapshot or in a volume. The target appears \
+            only when it is complete, and counts in full against the quota of its volume. A client \
+            key can clone only from snapshots.
+            """)
+
+    @Argument(help: "The path to clone, such as /vol/image or /vol/.snapshots/NAME/image.")
+    var source: String
+    @Argument(help: "The new path. It must not exist.")
+    var target: String
+    @Flag(help: "Print JSON.")
+    var json = false
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        let (source, target) = (try RemotePath(source), try RemotePath(target))
+        let start = BootClock.now()
+        let summary = try cell.runTool("clone", forFiles: true) {
+            try TreeClone.clone(source, to: target, $0, $1)
+        }
+        let seconds = (BootClock.now() - start).seconds
+        if json {
+            return print(json: [
+                "files": summary.files, "directories": summary.directories, "bytes": summary.bytes,
+                "seconds": seconds,
+            ])
+        }
+        print(
+            "cloned \(summary.files) files, \(summary.directories) directories; "
+                + "\(Amounts.human(summary.bytes)) in \(Amounts.decimal(seconds, places: 1)) s")
+    }
+}
+
+struct SnapshotDiff: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "diff", abstract: "List the changes between two snapshots.",
+        discussion: """
+            Each line starts with + (added), - (removed), R (renamed) or M (new content or \
+            attributes). A modified file with hard links is listed under one of its names.
+            """)
+
+    @Argument(help: "The volume.")
+    var path: String
+    @Argument(help: "The snapshot to compare from.")
+    var old: String
+    @Argument(help: "The snapshot to compare to. Default: the present state.")
+    var new: String?
+    @Flag(help: "Print JSON.")
+    var json = false
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        let path = try RemotePath(path)
+        let changes = try cell.runTool("snapshot diff") { service, progress in
+            let volume = try service.volume(at: path)
+            return try PathChange.all(
+                in: volume, from: try service.snapshot(old, of: volume).id,
+                to: try new.map { try service.snapshot($0, of: volume).id }, service, progress)
+        }
+        if json || !changes.isEmpty { print(DifferenceReport(changes), asJSON: json) }
+    }
+}
+
+struct SnapshotRestore: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "restore", abstract: "Return a volume to the state of a snapshot.",
+        discussion: """
+            A new snapshot keeps the present state, and later snapshots stay. The restore copies \
+            no data. It is not atomic, so stop the volume's writers first. If it fails, repeat it.
+            """)
+
+    @OptionGroup var arguments: SnapshotArguments
+
+    mutating func run() throws {
+        let (path, name) = (try RemotePath(arguments.path), arguments.name)
+        let safety = try arguments.cell.runTool("snapshot restore") { service, progress in
+            let volume = try service.volume(at: path)
+            return try TreeRestore(volume, service, progress)
+                .restore(try service.snapshot(name, of: volume))
+        }
+        if arguments.json {
+            return print(json: ["volume": path.text, "snapshot": name, "previous": safety.name])
+        }
+        print("restored \(name.shown); snapshot \(safety.name) has the previous state")
+    }
+}

@@ -1,0 +1,253 @@
+// `martlet volume create|set|list|remove|promote`.
+
+import ArgumentParser
+import Base
+import Glibc
+import MartletAdmin
+import MartletKit
+import VolumeTools
+import Wire
+
+struct VolumeCommand: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "volume",
+        abstract: "Manage volumes: directories with a quota, a goal and snapshots.",
+        subcommands: [
+            VolumeCreate.self, VolumeSet.self, VolumeList.self, VolumeRemove.self,
+            VolumePromote.self,
+        ])
+}
+
+/// The settings of `volume create` and `volume set`.
+struct VolumeOptions: ParsableArguments {
+    @Option(help: "The quota on the sum of file sizes, such as 1TiB, or `none`.")
+    var size: String?
+    @Option(help: "The quota on files and directories, such as 50000, 50k or 1M, or `none`.")
+    var files: String?
+    @Option(help: "The number of replicas, from 1 to \(Limits.volumeGoal), or `inherit`.")
+    var goal: String?
+    @Option(help: "How long deleted files are kept, such as 7d or 0, or `inherit`. Default: 1d.")
+    var keepDeleted: String?
+    @Option(help: "The name of the hidden directory of snapshots. Default: .snapshots.")
+    var snapshotDir: String?
+
+    var isEmpty: Bool { [size, files, goal, keepDeleted, snapshotDir].allSatisfy { $0 == nil } }
+
+    func applied(to old: VolumeSettings) throws(MartletError) -> VolumeSettings {
+        var settings = old
+        if let size {
+            settings.quota.bytes =
+                size == "none" ? .max : UInt64(try Amounts.size(size, of: "--size", atLeast: 1))
+        }
+        if let files { settings.quota.files = files == "none" ? .max : try Self.count(files) }
+        if let goal {
+            settings.goal = UInt8(goal)
+            guard goal == "inherit" || (1...Limits.volumeGoal).contains(settings.goal ?? 0) else {
+                throw MartletError(
+                    .usage, "--goal '\(goal)': expected 1 to \(Limits.volumeGoal), or inherit")
+            }
+        }
+        if let keepDeleted {
+            settings.keepDeletedSeconds =
+                keepDeleted == "inherit"
+                ? nil : try Amounts.seconds(keepDeleted, of: "--keep-deleted")
+        }
+        if let snapshotDir {
+            settings.snapshotDirectory = Array(try snapshotName(snapshotDir, "--snapshot-dir").utf8)
+        }
+        return settings
+    }
+
+    private static func count(_ text: String) throws(MartletError) -> UInt64 {
+        let units: [Character: UInt64] = ["k": 1_000, "m": 1_000_000, "g": 1_000_000_000]
+        let unit = text.lowercased().last.flatMap { units[$0] }
+        guard let number = UInt32(unit == nil ? text : String(text.dropLast())), number > 0 else {
+            throw MartletError(
+                .usage, "--files '\(text)': expected a number such as 50000, 50k or 1M, or none")
+        }
+        return UInt64(number) * (unit ?? 1)
+    }
+}
+
+extension VolumeService {
+    /// Changes the settings of a volume, and prints it.
+    func configure(_ volume: VolumeStatus, _ settings: VolumeSettings, asJSON: Bool)
+        throws(MartletError)
+    {
+        if settings != volume.volume.settings {
+            try perform(.configure(volume.volume.id, settings), volume.path.name)
+        }
+        let changed = try status(of: volume.volume.id) ?? volume
+        if changed.goal != volume.goal, changed.snapshots > 0 {
+            Warnings.report(
+                "existing snapshots keep their goal. If the new goal is higher, up to "
+                    + "\(Amounts.human(changed.used.bytes)) of files are stored a second time "
+                    + "until those snapshots are removed")
+        }
+        print(VolumeReport([changed]), asJSON: asJSON)
+    }
+}
+
+extension VolumeConversion {
+    fileprivate func wait(_ options: WaitOptions, _ what: String) throws(MartletError) {
+        // A small directory is converted long before the first regular poll.
+        for _ in 0..<20 {
+            if try progress().isDone { return }
+            usleep(20_000)
+        }
+        try Waiting.until(options, what, shownBy: "martlet volume list", progress)
+    }
+}
+
+struct VolumeCreate: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "create", abstract: "Make a new or an existing directory a volume.",
+        discussion: """
+            The files of an existing directory stay available. None of them may have a hard link \
+            outside it. After its first volume, a cell refuses servers and clients of older \
+            releases for good, so the first volume needs --yes.
+            """)
+
+    @Argument(help: "The directory in the cell. It is created if it does not exist.")
+    var path: String
+    @OptionGroup var options: VolumeOptions
+    @Flag(help: "Confirm the first volume of the cell.")
+    var yes = false
+    @Flag(help: "Print JSON.")
+    var json = false
+    @OptionGroup var wait: WaitOptions
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        let (path, settings) = (try RemotePath(path), try options.applied(to: VolumeSettings()))
+        guard options.isEmpty || !wait.detach else {
+            throw MartletError(.usage, "--detach takes no settings; use martlet volume set later")
+        }
+        try cell.withVolumes("volume create") { service in
+            if !yes, try !service.list().isEnabled {
+                try confirm(
+                    "after its first volume, the cell refuses older releases of Martlet for good")
+            }
+            let conversion = try VolumeConversion(creating: path, service, as: .process)
+            if wait.detach {
+                let started = try conversion.status().map { [$0] } ?? []
+                return print(VolumeReport(started), asJSON: json)
+            }
+            try conversion.wait(wait, "volume create")
+            do throws(MartletError) {
+                try service.configure(try service.volume(at: path), settings, asJSON: json)
+            } catch {
+                throw MartletError(
+                    .partlyDone,
+                    "the volume was created without its settings (martlet volume set): \(error)")
+            }
+        }
+    }
+}
+
+struct VolumeSet: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "set", abstract: "Change the quota, the goal or other settings of a volume.",
+        discussion: """
+            A quota cannot be set below the present usage. After a change of the goal, the chunk \
+            servers move existing data in the background; `martlet volume list` shows what is left.
+            """)
+
+    @Argument(help: "The volume.")
+    var path: String
+    @OptionGroup var options: VolumeOptions
+    @Flag(help: "Print JSON.")
+    var json = false
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        let path = try RemotePath(path)
+        guard !options.isEmpty else {
+            throw MartletError(
+                .usage,
+                "give at least one of --size, --files, --goal, --keep-deleted, --snapshot-dir")
+        }
+        _ = try options.applied(to: VolumeSettings())
+        try cell.withVolumes("volume set") { service in
+            let volume = try service.volume(at: path)
+            try service.configure(
+                volume, try options.applied(to: volume.volume.settings), asJSON: json)
+        }
+    }
+}
+
+struct VolumeList: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "list", abstract: "List volumes with their usage and settings.",
+        discussion: """
+            USED and FILES include nested volumes, but no snapshots or deleted files. DELETED is \
+            the size of the deleted files, and KEPT is how long they can be restored.
+            """)
+
+    @Argument(help: "Show only this volume.")
+    var path: String?
+    @Flag(help: "Print JSON.")
+    var json = false
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        let path = try path.map(RemotePath.init(_:))
+        try cell.withVolumes("volume list") { service in
+            let one = try path.map { VolumeReport([try service.volume(at: $0)]) }
+            print(try one ?? VolumeReport(service), asJSON: json)
+        }
+    }
+}
+
+struct VolumeRemove: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "remove", abstract: "Make a volume an ordinary directory. Its files stay.",
+        discussion: "The volume must have no snapshots, no deleted files and no goal of its own.")
+
+    @Argument(help: "The volume.")
+    var path: String
+    @Flag(help: "Print JSON.")
+    var json = false
+    @OptionGroup var wait: WaitOptions
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        let path = try RemotePath(path)
+        try cell.withVolumes("volume remove") { service in
+            let conversion = try VolumeConversion(removing: path, service)
+            if !wait.detach { try conversion.wait(wait, "volume remove") }
+        }
+        if json { return print(json: ["volume": path.text, "removed": !wait.detach]) }
+        print(
+            wait.detach
+                ? "started: martlet volume list shows the progress"
+                : "\(path.text.shown) is an ordinary directory now")
+    }
+}
+
+struct VolumePromote: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "promote", abstract: "Make a volume that receives snapshots writable.",
+        discussion: """
+            An incomplete stream is discarded first, so the volume equals the last snapshot that \
+            it has received. Afterwards, `martlet snapshot receive` needs --force.
+            """)
+
+    @Argument(help: "The volume.")
+    var path: String
+    @Flag(help: "Print JSON.")
+    var json = false
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        let path = try RemotePath(path)
+        let base = try cell.runTool("volume promote") { service, progress in
+            var mirror = try Mirror(at: path, service, progress)
+            return try mirror.promote()
+        }
+        if json { return print(json: ["volume": path.text, "snapshot": base?.name]) }
+        print(
+            "\(path.text.shown) is writable now"
+                + (base.map { ", in the state of snapshot \($0.name.shown)" } ?? ""))
+    }
+}

@@ -1,0 +1,162 @@
+// The codec and the checks of snapshot streams, with damaged and malformed input.
+
+import Base
+import Testing
+import VolumeTools
+
+private func id(_ number: UInt64) -> InodeID { InodeID(rawValue: number) }
+
+private func place(_ parent: UInt64, _ name: String) -> NamePlace {
+    NamePlace(parent: id(parent), name: Array(name.utf8))
+}
+
+private func inode(_ number: UInt64, _ kind: FileKind, size: UInt64 = 0, rewritten: Bool = false)
+    -> StreamRecord
+{
+    let image = InodeImage(
+        attributes: Attributes(inode: id(number), kind: kind, mode: 0o755, size: size),
+        extended: [ExtendedAttribute(name: Array("user.a".utf8), value: [1])],
+        target: kind == .symlink ? Array("/etc".utf8) : [])
+    return .inode(image, hasNewContent: rewritten)
+}
+
+private func name(_ parent: UInt64, _ name: String, old: UInt64? = nil, new: UInt64? = nil)
+    -> StreamRecord
+{
+    .name(NameChange(place(parent, name), old: old.map(id), new: new.map(id)))
+}
+
+/// Moves the directory /a into a new one, rewrites its file, and adds a file and a link.
+private let metadata: [StreamRecord] = [
+    .header(StreamHeader(identity: 7, base: 6, name: "b", root: id(1), start: .start)),
+    .location(id(2), place(1, "a")), .location(id(3), place(2, "f")),
+    inode(1, .directory), inode(2, .directory), inode(3, .file, size: 90, rewritten: true),
+    inode(4, .directory), inode(5, .file, size: 1 << 27), inode(6, .symlink),
+    name(1, "a", old: 2, new: 4), name(4, "a", new: 2), name(4, "g", new: 5), name(4, "l", new: 6),
+]
+private let sample =
+    metadata + [
+        .data(id(3), offset: 0, [1, 2, 3]), .hole(id(3), offset: 10, length: 80),
+        .data(id(5), offset: 1 << 26, [4]),
+    ]
+
+private func encode(_ records: [StreamRecord]) -> [UInt8] {
+    var encoder = StreamEncoder()
+    for record in records { encoder.append(record) }
+    encoder.finish()
+    return encoder.take()
+}
+
+/// Reads a stream with all checks of a receiver.
+@discardableResult private func accept(_ bytes: [UInt8]) throws -> [StreamRecord] {
+    var rest = bytes[...]
+    var decoder = StreamDecoder { count in
+        #expect(count <= StreamFormat.largestRecord)
+        defer { rest = rest.dropFirst(count) }
+        return Array(rest.prefix(count))
+    }
+    var catalog = try StreamCatalog(try decoder.next())
+    var records = [StreamRecord.header(catalog.header)]
+    var record = try decoder.next()
+    while let next = record, try catalog.add(next) {
+        records.append(next)
+        record = try decoder.next()
+    }
+    try catalog.seal()
+    while let next = record {
+        _ = try catalog.position(of: next)
+        records.append(next)
+        record = try decoder.next()
+    }
+    return records
+}
+
+@Test("A stream decodes to its records, and its format is stable")
+func streamRoundTrip() throws {
+    let bytes = encode(sample)
+    #expect(try accept(bytes) == sample)
+    #expect(Checksum(of: bytes).value == 2_603_217_743)
+}
+
+@Test("Every truncation and every changed byte of a stream is refused")
+func damagedStreams() {
+    let bytes = encode(sample)
+    for index in bytes.indices {
+        #expect(throws: StreamError.truncated(at: UInt64(index))) {
+            try accept(Array(bytes[..<index]))
+        }
+        var damaged = bytes
+        damaged[index] ^= 1 << (index % 8)
+        #expect(throws: StreamError.self) { try accept(damaged) }
+    }
+    #expect(throws: StreamError.foreign) { try accept(Array("a text file".utf8)) }
+    #expect(throws: StreamError.version(2)) { try accept(StreamFormat.magic + [2, 0, 0, 0]) }
+    #expect(throws: StreamError.self) { try accept(bytes + bytes) }
+}
+
+@Test("A lost record is detected at the next one")
+func lostRecord() {
+    func length(_ count: Int) -> Int { encode(Array(sample.prefix(count))).count - 41 }
+    var bytes = encode(sample)
+    let lost = length(metadata.count)..<length(metadata.count + 1)
+    bytes.removeSubrange(lost)
+    #expect(throws: StreamError.damaged(at: UInt64(lost.lowerBound))) { try accept(bytes) }
+}
+
+@Test("Names that would leave the volume or break its tree are refused")
+func invalidStreams() {
+    let names = [
+        "..", ".", "", "x/y", "/x", "x\0", ".martlet-receive", String(repeating: "x", count: 256),
+    ]
+    let additions: [[StreamRecord]] =
+        names.map { [name(1, $0, new: 5)] } + [
+            [name(6, "through a link", new: 5)], [name(99, "unknown parent", new: 5)],
+            [name(4, "root", new: 1)], [name(1, "second", new: 4)], [name(4, "g", new: 6)],
+            [name(1, "unknown", old: 99)], [inode(7, .file)],
+            [
+                inode(7, .directory), inode(8, .directory), name(7, "x", new: 8),
+                name(8, "y", new: 7),
+            ],
+            [.data(id(6), offset: 0, [1])], [.data(id(3), offset: 90, [1])],
+            [.hole(id(3), offset: .max, length: 2)], [.hole(id(5), offset: 1 << 26 - 1, length: 2)],
+            [.data(id(5), offset: 0, [1]), .data(id(3), offset: 0, [1])],
+            [.data(id(3), offset: 0, [1]), name(1, "late", new: 5)],
+        ]
+    for records in additions {
+        #expect(throws: StreamError.self, "\(records)") { try accept(encode(metadata + records)) }
+    }
+    var outside = metadata
+    outside[1] = .location(id(2), place(1, ".."))
+    #expect(throws: StreamError.self) { try accept(encode(outside)) }
+}
+
+@Test("Mutated records with valid checksums are refused or describe a tree", arguments: 0..<4)
+func fuzzStreams(seed: UInt64) throws {
+    var random = SeededRandom(seed: seed)
+    var accepted = 0
+    for _ in 0..<500 {
+        var records = sample
+        for _ in 0...random.below(3) {
+            let index = random.below(records.count)
+            switch random.below(5) {
+            case 0: records.remove(at: index)
+            case 1: records.insert(records[index], at: random.below(records.count))
+            default:
+                var writer = ByteWriter()
+                records[index].encode(into: &writer)
+                var bytes = writer.bytes
+                let value = random.chance(1, of: 2) ? random.below(8) : random.below(256)
+                bytes[random.below(bytes.count)] = UInt8(value)
+                var reader = ByteReader(bytes)
+                if let record = try? StreamRecord(from: &reader) { records[index] = record }
+            }
+        }
+        do {
+            for case .name(let change) in try accept(encode(records)) {
+                #expect(!change.place.name.contains(UInt8(ascii: "/")))
+            }
+            accepted += 1
+        } catch is StreamError {}
+    }
+    #expect((20..<480).contains(accepted))
+}
