@@ -82,5 +82,13 @@ package struct Command: Hashable, Sendable {
         /// Replaces the ended moves of a continuing plan with those of this plan, which has the
         /// same id. Without moves, the plan finishes. -> done or conflict
         case extendPlan(Rebalance)
+        /// One step of a conversion, of a snapshot's removal, and of the expiry of deleted files.
+        /// With `isShortOfSpace`, the oldest deleted files go early. -> done
+        case maintainVolumes(isShortOfSpace: Bool)
+        /// Every set fences the sessions up to this version of the fence list and has committed
+        /// their writes, so their write leases are released (V1). -> done
+        case freeLeases(UInt64)
+        /// Takes the snapshot that a volume's schedule calls for. -> done or refused
+        case scheduledSnapshot(VolumeID, identity: UInt64)
     }
 }

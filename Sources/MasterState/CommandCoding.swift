@@ -121,6 +121,9 @@ extension Command {
         case .extendPlan(let plan):
             writer.write(25 as UInt8)
             plan.encode(into: &writer)
+        case .maintainVolumes(let isShort): writer.put(tag: 26, isShort)
+        case .freeLeases(let version): writer.put(tag: 27, version)
+        case .scheduledSnapshot(let volume, let identity): writer.put(tag: 28, volume, identity)
         default: preconditionFailure("not an action of format 3")
         }
     }
@@ -208,6 +211,9 @@ extension Command {
         case 23: .skipMove(plan: try reader.read(), try reader.read())
         case 24: .reopenSet(try reader.read())
         case 25: .extendPlan(try Rebalance(from: &reader))
+        case 26: .maintainVolumes(isShortOfSpace: try reader.get())
+        case 27: .freeLeases(try reader.get())
+        case 28: .scheduledSnapshot(try reader.get(), identity: try reader.get())
         default: throw .invalid(field: "command", value: UInt64(tag))
         }
     }

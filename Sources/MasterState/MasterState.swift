@@ -59,7 +59,14 @@ package struct MasterState: Sendable {
         time = min(
             max(time + Interval(nanoseconds: 1), command.time), Timestamp(nanoseconds: .max / 2))
         events.advance(to: time, format: format)
-        defer { indexOrders() }
+        defer {
+            indexOrders()
+            for event in tree.takeEvents() {
+                events.note(
+                    event.kind, event.subject, event.name, merges: event.kind == .deletedPurgedEarly
+                )
+            }
+        }
         switch command.action {
         case .client(let session, let number, let firstIncomplete, let change):
             if sessions.contains(session), keys.grant(of: session) != command.grant {
@@ -105,6 +112,10 @@ package struct MasterState: Sendable {
         case .postponeDeadlines(let jump): postponeDeadlines(by: jump)
         case .record(let kind, let subject, let name):
             events.note(kind, subject, name, merges: kind == .copyAbandoned)
+        case .maintainVolumes(let isShort): maintainVolumes(isShortOfSpace: isShort)
+        case .freeLeases(let version): freeLeases(through: version)
+        case .scheduledSnapshot(let volume, let identity):
+            return tree.takeScheduledSnapshot(of: volume, identity: identity, at: time)
         }
         return .done
     }
@@ -126,6 +137,12 @@ package struct MasterState: Sendable {
         settings.endMutesAndMasterMaintenance(at: time, &events)
         if format >= CellFacts.policyFormat { keys.retainExpired(at: time, &events) }
         for key in keys.all where key.hasEnded(at: time) { revoke(key) }
+    }
+
+    private mutating func maintainVolumes(isShortOfSpace: Bool) {
+        tree.maintain(at: time, isShortOfSpace: isShortOfSpace) { [sessions] in
+            SessionCensus(live: sessions.records.map(\.id), lastFenced: sessions.fences.last)
+        }
     }
 
     private mutating func raise(_ new: UInt16) {
@@ -155,6 +172,7 @@ package struct MasterState: Sendable {
         guard jump > .zero else { return }
         keys.postponeDeadlines(by: jump)
         settings.postponeDeadlines(by: jump)
+        tree.noteClockJump(at: time)
         events.note(.clockJump, UInt64(jump.wholeSeconds), "master \(leader.master)")
     }
 }

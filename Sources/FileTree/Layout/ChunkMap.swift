@@ -4,8 +4,8 @@
 // entry here. Methods therefore take the record along with the inode number.
 //
 // Invariants:
-//  1. A chunk leaves a layout only into the deletion queue, and leaves that queue only when its
-//     set confirms the deletion (S6).
+//  1. A chunk leaves a layout only into the `LayerTable` or the deletion queue. It leaves that
+//     queue only when its set confirms the deletion (S6).
 //  2. A chunk's version is its file's truncation number at allocation. That number rises whenever
 //     chunks leave the layout, so a `ChunkID` is never reused.
 //  3. `cuts` and `cutOrders` contain the same pending truncations. The sizes of a file's pending
@@ -94,32 +94,30 @@ package struct ChunkMap: Sendable {
             noteChange(in: order.set)
         }
         let chunk = UInt64(Limits.chunk)
-        releaseChunks(of: inode, &record, from: UInt32((size + chunk - 1) / chunk))
+        let first = UInt32((size + chunk - 1) / chunk)
+        for place in takeChunks(of: inode, &record, from: first) { release(place) }
         return true
     }
 
     /// Queues all chunks of a file for deletion.
     mutating func removeFile(_ inode: InodeID, _ record: inout InodeRecord) {
         removeCuts(of: inode, record) { _ in true }
-        releaseChunks(of: inode, &record, from: 0)
+        for place in takeChunks(of: inode, &record, from: 0) { release(place) }
     }
 
-    private mutating func releaseChunks(
-        of inode: InodeID, _ record: inout InodeRecord, from first: UInt32
-    ) {
-        if first == 0, let head = chunk(0, of: inode, record) {
-            release(head)
-            record.place = 0
-            record.auxiliary = 0
+    /// Removes chunks from a file's layout. The caller releases or freezes them.
+    mutating func takeChunks(of inode: InodeID, _ record: inout InodeRecord, from first: UInt32)
+        -> [LayoutChunk]
+    {
+        let taken = layout(of: inode, record, first: first, count: .max).chunks
+        for place in taken {
+            if place.chunk.index == 0 { (record.place, record.auxiliary) = (0, 0) }
+            places.remove(ChunkPlace.Key(inode: inode, index: place.chunk.index))
         }
-        let start = ChunkPlace.Key(inode: inode, index: first)
-        for place in places.elements(from: start).prefix(while: { $0.key.inode == inode }) {
-            release(place.chunk)
-            places.remove(place.key)
-        }
+        return taken
     }
 
-    /// Every chunk that leaves a layout passes through here.
+    /// Queues a chunk for deletion.
     mutating func release(_ chunk: LayoutChunk) {
         if !isPartial { released.append(ReleasedChunk(set: chunk.set, chunk: chunk.chunk)) }
     }

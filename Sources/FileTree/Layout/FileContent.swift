@@ -37,9 +37,13 @@ extension FileTree {
     }
 
     /// Returns false, and changes nothing, while the file has too many pending truncations.
-    private mutating func discardContent(_ slot: Int, from size: UInt64) throws(FileError) -> Bool {
+    mutating func discardContent(_ slot: Int, from size: UInt64) throws(FileError) -> Bool {
         guard inodes[slot].truncation < .max else { throw .tooLarge }
-        return chunks.truncate(inodes.id(slot), &inodes[slot], to: size)
+        thaw(slot)
+        let file = inodes.id(slot)
+        guard chunks.truncate(file, &inodes[slot], to: size) else { return false }
+        layers.truncate(file, to: size, &chunks)
+        return true
     }
 
     /// Applies size updates. An error affects only the outcome of its own file.
@@ -78,7 +82,9 @@ extension FileTree {
 
     mutating func setSize(_ slot: Int, _ size: UInt64) {
         fileBytes = fileBytes - UInt128(inodes[slot].size) + UInt128(size)
+        let old = inodes[slot].usage
         inodes[slot].size = size
+        account(slot, from: old, isAllowed: true)
     }
 
     /// The offsets from `first` of the chunks in a range that are not allocated.
@@ -101,7 +107,10 @@ extension FileTree {
     }
 
     func layout(_ slot: Int, first: UInt32, count: UInt32) -> Layout {
-        chunks.layout(of: inodes.id(slot), inodes[slot], first: first, count: count)
+        var layout = chunks.layout(of: inodes.id(slot), inodes[slot], first: first, count: count)
+        if inodes[slot].volume != .none { layout.stamp = history[slot].content }
+        layout.isLayered = layers.isLayered(layout.inode)
+        return layout
     }
 
     func headLayout(_ slot: Int) -> Layout {

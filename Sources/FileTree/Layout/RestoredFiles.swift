@@ -23,6 +23,9 @@ extension FileTree {
         for slot in 1...inodes.lastSlot {
             switch inodes[slot].kind {
             case .file:
+                // The cell may have merged or dropped the overlays since the dump.
+                let file = inodes.id(slot)
+                if layers.isLayered(file), chunks.cuts[file] == nil { freeze(slot) }
                 let (next, overflow) = inodes[slot].truncation.addingReportingOverflow(
                     Limits.loadedTruncations)
                 if overflow { return false }
@@ -31,7 +34,21 @@ extension FileTree {
             default: break
             }
         }
-        return true
+        return skipVolumeIdentifiers()
+    }
+
+    /// Also gives every snapshot a new identity, so that none is the base of a stream.
+    private mutating func skipVolumeIdentifiers() -> Bool {
+        guard hasVolumes else { return true }
+        let (barrier, skipped) = (volumes.counters.barrier.rawValue, UInt32(1 << 20))
+        guard barrier < .max - 2 * skipped else { return false }
+        volumes.counters.barrier = BarrierNumber(rawValue: barrier + skipped)
+        for entry in snapshots.entries {
+            snapshots.update(entry.key) {
+                $0.identity = ($0.identity ^ UInt64(barrier)) &* 0x9E37_79B9_7F4A_7C15 | 1
+            }
+        }
+        return layers.raiseTruncations(by: Limits.loadedTruncations)
     }
 
     /// Sets the lowest generation and truncation number of new inodes after `count` restores.

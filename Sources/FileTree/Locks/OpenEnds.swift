@@ -75,7 +75,10 @@ extension FileTree {
     package mutating func freeLocks(of session: SessionID, at time: Timestamp) {
         context = ChangeContext(time: time)
         for held in locksToFree(of: session) {
-            if held.lock.flavour == .end, let slot = inodes.find(held.lock.inode) { touch(slot) }
+            if held.lock.flavour == .end, let slot = inodes.find(held.lock.inode) {
+                preserve(slot)
+                touch(slot)
+            }
             locks.remove(held)
         }
     }
@@ -90,6 +93,7 @@ extension FileTree {
             locks.awaitingFence.contains(session),
             let slot = inodes.find(file)
         else { return }
+        preserve(slot)
         setSize(slot, inodes[slot].size + UInt64(max(end.from, known.from) - known.from))
         touch(slot)
         closeEnd(of: file)

@@ -10,6 +10,8 @@ package enum SnapshotItem: UInt8, Comparable {
     case inode, directory, name, target, attributes, place, cuts, session, reply, holding
     case server, disk, set, operations, released, drop, load, loadedSet, lock, reservation, settings
     case facts, event, key, restrictedSession, policy, expiredKey, planThreshold
+    case volumeCounters, volume, label, lease, conversion, pendingDirectory, volumeSnapshot
+    case inodeRow, nameRow, contentRow, frozenChunk, reference, deletedName
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 }
@@ -17,12 +19,12 @@ package enum SnapshotItem: UInt8, Comparable {
 /// Writes the items of a snapshot, one per call, and tracks the position.
 package struct SnapshotWriter: Sendable {
     /// The kind of item that is being written; nil after the last.
-    package private(set) var stage: SnapshotItem? = .head
+    package private(set) var stage: SnapshotItem?
     private var cursor = TableCursor()
     private var arrayIndex = 0
     private var writer = ByteWriter()
 
-    package init() {}
+    package init(from stage: SnapshotItem = .head) { self.stage = stage }
 
     /// The number of buffered bytes.
     package var count: Int { writer.count }

@@ -67,7 +67,10 @@ package struct TreeDecoder: Sendable {
         case .settings:
             guard tree.delegations.isEnabled == nil else { throw Self.wrong("settings") }
             tree.enableDelegations(try reader.readBool())
-        default: preconditionFailure("not an item of the file tree")
+        default:
+            guard try tree.read(item, &reader) else {
+                throw Self.wrong("item of volumes", UInt64(item.rawValue))
+            }
         }
     }
 
@@ -95,38 +98,26 @@ package struct TreeDecoder: Sendable {
                 guard names[slot] == record.links else {
                     throw Self.wrong("links of an inode", UInt64(record.links))
                 }
-                if record.links == 0, tree.orphans.holderCount(of: tree.inodes.id(slot)) == 0 {
+                let inode = tree.inodes.id(slot)
+                if record.links == 0, tree.orphans.holderCount(of: inode) == 0,
+                    tree.deleted.row(of: inode) == nil
+                {
                     throw Self.wrong("orphan", UInt64(slot))
                 }
             }
         }
+        guard tree.finishVolumes() else { throw Self.wrong("references to frozen chunks") }
+        for chunk in tree.layers.frozen { chunks[chunk.set, default: 0] += 1 }
         return tree
     }
 
     private mutating func readInode(_ reader: inout ByteReader) throws(DecodeError) {
-        let kind = try reader.read(UInt8.self)
-        let found = InodeRecord(
-            generation: try reader.read(), kind: kind, mode: try reader.read())
-        guard var record = found else { throw Self.wrong("kind of an inode", UInt64(kind)) }
-        record.links = try reader.read()
-        record.user = try reader.read()
-        record.group = try reader.read()
-        record.auxiliary = try reader.read()
-        record.truncation = try reader.read()
-        record.size = try reader.read()
-        record.place = try reader.read()
-        record.accessed = try reader.readTimestamp()
-        record.modified = try reader.readTimestamp()
-        record.changed = try reader.readTimestamp()
-        if kind & 0x80 != 0 { record.born = try reader.readTimestamp() }
+        var record = try InodeRecord(from: &reader)
         guard record.generation < 1 << 24, tree.inodes.lastSlot < slots else {
             throw Self.wrong("generation of an inode", UInt64(record.generation))
         }
         if record.kind == .directory { record.auxiliary = tree.directories.add() }
         if record.kind == .file {
-            guard record.size <= Limits.fileSize else {
-                throw Self.wrong("size of a file", record.size)
-            }
             tree.fileBytes += UInt128(record.size)
             if let set = record.firstSet { chunks[set, default: 0] += 1 }
         }

@@ -6,6 +6,7 @@ package import Base
 package struct TreeEncoder: Sendable {
     private let tree: FileTree
     private var slot = 1
+    private var volumes = VolumeItemEncoder()
     /// The directory whose entries are being written, and the position in it.
     private var directory: Directory?
     private var cursor = TableCursor()
@@ -48,7 +49,7 @@ package struct TreeEncoder: Sendable {
         case .lock: writer.walk(tree.locks.locks) { $1.encode(into: &$0) }
         case .reservation: writer.walk(tree.delegations.reserved) { $1.encode(into: &$0) }
         case .settings: writer.writeOnce(tree.delegations.isEnabled) { $0.write($1) }
-        default: preconditionFailure("not an item of the file tree")
+        default: volumes.encodeNext(of: tree, into: &writer)
         }
     }
 
@@ -57,25 +58,7 @@ package struct TreeEncoder: Sendable {
             slot = 1
             return writer.leave(.inode)
         }
-        let record = tree.inodes[slot]
-        writer.write(.inode) { writer in
-            let (kind, mode) = record.coded
-            writer.write(kind)
-            writer.write(record.generation)
-            writer.write(mode)
-            writer.write(record.links)
-            writer.write(record.user)
-            writer.write(record.group)
-            // The index in the directory table is local to this master.
-            writer.write(record.kind == .directory ? 0 : record.auxiliary)
-            writer.write(record.truncation)
-            writer.write(record.size)
-            writer.write(record.place)
-            writer.write(record.accessed)
-            writer.write(record.modified)
-            writer.write(record.changed)
-            if record.born != .zero { writer.write(record.born) }
-        }
+        writer.write(.inode, tree.inodes[slot].encode)
         slot += 1
     }
 
@@ -128,6 +111,17 @@ extension FileTree {
         for released in chunks.released { sum.add(released.encode) }
         for drop in chunks.dropOrders { sum.add(drop.encode) }
         for cut in chunks.cutOrders { sum.add(cut.encode) }
+    }
+
+    package func addVolumes(to sum: inout DigestSum) {
+        var (encoder, writer) = (VolumeItemEncoder(), SnapshotWriter(from: .volumeCounters))
+        while hasVolumes, writer.stage != nil {
+            encoder.encodeNext(of: self, into: &writer)
+            if writer.count >= 4 << 10 || writer.stage == nil {
+                let items = writer.takeBlock(writer.count)
+                sum.add { $0.append(items) }
+            }
+        }
     }
 
     private func addInode(_ slot: Int, to sum: inout DigestSum) {

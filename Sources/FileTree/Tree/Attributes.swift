@@ -3,16 +3,7 @@
 package import Base
 
 extension FileTree {
-    func attributes(_ slot: Int) -> Attributes {
-        let record = inodes[slot]
-        guard let kind = record.kind else { preconditionFailure("a free slot") }
-        let isDevice = kind == .characterDevice || kind == .blockDevice
-        return Attributes(
-            inode: inodes.id(slot), kind: kind, mode: record.mode, links: record.links,
-            user: record.user, group: record.group, device: isDevice ? record.auxiliary : 0,
-            size: record.size, accessed: record.accessed, modified: record.modified,
-            changed: record.changed, born: record.born, flags: record.flags)
-    }
+    func attributes(_ slot: Int) -> Attributes { inodes[slot].attributes(of: inodes.id(slot)) }
 
     mutating func setAttributes(
         _ inode: InodeID, _ changes: AttributeChanges
@@ -139,6 +130,7 @@ extension FileTree {
         let flagged = InodeFlags.settable
         switch change {
         case .create(let creation): return has(.immutable, creation.parent)
+        case .volume(.undelete(_, let parent, _)): return has(.immutable, parent)
         case .link(let inode, let parent, _): return has(flagged, inode) || has(.immutable, parent)
         case .unlink(let parent, let name, _), .removeDirectory(let parent, let name):
             return child(parent, name).map { has(flagged, parent, $0) } ?? false

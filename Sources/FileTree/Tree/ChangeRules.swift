@@ -50,7 +50,7 @@ extension Change {
         case .reserve(let count): return count > Limits.reservedInodes ? .invalid : nil
         case .journal(let entries):
             return entries.isEmpty ? .invalid : listFault(entries.count, Limits.journalBatch)
-        case .volume: return nil
+        case .volume(let change): return change.fault
         // Opening a session is a separate command.
         case .openSession: return .invalid
         case .releaseOrphans, .renewSession, .closeSession, .operate: return nil

@@ -6,8 +6,9 @@
 // read the tables, but only the methods of `FileTree` change them.
 //
 // Invariants:
-//  1. A refused change leaves the tree unchanged.
-//  2. An inode exists while it has a link or a session holds it open (K13).
+//  1. A refused change alters nothing that a client can see.
+//  2. An inode exists while it has a link, a session holds it open (K13), or it is kept as a
+//     deleted file (V11).
 
 package import Base
 
@@ -40,13 +41,22 @@ package struct FileTree: Sendable {
     package internal(set) var locks = LockTable()
     package internal(set) var delegations = Delegations()
     package internal(set) var volumes = VolumeTable()
+    package internal(set) var leases = LeaseTable()
+    @Indirect package internal(set) var conversion: Conversion? = nil
+    @Indirect package internal(set) var snapshots = SnapshotTable()
+    @Indirect package internal(set) var history = HistoryTable()
+    package internal(set) var layers = LayerTable()
+    @Indirect package internal(set) var deleted = DeletedTable()
+    /// Events that the caller has not taken yet.
+    var events: [VolumeEvent] = []
     /// The sum of all file sizes. It needs 128 bits because each size can reach 2^44.
     var fileBytes: UInt128 = 0
     /// The truncation number of a new file. Lower truncation numbers and chunk versions predate
     /// the last metadata restore; 0 if there was none.
     package internal(set) var firstTruncation: UInt32 = 0
-    /// The context of the change in progress.
+    /// The context of the change in progress, and the session whose allowance it uses.
     var context = ChangeContext(time: .zero)
+    var actor = SessionID.none
 
     init(isPartial: Bool, lastOrder: UInt64 = 0) {
         inodes = InodeTable(isPartial: isPartial)
@@ -73,12 +83,14 @@ package struct FileTree: Sendable {
         if isForbidden(change) { throw .notPermitted }
     }
 
-    /// Applies a change that passed `validate`. The replica sets that it names must accept the
-    /// new chunks, and the holders that it names must be live sessions.
+    /// Applies a change that passed `validate` and `admit`. The replica sets that it names must
+    /// accept the new chunks, and the holders that it names must be live sessions.
     package mutating func perform(
         _ change: Change, by session: SessionID, _ context: ChangeContext
     ) throws(FileError) -> Outcome {
         self.context = context
+        actor = session
+        defer { actor = .none }
         switch change {
         case .create(let creation): return try create(creation, by: session)
         case .link(let inode, let parent, let name):
@@ -113,14 +125,17 @@ package struct FileTree: Sendable {
         case .unlock(let ranges): return try unlock(ranges, by: session)
         case .delegate(let directories, _): return try delegate(directories, to: session)
         case .reserve(let count): return reserve(count, for: session)
-        case .volume: throw .notSupported
+        case .volume(let change):
+            actor = .none
+            return try perform(change, by: session)
         case .openSession, .renewSession, .closeSession, .operate, .journal: throw .invalid
         }
     }
 
     /// Releases the orphans, inode reservations and locks of a session that has ended. With
     /// `retainsLocks`, its writes may still arrive, so its locks wait for `freeLocks` (K8).
-    package mutating func endSession(_ session: SessionID, retainsLocks: Bool) {
+    /// Returns true if the session had a write lease, and so must be fenced (V1).
+    package mutating func endSession(_ session: SessionID, retainsLocks: Bool) -> Bool {
         for inode in orphans.inodes(heldBy: session, limit: .max) { release(inode, by: session) }
         for inode in delegations.reservations(of: session) {
             delegations.removeReservation(inode, of: session)
@@ -131,6 +146,7 @@ package struct FileTree: Sendable {
         } else {
             for held in locks.all(of: session) { locks.remove(held) }
         }
+        return endVolumeSession(session, isLost: retainsLocks)
     }
 
     /// Sets the owner of the root directory, unless its ctime differs from `changed`.

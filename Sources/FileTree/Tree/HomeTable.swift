@@ -27,6 +27,17 @@ struct HomeTable: Sendable {
         return entries.elements(from: start).prefix { $0.key.inode == inode }
     }
 
+    /// The entries of the inodes from `first` on: at least `limit` if there are as many, and all
+    /// entries of each of these inodes.
+    func entries(from first: InodeID, limit: Int) -> [Entry] {
+        var found: [Entry] = []
+        for entry in entries.elements(from: Key(inode: first, directory: InodeID(rawValue: 0))) {
+            guard found.count < limit || entry.key.inode == found.last?.key.inode else { break }
+            found.append(entry)
+        }
+        return found
+    }
+
     /// Records a new link, which `record.links` already includes.
     mutating func add(_ inode: InodeID, _ record: inout InodeRecord, to directory: InodeID) {
         guard record.links > 1 else {

@@ -59,6 +59,60 @@ extension InodeRecord {
     }
     /// The set of a file's first chunk.
     var firstSet: SetID? { kind == .file && place != 0 ? SetID(rawValue: place) : nil }
+    /// What the inode counts against a quota.
+    var usage: VolumeUsage { VolumeUsage(bytes: kind == .file ? size : 0, files: 1) }
+
+    func attributes(of inode: InodeID) -> Attributes {
+        guard let kind else { preconditionFailure("a free slot") }
+        let isDevice = kind == .characterDevice || kind == .blockDevice
+        var attributes = Attributes(
+            inode: inode, kind: kind, mode: mode, links: links, user: user, group: group,
+            device: isDevice ? auxiliary : 0, size: size, accessed: accessed, modified: modified,
+            changed: changed, born: born, flags: flags)
+        attributes.volume = volume
+        return attributes
+    }
+}
+
+/// The encoding omits the volume and the home.
+extension InodeRecord: Coded {
+    func encode(into writer: inout ByteWriter) {
+        writer.write(coded.kind)
+        writer.write(generation)
+        writer.write(coded.mode)
+        writer.write(links)
+        writer.write(user)
+        writer.write(group)
+        // The index in the directory table is local to this master.
+        writer.write(kind == .directory ? 0 : auxiliary)
+        writer.write(truncation)
+        writer.write(size)
+        writer.write(place)
+        writer.write(accessed)
+        writer.write(modified)
+        writer.write(changed)
+        if born != .zero { writer.write(born) }
+    }
+    init(from reader: inout ByteReader) throws(DecodeError) {
+        let code = try reader.read(UInt8.self)
+        let found = InodeRecord(generation: try reader.read(), kind: code, mode: try reader.read())
+        guard let found else { throw .invalid(field: "kind of an inode", value: UInt64(code)) }
+        self = found
+        links = try reader.read()
+        user = try reader.read()
+        group = try reader.read()
+        auxiliary = try reader.read()
+        truncation = try reader.read()
+        size = try reader.read()
+        place = try reader.read()
+        accessed = try reader.readTimestamp()
+        modified = try reader.readTimestamp()
+        changed = try reader.readTimestamp()
+        if code & 0x80 != 0 { born = try reader.readTimestamp() }
+        guard kind != .file || size <= Limits.fileSize else {
+            throw .invalid(field: "size of a file", value: size)
+        }
+    }
 }
 
 struct InodeTable: Sendable {

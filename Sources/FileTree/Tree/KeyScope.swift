@@ -7,6 +7,10 @@ extension FileTree {
     /// orphans stay accessible wherever they are now, because the client cannot know that an
     /// ancestor has moved.
     package func reaches(_ inode: InodeID, with key: ClientKey, by session: SessionID) -> Bool {
+        if inode.isHistorical, !key.isToken {
+            return (try? HistoricalInode(inode, in: self))?.isReached(with: key, by: session)
+                == true
+        }
         guard !key.isToken, let slot = inodes.find(inode) else { return false }
         if inode == key.root || isHeld(inode, by: session) { return true }
         let record = inodes[slot]
@@ -31,7 +35,8 @@ extension FileTree {
     /// The access that a key grants to an inode; nil if the inode is missing or out of scope.
     package func rights(on inode: InodeID, with key: ClientKey, by session: SessionID) -> Rights? {
         guard reaches(inode, with: key, by: session) else { return nil }
-        return inodes.find(inode).map { key.rights(on: attributes($0)) }
+        let rights = (try? attributes(of: inode)).map(key.rights(on:))
+        return inode.isHistorical ? rights?.subtracting(.write) : rights
     }
 
     /// Whether a session with this key can have a file of the directory open.

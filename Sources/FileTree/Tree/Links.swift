@@ -8,7 +8,7 @@ import Base
 extension FileTree {
     /// The slot of an inode. Throws stale if the inode does not exist.
     func slot(_ inode: InodeID) throws(FileError) -> Int {
-        guard let slot = inodes.find(inode) else { throw .stale }
+        guard let slot = inodes.find(inode), !isHidden(slot) else { throw .stale }
         return slot
     }
 
@@ -34,8 +34,16 @@ extension FileTree {
     }
 
     mutating func removeName(_ slot: Int, _ entry: Dentry) {
+        preserve(entry, in: slot)
         directories[inodes[slot].auxiliary].remove(entry)
         inodes[slot].size -= 1
+        touch(slot)
+    }
+
+    /// Points an entry at another inode.
+    mutating func replaceName(_ slot: Int, _ entry: Dentry, with inode: InodeID) {
+        preserve(entry, in: slot)
+        directories[inodes[slot].auxiliary].replace(entry.cookie, with: inode)
         touch(slot)
     }
 
@@ -73,40 +81,18 @@ extension FileTree {
         let hasRoom = creation.isHeld && locks.hasRoom(for: session)
         if creation.isHeld, !delegatesFile, creation.kind != .directory { throw .invalid }
         if creation.isHeld, !delegatesFile, !hasRoom { throw .noLocks }
-        var record = InodeRecord(generation: 0, kind: creation.kind)
         let inherited = inherit(creation, creation.kind == .symlink ? 0o777 : creation.mode)
-        record.mode = inherited.mode
-        if !inherited.lists.isEmpty { record.flags = .accessList }
-        if !isNamed { record.flags.insert(.linkable) }
-        record.links = isNamed ? 1 : 0
-        record.user = creation.user
-        record.group = creation.group
-        record.accessed = context.time
-        record.modified = context.time
-        record.changed = context.time
-        record.born = context.time
-        if inodes[parent].mode & 0o2000 != 0 {
-            record.group = inodes[parent].group
-            if creation.kind == .directory { record.mode |= 0o2000 }
-        }
-        switch creation.kind {
-        case .directory:
-            record.links = 2
+        var record = newRecord(creation, mode: inherited.mode, in: parent)
+        if !inherited.lists.isEmpty { record.flags.insert(.accessList) }
+        if creation.kind == .directory {
             record.auxiliary = directories.add()
-            record.place = creation.parent.rawValue
             inodes[parent].links += 1
-        case .symlink: record.size = UInt64(creation.target.count)
-        case .characterDevice, .blockDevice: record.auxiliary = creation.device
-        case .file:
-            record.truncation = firstTruncation
-            if let set = creation.set {
-                record.auxiliary = record.truncation
-                record.place = set.rawValue
-            }
-        case .fifo, .socket: break
         }
         let slot = inodes.add(record, as: creation.inode)
         let inode = inodes.id(slot)
+        let barrier = volumes.counters.barrier
+        if barrier != .none { history[slot] = Stamps(inode: barrier, content: barrier) }
+        account(slot, from: .zero, isAllowed: context.isReplay)
         if creation.inode != nil { delegations.removeReservation(inode, of: session) }
         if !inherited.lists.isEmpty {
             attributeLists.insert(AttributeList(inode: inode, items: inherited.lists))
@@ -129,11 +115,42 @@ extension FileTree {
         return .created(attributes(slot), layout(slot, first: 0, count: 1))
     }
 
+    private func newRecord(_ creation: Creation, mode: UInt16, in parent: Int) -> InodeRecord {
+        var record = InodeRecord(generation: 0, kind: creation.kind)
+        record.mode = mode
+        if creation.name.isEmpty { record.flags = .linkable } else { record.links = 1 }
+        record.user = creation.user
+        record.group = creation.group
+        record.volume = inodes[parent].volume
+        record.accessed = context.time
+        record.modified = context.time
+        record.changed = context.time
+        record.born = context.time
+        if inodes[parent].mode & 0o2000 != 0 {
+            record.group = inodes[parent].group
+            if creation.kind == .directory { record.mode |= 0o2000 }
+        }
+        switch creation.kind {
+        case .directory:
+            record.links = 2
+            record.place = creation.parent.rawValue
+        case .symlink: record.size = UInt64(creation.target.count)
+        case .characterDevice, .blockDevice: record.auxiliary = creation.device
+        case .file:
+            record.truncation = firstTruncation
+            if let set = creation.set {
+                record.auxiliary = record.truncation
+                record.place = set.rawValue
+            }
+        case .fifo, .socket: break
+        }
+        return record
+    }
+
     mutating func link(
         _ inode: InodeID, _ parent: InodeID, _ name: [UInt8], by session: SessionID
     ) throws(FileError) -> Outcome {
         let slot = try slot(inode)
-        let directory = parent
         let parent = try directorySlot(parent)
         guard find(name, in: parent) == nil else { throw .exists }
         guard inodes[slot].kind != .directory else { throw .notPermitted }
@@ -147,22 +164,27 @@ extension FileTree {
             orphans.remove(inode)
             inodes[slot].flags.remove(.linkable)
         }
+        addLink(slot, parent, name)
+        return .entry(attributes(slot))
+    }
+
+    mutating func addLink(_ slot: Int, _ parent: Int, _ name: [UInt8]) {
+        let (inode, directory) = (inodes.id(slot), inodes.id(parent))
         inodes[slot].links += 1
         noteChange(slot)
         homes.add(inode, &inodes[slot], to: directory)
         insertName(parent, name, inode)
-        return .entry(attributes(slot))
+        if hasVolumes, inodes[parent].volume == conversion?.to { adopt(slot, into: parent) }
     }
 
     mutating func unlink(
         _ parent: InodeID, _ name: [UInt8], _ holders: [SessionID]
     ) throws(FileError) -> Outcome {
-        let directory = parent
         let parent = try directorySlot(parent)
         guard let entry = find(name, in: parent) else { throw .notFound }
         guard inodes[known(entry)].kind != .directory else { throw .isDirectory }
         removeName(parent, entry)
-        dropLink(entry, from: directory, holders)
+        dropLink(entry, from: parent, holders)
         return .done
     }
 
@@ -175,8 +197,7 @@ extension FileTree {
         guard inodes[slot].kind == .directory else { throw .notDirectory }
         guard inodes[slot].size == 0 else { throw .notEmpty }
         removeName(parent, entry)
-        inodes[parent].links -= 1
-        removeInode(entry.inode)
+        dropLink(entry, from: parent, [])
         return .done
     }
 
@@ -188,14 +209,24 @@ extension FileTree {
         return slot
     }
 
-    /// Drops one link. After the last, the inode is freed, or becomes an orphan of `holders`.
-    mutating func dropLink(_ entry: Dentry, from directory: InodeID, _ holders: [SessionID]) {
+    /// Drops the link of an entry that has left its directory. After the last link, the inode is
+    /// disposed of, or becomes an orphan of `holders`.
+    mutating func dropLink(_ entry: Dentry, from parent: Int, _ holders: [SessionID]) {
         let slot = known(entry)
+        noteDeletion(of: entry, in: parent)
+        guard inodes[slot].kind != .directory else {
+            inodes[parent].links -= 1
+            return dispose(of: entry.inode)
+        }
         inodes[slot].links -= 1
         noteChange(slot)
-        homes.remove(entry.inode, &inodes[slot], from: directory)
+        homes.remove(entry.inode, &inodes[slot], from: inodes.id(parent))
+        // A conversion would not notice that the only link is now outside its volume.
+        if hasVolumes, let home = inodes.find(InodeID(rawValue: inodes[slot].home)) {
+            adopt(slot, into: home)
+        }
         guard inodes[slot].links == 0 else { return }
-        if holders.isEmpty { removeInode(entry.inode) }
+        if holders.isEmpty { dispose(of: entry.inode) }
         for session in holders { orphans.hold(entry.inode, by: session) }
     }
 
@@ -210,6 +241,7 @@ extension FileTree {
             directories.remove(inodes[slot].auxiliary)
         case .file:
             chunks.removeFile(inode, &inodes[slot])
+            layers.truncate(inode, to: 0, &chunks)
             fileBytes -= UInt128(inodes[slot].size)
         case .symlink: targets.remove(inode)
         default: break
@@ -221,7 +253,7 @@ extension FileTree {
 
     /// Releases a session's hold on an orphan, and frees the inode if that was the last one.
     mutating func release(_ inode: InodeID, by session: SessionID) {
-        if orphans.release(inode, by: session) { removeInode(inode) }
+        if orphans.release(inode, by: session) { dispose(of: inode) }
     }
 }
 

@@ -162,13 +162,14 @@ extension FileTree {
         guard let slot = inodes.find(inode) else { return }
         if attributes.kind == .directory {
             inodes[slot].place = directory.rawValue
+            inodes[slot].volume = attributes.volume
         } else {
             learn(attributes, name.layout)
             set(name.extended, of: inode)
             homes.restore(inode, &inodes[slot], in: directory)
         }
     }
-    private mutating func set(_ extended: [ExtendedAttribute], of inode: InodeID) {
+    mutating func set(_ extended: [ExtendedAttribute], of inode: InodeID) {
         attributeLists.remove(inode)
         if !extended.isEmpty {
             attributeLists.insert(AttributeList(inode: inode, items: extended))
@@ -179,6 +180,7 @@ extension FileTree {
     package mutating func learn(_ new: Attributes, _ layout: Layout? = nil) {
         guard let slot = inodes.find(new.inode) else { return }
         if new.kind == .file { setSize(slot, new.size) }
+        inodes[slot].volume = new.volume
         inodes[slot].mode = new.mode
         inodes[slot].flags = new.flags
         if !new.flags.isDisjoint(with: .settable) { inodes.noteFlagged() }
@@ -195,6 +197,8 @@ extension FileTree {
     package mutating func learn(_ layout: Layout) {
         guard let slot = inodes.find(layout.inode), inodes[slot].kind == .file else { return }
         inodes[slot].truncation = layout.truncation
+        if history[slot].content != layout.stamp { history[slot].content = layout.stamp }
+        layers.setLayered(layout.inode, layout.isLayered)
         chunks.setCuts(layout.cuts, of: layout.inode)
         let first = layout.chunks.first { $0.chunk.index == 0 }
         inodes[slot].place = first?.set.rawValue ?? 0

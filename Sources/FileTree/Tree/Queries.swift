@@ -9,29 +9,35 @@ extension FileTree {
     /// Looks up a name. Throws notFound, stale, notDirectory, or the error for a malformed name.
     package func lookup(_ parent: InodeID, _ name: [UInt8]) throws(FileError) -> Attributes {
         // An NFS server that has only a directory's file handle looks up "..".
-        if name == [0x2E, 0x2E] { return attributes(try slot(try self.parent(of: parent))) }
+        if name == [0x2E, 0x2E] { return try attributes(of: try self.parent(of: parent)) }
         if let fault = nameFault(name) { throw fault }
-        guard let entry = find(name, in: try directorySlot(parent)) else {
-            throw .notFound
-        }
-        return attributes(known(entry))
+        if parent.isHistorical { return try HistoricalInode(parent, in: self).lookup(name) }
+        let slot = try directorySlot(parent)
+        if let entry = find(name, in: slot) { return attributes(known(entry)) }
+        guard let list = snapshotList(name, in: slot) else { throw .notFound }
+        return list
     }
 
     /// Throws stale.
     package func attributes(of inode: InodeID) throws(FileError) -> Attributes {
-        attributes(try slot(inode))
+        if inode.isHistorical { return try HistoricalInode(inode, in: self).attributes }
+        return attributes(try slot(inode))
     }
 
     /// A directory's parent; the root's is the root. Throws stale or notDirectory.
     package func parent(of inode: InodeID) throws(FileError) -> InodeID {
-        InodeID(rawValue: inodes[try directorySlot(inode)].place)
+        if inode.isHistorical { return try HistoricalInode(inode, in: self).parent() }
+        return InodeID(rawValue: inodes[try directorySlot(inode)].place)
     }
 
     /// A symlink's target. Throws stale, or invalid for anything else.
     package func readLink(_ inode: InodeID) throws(FileError) -> [UInt8] {
-        _ = try slot(inode)
-        guard let target = targets[inode] else { throw .invalid }
-        return target.target
+        let target =
+            inode.isHistorical
+            ? try HistoricalInode(inode, in: self).version?.target
+            : targets[inodes.id(try slot(inode))]?.target
+        guard let target, !target.isEmpty else { throw .invalid }
+        return target
     }
 
     /// The entries after a cookie, or from the start for cookie 0. Returns at least one if any
@@ -39,9 +45,15 @@ extension FileTree {
     package func readDirectory(
         _ inode: InodeID, after cookie: UInt64, limit: UInt32, withAttributes: Bool
     ) throws(FileError) -> (entries: [DirectoryEntry], atEnd: Bool) {
+        let limit = max(1, min(Int(limit), Limits.directoryPage))
+        if inode.isHistorical {
+            var found = try HistoricalInode(inode, in: self)
+                .entries(after: min(cookie, .max - 1), limit: limit + 1)
+            if !withAttributes { for index in found.indices { found[index].attributes = nil } }
+            return (Array(found.prefix(limit)), found.count <= limit)
+        }
         let directory = directory(try directorySlot(inode))
         guard cookie < .max else { return ([], true) }
-        let limit = max(1, min(Int(limit), Limits.directoryPage))
         var entries: [DirectoryEntry] = []
         for entry in directory.entries.elements(from: cookie + 1) {
             if entries.count == limit { return (entries, false) }
@@ -87,17 +99,21 @@ extension FileTree {
     package func extendedAttribute(
         _ inode: InodeID, _ name: [UInt8]
     ) throws(FileError) -> [UInt8] {
-        _ = try slot(inode)
-        guard let list = attributeLists[inode] else { throw .noAttribute }
-        let (index, isThere) = list.position(name)
-        guard isThere else { throw .noAttribute }
-        return list.items[index].value
+        guard let item = try extended(of: inode).first(where: { $0.name == name }) else {
+            throw .noAttribute
+        }
+        return item.value
+    }
+    private func extended(of inode: InodeID) throws(FileError) -> [ExtendedAttribute] {
+        if inode.isHistorical {
+            return try HistoricalInode(inode, in: self).version?.extended ?? []
+        }
+        return attributeLists[inodes.id(try slot(inode))]?.items ?? []
     }
 
     /// The names, bytewise ascending. Throws stale.
     package func extendedAttributes(_ inode: InodeID) throws(FileError) -> [[UInt8]] {
-        _ = try slot(inode)
-        return attributeLists[inode]?.items.map(\.name) ?? []
+        try extended(of: inode).map(\.name)
     }
 
     /// The locations of chunks `first ..< first + count`, at most 4,096. `ClusterMap.resolve` fills
@@ -105,13 +121,19 @@ extension FileTree {
     package func layout(
         _ inode: InodeID, first: UInt32, count: UInt32
     ) throws(FileError) -> Layout {
-        layout(try slot(inode), first: first, count: min(count, layoutBound))
+        guard inode.isHistorical else {
+            return layout(try slot(inode), first: first, count: min(count, layoutBound))
+        }
+        var layout = Layout(inode: inode, truncation: 0, cuts: [], chunks: [], sets: [])
+        layout.isLayered = try attributes(of: inode).kind == .file
+        return layout
     }
 
     /// Revalidates a file that a client knows by its truncation number. The returned size and
     /// layout are consistent with each other.
     package func look(_ file: FileEnd) -> FileEndOutcome {
         do throws(FileError) {
+            if file.inode.isHistorical { return .done(try attributes(of: file.inode)) }
             let slot = try slot(file.inode)
             let layout = layout(slot, first: 0, count: 0)
             return layout.truncation == file.truncation
@@ -127,13 +149,14 @@ extension FileTree {
         return find(name, in: slot)?.inode
     }
 
-    /// The inodes that a change moves, replaces or removes by name.
+    /// The inodes that a change moves, replaces or removes by name, or turns into a volume.
     func named(by change: Change) -> [InodeID] {
         switch change {
         case .unlink(let parent, let name, _), .removeDirectory(let parent, let name):
             return [child(parent, name)].compactMap(\.self)
         case .rename(let parent, let name, let newParent, let newName, _, _, _):
             return [child(parent, name), child(newParent, newName)].compactMap(\.self)
+        case .volume(.create): return touched(by: change)
         default: return []
         }
     }
@@ -154,6 +177,7 @@ extension FileTree {
         case .lock(let request, _): return request.flavour == .names ? [] : [request.inode]
         case .unlock(let ranges):
             return ranges.filter { $0.flavour != .names && !$0.isFileDelegation }.map(\.inode)
+        case .volume(let change): return touched(by: change)
         default: return []
         }
     }

@@ -78,29 +78,19 @@ extension FileTree {
     ) {
         removeName(source, entry)
         if let replaced {
-            directories[inodes[target].auxiliary].replace(
-                replaced.cookie, with: entry.inode)
-            touch(target)
+            replaceName(target, replaced, with: entry.inode)
         } else {
             insertName(target, newName, entry.inode)
         }
         setParent(entry.inode, from: source, to: target)
-        guard let replaced else { return }
-        if inodes[known(replaced)].kind == .directory {
-            inodes[target].links -= 1
-            removeInode(replaced.inode)
-        } else {
-            dropLink(replaced, from: inodes.id(target), holders)
-        }
+        if let replaced { dropLink(replaced, from: target, holders) }
     }
 
     private mutating func exchange(
         _ source: Int, _ entry: Dentry, _ target: Int, _ other: Dentry
     ) {
-        directories[inodes[source].auxiliary].replace(entry.cookie, with: other.inode)
-        directories[inodes[target].auxiliary].replace(other.cookie, with: entry.inode)
-        touch(source)
-        touch(target)
+        replaceName(source, entry, with: other.inode)
+        replaceName(target, other, with: entry.inode)
         setParent(entry.inode, from: source, to: target)
         setParent(other.inode, from: target, to: source)
     }
@@ -109,6 +99,7 @@ extension FileTree {
     private mutating func setParent(_ inode: InodeID, from source: Int, to target: Int) {
         guard let slot = inodes.find(inode) else { preconditionFailure("a name leads to an inode") }
         noteChange(slot)
+        if hasVolumes, inodes[target].volume == conversion?.to { adopt(slot, into: target) }
         guard inodes[slot].kind == .directory else {
             let (old, new) = (inodes.id(source), inodes.id(target))
             return homes.move(inode, &inodes[slot], from: old, to: new)

@@ -71,10 +71,26 @@ extension FileTree {
             .removeExtendedAttribute(let inode, let name):
             if isAccessList(name) { return isOfRoot(inode) }
             return ["trusted.", "security."].contains { name.starts(with: $0.utf8) }
+        case .volume(.clone(let items)):
+            return items.contains { item in
+                isPrivileged(copying: item.source)
+                    || item.action != .create && isOfRoot(item.target)
+            }
         // Other clients would wait for a delegation that this client cannot use.
         case .lock(let request, _): return request.flavour == .names && !allows(.all, request.inode)
         default: return false
         }
+    }
+
+    /// A clone keeps the owner, the mode and the extended attributes of its source.
+    private func isPrivileged(copying source: InodeID) -> Bool {
+        guard let old = found(source) else { return false }
+        let names = (try? extendedAttributes(source)) ?? []
+        return old.user == 0 || old.group == 0 || old.device != 0 || !allows(.read, source)
+            || !old.flags.isDisjoint(with: .settable)
+            || names.contains {
+                $0.starts(with: "trusted.".utf8) || $0.starts(with: "security.".utf8)
+            }
     }
 
     private func isAllowedByModes(_ change: Change) -> Bool {

@@ -58,6 +58,8 @@ package struct VolumeTable: Sendable {
     package subscript(id: VolumeID) -> Volume? { entries[id]?.volume }
     /// All volumes that are not removed, in ascending order.
     package var all: [Volume] { entries.map(\.volume).filter { $0.state != .removed } }
+    /// The path of the hard link that cancelled the last conversion, if one did.
+    package var conflict: [UInt8]? { counters.conflict }
     package func used(in id: VolumeID) -> VolumeUsage { entries[id]?.used ?? .zero }
     func volume(rootedAt inode: InodeID) -> VolumeID? { roots[inode]?.volume }
 

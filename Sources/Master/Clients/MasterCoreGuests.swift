@@ -142,9 +142,11 @@ extension MasterCore {
     ) -> FileError? {
         let wanted: Rights
         switch query {
-        case .status, .map, .operations, .clients, .order, .snapshot, .part, .facts, .events, .cell,
-            .volume:
+        case .status, .map, .operations, .clients, .order, .snapshot, .part, .facts, .events, .cell:
             return .notPermitted
+        case .volume(let query) where query.needsCellKey: return .notPermitted
+        // Without a session, the answer would not be limited to the key's reach.
+        case .volume(.deleted) where session == .none: return .accessDenied
         case .lookup: wanted = .search
         case .lease(let wish): wanted = wish.name.isEmpty ? .read : .search
         case .readDirectory, .checksums: wanted = .read
@@ -152,7 +154,7 @@ extension MasterCore {
         case .attributes, .readLink, .extendedAttribute, .extendedAttributes, .layout, .open,
             .obstacle, .awaitLock, .look, .permits, .close, .opened, .unshare, .wanted, .sets,
             .statistics, .masters, .keys, .report, .openForWriting, .writing, .flushed, .downgrade,
-            .withdraw, .format:
+            .withdraw, .format, .volume:
             wanted = []
         }
         for inode in query.subjects {
@@ -245,6 +247,9 @@ extension MasterCore {
     ) -> MetadataReply {
         guard address.grant != 0, let key = metadata.keys.key(of: session), key.id == address.grant
         else { return reply }
+        if case .volume(.chain(let chain)) = reply {
+            return .permitted(permits(for: chain, key, session), reply)
+        }
         let named: [LayoutChunk] =
             switch reply {
             case .outcome(.created(_, let layout)), .outcome(.opened(_, let layout)),
@@ -267,13 +272,31 @@ extension MasterCore {
             guard
                 let layout = try? metadata.tree.layout(chunk.inode, first: chunk.index, count: 1),
                 let place = layout.chunks.first, place.chunk == chunk,
-                let rights = metadata.tree.rights(on: chunk.inode, with: key, by: session)
+                var rights = metadata.tree.rights(on: chunk.inode, with: key, by: session)
             else { return nil }
-            return Permit(
-                rights, on: chunk, truncation: layout.truncation,
-                for: .init(grant: key.id, session: session, set: place.set),
-                until: logTime + Limits.permitTime, by: secret)
+            if !metadata.tree.isWritable(chunk.inode, by: session) { rights.remove(.write) }
+            let layer = ChunkLayer(top: place, truncation: layout.truncation)
+            return permit(rights, on: layer, key, session, secret)
         }
+    }
+    /// A frozen chunk does not name the files that refer to it, so its permit comes with a chain.
+    private func permits(for chain: ChunkChain, _ key: ClientKey, _ session: SessionID) -> [Permit]
+    {
+        let secret = permitSecret(keys: [])
+        let rights = metadata.tree.rights(on: chain.layout.inode, with: key, by: session) ?? []
+        return permits(for: chain.layout.chunks.map(\.chunk), key, session)
+            + chain.frozen.prefix(Permit.most - 1).map {
+                permit(rights.subtracting(.write), on: $0, key, session, secret)
+            }
+    }
+    private func permit(
+        _ rights: Rights, on layer: ChunkLayer, _ key: ClientKey, _ session: SessionID,
+        _ secret: PermitSecret
+    ) -> Permit {
+        Permit(
+            rights, on: layer.chunk, truncation: layer.bounds.truncation,
+            for: .init(grant: key.id, session: session, set: layer.set),
+            until: logTime + Limits.permitTime, by: secret)
     }
 
     private func permitSecret(keys: [UInt64]) -> PermitSecret {

@@ -115,10 +115,15 @@ extension MasterCore {
 
     /// Others may have what expired sessions had, once no write of theirs can arrive any more.
     mutating func freeOwedLocks() {
-        guard !proposals.isPending(.fence), let owed = metadata.owedFence,
-            let version = fencedVersion, owed <= version
+        let (locks, leases) = (metadata.owedFence, metadata.owedLeaseFence)
+        guard !proposals.isPending(.fence), locks != nil || leases != nil,
+            let version = fencedVersion
         else { return }
-        submit(.confirmFences(version), for: .fence)
+        if let locks, locks <= version { submit(.confirmFences(version), for: .fence) }
+        // A write that is prepared in a waiting set could commit after a snapshot (V1).
+        if let leases, leases <= version, sets.counts.waiting == 0 {
+            submit(.freeLeases(version), for: .fence)
+        }
     }
 
     /// The version of the list of expired sessions that the primary of every set keeps to. A set of

@@ -291,6 +291,10 @@ extension MasterCore {
             if let inode = query.openedFile, metadata.tree.isForeignOrphan(inode, for: session) {
                 throw FileError.stale
             }
+            if case .volume(let query) = query { return try result(of: query, by: session) }
+            if case .openForWriting(let inode) = query, inode.isHistorical {
+                throw FileError.readOnly
+            }
             let result = try result(of: query, by: session)
             if case .openForWriting(let inode) = query { addWriter(session, to: inode) }
             noteLookup(query, by: session)
@@ -341,7 +345,6 @@ extension MasterCore {
                 of: inode, after: cookie, limit: NameChecksums.pageLength)
             return .checksums(NameChecksums(checksums: page.checksums, next: page.next))
         case .lease(let wish): return .outcome(.held(.none, .names(of: wish.directory)))
-        case .volume: throw .notSupported
         case .format: return .format(metadata.format)
         case .share(let inode, _, _):
             return .outcome(.entry(try metadata.tree.attributes(ofShared: inode)))
@@ -370,7 +373,7 @@ extension MasterCore {
         case .events(let last): return .events(metadata.events.page(after: last))
         case .cell(let query): return .cell(answer(query))
         case .order, .snapshot, .part, .awaitLock, .wanted, .obstacle, .unshare, .report, .writing,
-            .flushed, .close, .opened, .withdraw, .downgrade:
+            .flushed, .close, .opened, .withdraw, .downgrade, .volume:
             preconditionFailure("handled elsewhere")
         }
     }
@@ -470,6 +473,7 @@ extension MasterCore {
             return false
         }
         return !enqueueIfBlocking(queued) && !interceptsTruncation(queued)
+            && !interceptsVolumeChange(queued)
     }
 
     /// Adds to a change what only the leader can choose (M13); nil: it can't be done now.
@@ -552,6 +556,12 @@ extension Command.Action {
             return [NamePlace(parent: creation.parent, name: creation.name)]
         case .link(_, let parent, let name), .unlink(let parent, let name, _):
             return [NamePlace(parent: parent, name: name)]
+        case .volume(.undelete(_, let parent, let name)):
+            return [NamePlace(parent: parent, name: name)]
+        case .volume(.clone(let items)):
+            return items.filter { $0.action == .create }.map {
+                NamePlace(parent: $0.target, name: $0.name)
+            }
         case .rename(let parent, let name, let newParent, let newName, let flags, _, _):
             let new = NamePlace(parent: newParent, name: newName)
             return flags.contains(.exchange)

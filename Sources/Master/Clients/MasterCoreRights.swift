@@ -69,7 +69,8 @@ extension MasterCore {
     mutating func resumeParked() {
         let releases =
             metadata.tree.locks.releases &+ (lead?.shared.releases ?? 0)
-            &+ (lead?.writers.releases ?? 0)
+            &+ (lead?.writers.releases ?? 0) &+ (lead?.barriers.releases ?? 0)
+            &+ metadata.tree.leases.releases
         guard let due = dueParked(releases: releases) else { return }
         for request in lead?.parked.remove(due, releases: releases) ?? [] { admit(request) }
     }
@@ -82,6 +83,10 @@ extension MasterCore {
             case .kernelLease: true
             case .writers(let inode, let session):
                 lead?.writers.isWaiting(session, for: inode) == true
+            case .barrier(let session, let number):
+                lead?.barriers.delays(.request(session, number)) == true
+            case .pause(let volume): lead?.barriers.withholds(volume, metadata.tree) == true
+            case .allowances: false
             }
         }
     }
@@ -119,6 +124,8 @@ extension MasterCore {
         var wait = lead?.shared.hasReader(session) == true ? Limits.sharePark : Limits.lockPark
         if !recalled(from: session).isEmpty || lead?.shared.wanted(of: session).isEmpty == false
             || lead?.writers.hasRecalls(for: session) == true
+            || metadata.tree.hasVolumes
+                && lead?.barriers.recalls(of: session, metadata.tree).isEmpty == false
         {
             wait = RecallQueue.turn * 2
         }
@@ -128,11 +135,20 @@ extension MasterCore {
     }
 
     mutating func answerPolls() {
+        advanceBarriers()
         for (session, address) in lead?.recalls.takeDue(now: time.now) ?? [] {
             let inodes = Array(recalled(from: session).prefix(Limits.unlocks))
             let shared = lead?.shared.wanted(of: session) ?? []
             let isQuiet = inodes.isEmpty && shared.isEmpty
-            if let files = lead?.writers.notify(session, repeats: isQuiet), !files.isEmpty {
+            if metadata.tree.hasVolumes,
+                let recalls = lead?.barriers.takeRecalls(of: session, metadata.tree, now: time.now),
+                !recalls.isEmpty
+            {
+                reply(.volume(.recalls(recalls)), to: address)
+                if !isQuiet || lead?.writers.hasRecalls(for: session) == true {
+                    lead?.recalls.notify(session)
+                }
+            } else if let files = lead?.writers.notify(session, repeats: isQuiet), !files.isEmpty {
                 reply(.flush(files), to: address)
                 if !isQuiet { lead?.recalls.notify(session) }
             } else {

@@ -29,6 +29,11 @@ enum Conflict: Hashable, Sendable, CustomStringConvertible {
     case kernelLease(until: Instant)
     /// The other writers of a file, which a session needs flushed (K20).
     case writers(InodeID, SessionID)
+    /// The preparation of the request's own barrier, and the pause of any barrier (V2).
+    case barrier(SessionID, RequestNumber)
+    case pause(VolumeID)
+    /// The allowances of the write leases in a volume (V8).
+    case allowances(VolumeID)
 
     var description: String {
         switch self {
@@ -37,13 +42,16 @@ enum Conflict: Hashable, Sendable, CustomStringConvertible {
         case .leases(let directory, _): "the clients that cache directory \(directory)"
         case .kernelLease: "the kernel cache of another client"
         case .writers(let inode, _): "the clients that have buffered writes to inode \(inode)"
+        case .barrier: "the writers of a volume to flush and pause"
+        case .pause(let volume): "a snapshot or a new setting of volume \(volume)"
+        case .allowances(let volume): "the clients that have reserved the quota of volume \(volume)"
         }
     }
 
     fileprivate var end: Instant {
         switch self {
         case .leases(_, let until), .kernelLease(let until): until
-        case .delegation, .writers: Instant(nanoseconds: .max)
+        case .delegation, .writers, .barrier, .pause, .allowances: Instant(nanoseconds: .max)
         }
     }
 }

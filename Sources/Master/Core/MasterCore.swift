@@ -291,6 +291,7 @@ package struct MasterCore: NodeCore, Sendable {
         carryOut(.tick(time.wall))
         notePlace()
         supervise()
+        superviseVolumes()
         resumeParked()
         serveLocks()
         startReads()

@@ -76,7 +76,9 @@ extension MasterCore {
         case .confirm:
             lead?.confirmingDrops = [:]
             lead?.confirmingCuts = [:]
-        case .client, .tick, .event, .createSet, .snapshot, .operate, .fence, .seed: break
+        case .client, .tick, .event, .createSet, .snapshot, .operate, .fence, .seed, .volumeStep,
+            .schedule:
+            break
         }
     }
 
@@ -90,6 +92,7 @@ extension MasterCore {
                 lead?.files.open(attributes.inode, by: opener)
             }
             trackWriters(action, outcome, from: address.peer)
+            trackVolumes(after: action)
             switch action {
             case .openSession:
                 if case .session(let session, _) = outcome { noteHost(of: session, address) }
@@ -125,6 +128,8 @@ extension MasterCore {
             oweFences()
         // After a conflict the next regular round tries again.
         case .seed, .event: return
+        case .volumeStep: return finishStep()
+        case .schedule(let volume): return finishSchedule(of: volume, outcome)
         case .createSet, .changeEpoch, .fillSet, .confirm, .snapshot, .operate, .fence: break
         }
         if case .client = command.purpose { return }

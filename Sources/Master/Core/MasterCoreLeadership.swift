@@ -7,6 +7,7 @@
 
 import Base
 import Consensus
+import FileTree
 import MasterState
 import Node
 import Placement
@@ -36,6 +37,8 @@ enum Purpose: Hashable, Sendable {
     case fence
     case seed
     case event
+    case volumeStep
+    case schedule(VolumeID)
 }
 
 /// A change that was not proposed yet.
@@ -133,6 +136,8 @@ struct Leadership: Sendable {
     var files: OpenFiles
     /// The remote host of each session that was opened or renewed under this leader.
     var sessionHosts: [SessionID: String] = [:]
+    /// The protocol version of each of these sessions.
+    var sessionVersions: [SessionID: UInt16] = [:]
     var locks = LockQueue()
     var parked = ParkedRequests()
     var recalls = RecallQueue()
@@ -149,6 +154,11 @@ struct Leadership: Sendable {
     /// The fence version at the last tick, and when all sessions are next compared with the log.
     var endedSessions: (fences: UInt64, nextCheck: Instant)
     var balancing: BalanceSchedule
+
+    // Volumes
+    @Indirect var barriers = Barriers()
+    @Indirect var volumeTimers = VolumeTimers()
+    @Indirect var jobs = LayerJobs()
 
     // Chunk servers
     var lastRegistration: Instant
@@ -196,6 +206,7 @@ struct Leadership: Sendable {
     var wakeTime: Instant {
         var wake = min(nextRound, audit.wakeTime ?? nextRound)
         wake = min(wake, locks.wakeTime, parked.wakeTime, recalls.wakeTime)
+        wake = min(wake, barriers.wakeTime, volumeTimers.nextStep ?? wake)
         if isDirty { wake = min(wake, earliestRound + .milliseconds(1)) }
         return early.isEmpty ? wake : min(wake, shared.silentUntil)
     }
@@ -240,7 +251,8 @@ struct Leadership: Sendable {
     /// Sessions for which the leader keeps soft state; may contain duplicates.
     var trackedSessions: [SessionID] {
         let lists = [files.sessions, shared.sessions, reports.sessions, writers.sessions]
-        return Array(lists.joined()) + recalls.sessions + sessionHosts.keys.sorted()
+        return Array(lists.joined()) + recalls.sessions + barriers.sessions
+            + sessionVersions.keys.sorted()
     }
 
     /// The session ended.
@@ -250,7 +262,9 @@ struct Leadership: Sendable {
         reports.remove(session)
         writers.end(session)
         recalls.end(session)
+        barriers.end(session)
         sessionHosts[session] = nil
+        sessionVersions[session] = nil
     }
 
     mutating func readsReady(_ tag: PaxosTag) {

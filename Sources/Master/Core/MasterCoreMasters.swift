@@ -261,6 +261,7 @@ extension Change {
     fileprivate var isUpkeep: Bool {
         switch self {
         case .openSession, .renewSession, .releaseOrphans, .closeSession, .unlock, .operate: true
+        case .volume(.release), .volume(.refreshed), .volume(.removeSnapshot), .volume(.purge): true
         default: false
         }
     }

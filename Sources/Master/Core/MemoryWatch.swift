@@ -34,7 +34,9 @@ extension Change {
     /// bounded by the inode numbers that the client has reserved.
     var addsMetadata: Bool {
         switch self {
-        case .create, .link, .allocate, .setExtendedAttribute, .reserve: true
+        case .create, .link, .allocate, .setExtendedAttribute, .reserve, .volume(.snapshot),
+            .volume(.clone), .volume(.create):
+            true
         default: false
         }
     }

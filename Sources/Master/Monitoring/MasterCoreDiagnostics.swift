@@ -40,8 +40,11 @@ extension MasterCore {
         }
     }
 
-    /// Remembers where a session connects from. The use of a join token becomes an event.
+    /// Remembers a session's host and version. The use of a join token becomes an event.
     mutating func noteHost(of session: SessionID, _ address: ReplyAddress) {
+        if metadata.sessions.contains(session) {
+            lead?.sessionVersions[session] = versions[address.peer, default: Hello.withVolumes]
+        }
         guard case .client(let connection) = address.peer,
             let host = surroundings.clientHosts[connection],
             metadata.sessions.contains(session),
@@ -70,7 +73,8 @@ extension MasterCore {
         let blocked = clients.filter { !$0.unreachable.isEmpty && !lost.contains($0) }
         return CellDiagnostics(
             policy: effectivePolicy, repair: repairDiagnostics, rotation: keyRotation,
-            expiringKeys: expiringKeys(usedBy: clients), clients: lost + blocked)
+            expiringKeys: expiringKeys(usedBy: clients), clients: lost + blocked,
+            volumes: volumeFaults)
     }
 
     private func detail(of session: SessionID, _ label: String) -> ClientDetail {

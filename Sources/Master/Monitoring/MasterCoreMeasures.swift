@@ -37,7 +37,7 @@ extension MasterCore {
             ("under_replicated", setCounts.underReplicated),
         ].map { Measure(.sets, $0.1, MeasureLabel("state", $0.0)) }
         let kept = metadata.tree.locks.counts
-        // The chunk servers come last, because a reply that exceeds a frame is truncated.
+        // Servers and volumes come last, because a reply that exceeds a frame is truncated.
         return own + masters + sets + [
             Measure(.files, counts.files), Measure(.directories, counts.directories),
             Measure(.fileBytes, counts.fileBytes), Measure(.sessions, counts.sessions),
@@ -45,6 +45,6 @@ extension MasterCore {
             Measure(.repairBytes, operations.repairBytes),
             Measure(.copyRate, operations.copyRate),
             Measure(.drops, UInt64(metadata.tree.chunks.pendingCounts.drops)),
-        ] + clientUse.measures + servers
+        ] + clientUse.measures + servers + volumeMeasures
     }
 }

@@ -14,6 +14,7 @@
 
 package import Base
 import Consensus
+import FileTree
 import MasterState
 import Node
 import Store

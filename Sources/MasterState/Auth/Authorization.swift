@@ -29,7 +29,9 @@ extension FileTree {
         var touched = touched(by: change)
         switch change {
         case .openSession, .renewSession, .closeSession, .releaseOrphans, .unlock: return change
-        case .operate, .volume: throw .notPermitted
+        case .volume(.release), .volume(.refreshed): return change
+        case .operate: throw .notPermitted
+        case .volume(let change) where change.needsCellKey: throw .notPermitted
         case .reserve(let count): return .reserve(writes ? count : 0)
         case .access(let accesses):
             let own = accesses.filter { writes && reaches($0.inode, with: key, by: session) }
@@ -47,9 +49,16 @@ extension FileTree {
             }
             return .delegate(allowed, names: names)
         case .lock(let request, _): touched = [request.inode]
+        case .volume(.acquire(let id, _, _)):
+            if !volumes.covers(id, volume(of: key.root)) {
+                touched = [volumes[id]?.root ?? key.root]
+            }
+        case .volume(.clone(let items)): touched += items.map(\.source)
+        case .volume(.undelete(let row, _, _)):
+            guard reaches(row, with: key, by: session) else { throw .notFound }
         // The entries of a journal are checked one by one.
         case .journal, .create, .link, .unlink, .removeDirectory, .rename, .setAttributes,
-            .truncate, .allocate, .setExtendedAttribute, .removeExtendedAttribute:
+            .truncate, .allocate, .setExtendedAttribute, .removeExtendedAttribute, .volume:
             break
         }
         guard touched.allSatisfy({ reaches($0, with: key, by: session) }) else { throw .stale }

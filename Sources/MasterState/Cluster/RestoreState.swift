@@ -134,6 +134,7 @@ extension MasterState {
         keys.removeTokens()
         // Held sets accept no writes, and receive the fences before they resume.
         for session in tree.locks.awaitingFence { tree.freeLocks(of: session, at: time) }
+        freeLeases(through: .max)
         sessions.skipIdentifiers(fencing: ended)
         cluster.skipIdentifiers()
         scrubs.skipIdentifiers()

@@ -40,13 +40,14 @@ extension MasterState {
         _ change: Change, by session: SessionID, _ context: ChangeContext
     ) throws(FileError) -> Outcome {
         try tree.validate(change)
+        guard try tree.admit(change, by: session, context) else { return .retry }
         var change = change
         switch change {
         case .renewSession:
             sessions.renew(session, at: time)
             return .orphans(orphans(of: session), time: time)
         case .closeSession:
-            endSession(session, retainsLocks: false)
+            if endSession(session, retainsLocks: false) { sessions.fence(session) }
             return .done
         case .operate(let operation): return operate(operation)
         case .journal(let entries): return replay(entries, by: session)
@@ -69,6 +70,7 @@ extension MasterState {
             for offset in accepted { cluster.addChunk(to: sets[offset]) }
             return try tree.allocate(inode, first, sets, at: accepted)
         case .extend(_, let numbers): for number in numbers { cluster.note(number) }
+        case .volume(.bypass(let bypass)): cluster.note(bypass.number)
         case .unlink(let parent, let name, let holders) where !holders.isEmpty:
             change = .unlink(parent: parent, name: name, holders: eligible(holders, in: parent))
         case .rename(
@@ -142,10 +144,11 @@ extension MasterState {
         sessions.fence(id)
     }
 
-    mutating func endSession(_ id: SessionID, retainsLocks: Bool) {
+    /// Returns true if the session had a write lease.
+    @discardableResult mutating func endSession(_ id: SessionID, retainsLocks: Bool) -> Bool {
         sessions.remove(id)
         keys.unbind(id)
-        tree.endSession(id, retainsLocks: retainsLocks)
+        return tree.endSession(id, retainsLocks: retainsLocks)
     }
 
     /// Removes a key and expires its sessions.
@@ -162,7 +165,20 @@ extension MasterState {
         }
     }
 
+    /// Frees the write leases of the sessions that every set fences, up to a version of the list.
+    mutating func freeLeases(through version: UInt64) {
+        for session in tree.fenceableLeaseHolders
+        where sessions.fenceVersion(of: session) <= version {
+            tree.freeLeases(of: session)
+        }
+    }
+
     // MARK: Queries
+
+    /// The lowest version of the fence list that a write lease waits for.
+    package var owedLeaseFence: UInt64? {
+        tree.fenceableLeaseHolders.map { sessions.fenceVersion(of: $0) }.min()
+    }
 
     /// The lowest version of the fence list that a lock waits for.
     package var owedFence: UInt64? {

@@ -76,7 +76,9 @@ package struct SnapshotDecoder: Sendable {
         switch item {
         case .head: break
         case .inode, .directory, .name, .target, .attributes, .place, .cuts, .holding, .released,
-            .drop, .lock, .reservation, .settings:
+            .drop, .lock, .reservation, .settings, .volumeCounters, .volume, .label, .lease,
+            .conversion, .pendingDirectory, .volumeSnapshot, .inodeRow, .nameRow, .contentRow,
+            .frozenChunk, .reference, .deletedName:
             try tree.read(item, &reader)
         case .session:
             session = try state.sessions.readSession(&reader)

@@ -73,7 +73,9 @@ package struct SnapshotEncoder: Sendable {
                 tree.encodeHead(into: &$0)
             }
         case .inode, .directory, .name, .target, .attributes, .place, .cuts, .holding, .released,
-            .drop, .lock, .reservation, .settings:
+            .drop, .lock, .reservation, .settings, .volumeCounters, .volume, .label, .lease,
+            .conversion, .pendingDirectory, .volumeSnapshot, .inodeRow, .nameRow, .contentRow,
+            .frozenChunk, .reference, .deletedName:
             tree.encodeNext(into: &writer)
         case .session, .reply: encodeSession()
         case .server: writer.walk(state.cluster.servers) { $1.encode(into: &$0) }

@@ -38,6 +38,7 @@ extension MasterState {
         if let load = restore.load { sum.add(load.encode) }
         for set in restore.loadedSets { sum.add(set.encode) }
         if let threshold = rebalancer.threshold { sum.add { $0.write(threshold) } }
+        tree.addVolumes(to: &sum)
         return sum.finish()
     }
 }

@@ -1,0 +1,169 @@
+// What a historical inode number stands for: an object in a snapshot, or the hidden directory that
+// lists the snapshots of a live directory. The queries of the tree delegate to this type.
+
+package import Base
+
+enum HistoricalInode {
+    case object(SnapshotView, InodeVersion)
+    case list(FileTree, slot: Int)
+
+    /// Throws stale.
+    init(_ inode: InodeID, in tree: FileTree) throws(FileError) {
+        if inode.isSnapshotList {
+            guard let slot = try? tree.directorySlot(inode.listedDirectory),
+                inode == inode.listedDirectory.snapshotList
+            else { throw .stale }
+            self = .list(tree, slot: slot)
+            return
+        }
+        let view = try SnapshotView(
+            tree.snapshots.id(withHandle: inode.generation) ?? .none, of: tree)
+        guard let version = view.version(slot: inode.liveSlot) else { throw .stale }
+        self = .object(view, version)
+    }
+
+    var attributes: Attributes {
+        switch self {
+        case .object(let view, let version): return view.attributes(version)
+        case .list(let tree, let slot):
+            var list = tree.inodes[slot].attributes(of: tree.inodes.id(slot).snapshotList)
+            (list.links, list.size, list.flags) = (1, 0, [])
+            list.mode &= 0o555
+            let time = tree.lastBarrierTime
+            (list.accessed, list.modified, list.changed) = (time, time, time)
+            return list
+        }
+    }
+    var version: InodeVersion? { if case .object(_, let version) = self { version } else { nil } }
+
+    func parent() throws(FileError) -> InodeID {
+        switch self {
+        case .list(let tree, let slot): return tree.inodes.id(slot)
+        case .object(let view, let version):
+            guard version.record.kind == .directory else { throw .notDirectory }
+            return version.inode == view.root
+                ? view.root.snapshotList
+                : InodeID(rawValue: version.record.place).inSnapshot(view.id)
+        }
+    }
+
+    func lookup(_ name: [UInt8]) throws(FileError) -> Attributes {
+        switch self {
+        case .object(let view, let version):
+            guard version.record.kind == .directory else { throw .notDirectory }
+            guard let child = view.entry(name, in: version).flatMap({ view.version($0.inode) })
+            else { throw .notFound }
+            return view.attributes(child)
+        case .list(let tree, let slot):
+            let wanted = Self.snapshots(of: slot, tree).first { $0.name.utf8.elementsEqual(name) }
+            guard let entry = wanted.flatMap({ Self.entry(of: $0, slot, tree) }),
+                let attributes = entry.attributes
+            else { throw .notFound }
+            return attributes
+        }
+    }
+
+    /// At most `limit` entries after a cookie, with their attributes.
+    func entries(after cookie: UInt64, limit: Int) throws(FileError) -> [DirectoryEntry] {
+        switch self {
+        case .object(let view, let version):
+            guard version.record.kind == .directory else { throw .notDirectory }
+            return view.entries(of: version, from: cookie + 1).prefix(limit).compactMap { entry in
+                view.version(entry.inode).map {
+                    Self.entry(entry.cookie, entry.name, view.attributes($0))
+                }
+            }
+        case .list(let tree, let slot):
+            var names: Set<[UInt8]> = []
+            let listed = Self.snapshots(of: slot, tree).filter {
+                $0.kind != .temporary && names.insert(Array($0.name.utf8)).inserted
+            }
+            let entries = listed.sorted { $0.id < $1.id }.compactMap {
+                Self.entry(of: $0, slot, tree)
+            }
+            return Array(entries.drop { $0.cookie <= cookie }.prefix(limit))
+        }
+    }
+
+    /// The snapshots of the volumes that enclose a directory. An inner one hides an outer one's name.
+    private static func snapshots(of slot: Int, _ tree: FileTree) -> [VolumeSnapshot] {
+        tree.volumes.chain(tree.inodes[slot].volume).flatMap { tree.snapshots.all(of: $0.key) }
+    }
+    private static func entry(of snapshot: VolumeSnapshot, _ slot: Int, _ tree: FileTree)
+        -> DirectoryEntry?
+    {
+        guard let view = try? SnapshotView(snapshot.id, of: tree),
+            let version = view.version(tree.inodes.id(slot))
+        else { return nil }
+        let cookie = UInt64(snapshot.id.rawValue) + 2
+        return entry(cookie, Array(snapshot.name.utf8), view.attributes(version))
+    }
+    private static func entry(_ cookie: UInt64, _ name: [UInt8], _ attributes: Attributes)
+        -> DirectoryEntry
+    {
+        DirectoryEntry(
+            cookie: cookie, name: name, inode: attributes.inode, kind: attributes.kind,
+            attributes: attributes)
+    }
+
+    /// Whether a searchable path led from the key's directory to the object in its snapshot (S12).
+    func isReached(with key: ClientKey, by session: SessionID) -> Bool {
+        switch self {
+        case .list(let tree, let slot):
+            return tree.reaches(tree.inodes.id(slot), with: key, by: session)
+                && key.rights(on: tree.attributes(slot)).contains(.search)
+        case .object(let view, let version):
+            if version.inode == key.root { return true }
+            let isRootReached = view.tree.reaches(view.root, with: key, by: session)
+            if version.inode == view.root { return isRootReached }
+            return version.parents.contains { parent in
+                var next = view.version(parent)
+                for _ in 0..<Limits.symlinkTarget {
+                    guard let directory = next,
+                        key.rights(on: view.attributes(directory)).contains(.search)
+                    else { return false }
+                    if directory.inode == key.root { return true }
+                    if directory.inode == view.root { return isRootReached }
+                    next = directory.parents.first.flatMap(view.version)
+                }
+                return false
+            }
+        }
+    }
+}
+
+extension FileTree {
+    /// The hidden directory, if `name` is its name and the directory has one.
+    func snapshotList(_ name: [UInt8], in slot: Int) -> Attributes? {
+        let (volume, directory) = (inodes[slot].volume, inodes.id(slot))
+        guard hasVolumes, volume != .none, name == volumes.snapshotDirectory(in: volume) else {
+            return nil
+        }
+        let newest = try? SnapshotView(newestSnapshot(of: slot), of: self)
+        guard isVolumeRoot(directory) || newest?.version(directory) != nil else { return nil }
+        return HistoricalInode.list(self, slot: slot).attributes
+    }
+
+    func frozenLayers(from link: LayerReference?) -> [ChunkLayer] {
+        layers.chain(from: link).map { layer($0.chunk, length: $0.length) }
+    }
+    func layer(_ chunk: FrozenChunk, length: UInt32) -> ChunkLayer {
+        let bounds = LayerBounds(
+            truncation: chunk.truncation, length: length, isFrozen: true,
+            mustExist: chunk.isWritten && chunk.key.version < firstTruncation)
+        return ChunkLayer(chunk: chunk.key, set: chunk.set, bounds: bounds)
+    }
+
+    /// All layers of a chunk of a live or historical file (V5). Throws stale.
+    package func chain(of file: InodeID, index: UInt32) throws(FileError) -> ChunkChain {
+        let layout = try layout(file, first: index, count: 1)
+        guard file.isHistorical else {
+            return ChunkChain(
+                layout: layout, frozen: frozenLayers(from: layers.reference(of: file, index)))
+        }
+        guard case .object(let view, let version) = try HistoricalInode(file, in: self) else {
+            throw .isDirectory
+        }
+        return ChunkChain(layout: layout, frozen: view.layers(of: version, index))
+    }
+}

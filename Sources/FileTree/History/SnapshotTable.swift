@@ -1,0 +1,94 @@
+// The snapshots of all volumes.
+//
+// Invariant: no two snapshots in the table have the same handle, and no handle is 0.
+
+package import Base
+
+package struct SnapshotTable: Sendable {
+    struct Entry: Keyed, Coded {
+        var snapshot: VolumeSnapshot
+        /// The snapshot is hidden, but history rows are still listed under it.
+        var isRemoved = false
+        var key: BarrierNumber { snapshot.id }
+
+        init(_ snapshot: VolumeSnapshot) { self.snapshot = snapshot }
+        func encode(into writer: inout ByteWriter) { writer.put(snapshot, isRemoved) }
+        init(from reader: inout ByteReader) throws(DecodeError) {
+            (snapshot, isRemoved) = try (reader.get(), reader.get())
+        }
+    }
+    private struct List: Keyed, Sendable {
+        var key: VolumeID
+        var ids: [BarrierNumber] = []
+    }
+    private struct Handle: Keyed, Sendable {
+        var key: UInt32
+        var id: BarrierNumber
+    }
+    private(set) var entries = OrderedTable<Entry>()
+    /// The visible snapshots of each volume, in ascending order.
+    private var lists = OrderedTable<List>()
+    private var handles = OrderedTable<Handle>()
+    /// Both in ascending order.
+    private(set) var removed: [BarrierNumber] = []
+    private var temporary: [BarrierNumber] = []
+
+    package subscript(id: BarrierNumber) -> VolumeSnapshot? {
+        entries[id].flatMap { $0.isRemoved ? nil : $0.snapshot }
+    }
+    func id(withHandle handle: UInt32) -> BarrierNumber? { handles[handle]?.id }
+    func ids(of volume: VolumeID) -> [BarrierNumber] { lists[volume]?.ids ?? [] }
+    package func count(of volume: VolumeID) -> Int { ids(of: volume).count }
+    /// Oldest first.
+    package func all(of volume: VolumeID) -> [VolumeSnapshot] {
+        ids(of: volume).compactMap { self[$0] }
+    }
+    func temporary(of session: SessionID) -> [BarrierNumber] {
+        temporary.filter { self[$0]?.session == session }
+    }
+
+    /// The newest visible snapshot before `end` that covers a volume.
+    func newest(
+        covering volume: VolumeID, before end: BarrierNumber = BarrierNumber(rawValue: .max),
+        _ volumes: VolumeTable
+    ) -> BarrierNumber {
+        guard !lists.isEmpty else { return .none }
+        return volumes.chain(volume).reduce(.none) { newest, entry in
+            max(newest, ids(of: entry.key).last { $0 < end } ?? .none)
+        }
+    }
+
+    /// Returns false unless the snapshot is the newest and its handle is free.
+    mutating func append(_ entry: Entry) -> Bool {
+        let (id, volume) = (entry.key, entry.snapshot.volume)
+        guard id.handle != 0, !handles.contains(id.handle), entries.append(entry) else {
+            return false
+        }
+        handles.insert(Handle(key: id.handle, id: id))
+        if entry.isRemoved {
+            removed.append(id)
+        } else {
+            lists.insert(List(key: volume, ids: ids(of: volume) + [id]))
+            if entry.snapshot.kind == .temporary { temporary.append(id) }
+        }
+        return true
+    }
+    mutating func update(_ id: BarrierNumber, _ change: (inout VolumeSnapshot) -> Void) {
+        entries.update(id) { change(&$0.snapshot) }
+    }
+
+    mutating func hide(_ id: BarrierNumber) {
+        guard let volume = self[id]?.volume else { return }
+        entries.update(id) { $0.isRemoved = true }
+        let rest = ids(of: volume).filter { $0 != id }
+        if rest.isEmpty { lists.remove(volume) } else { lists.insert(List(key: volume, ids: rest)) }
+        temporary.removeAll { $0 == id }
+        removed.insert(id, at: removed.firstIndex { $0 > id } ?? removed.count)
+    }
+    /// Forgets a hidden snapshot under which no row is listed.
+    mutating func forget(_ id: BarrierNumber) {
+        entries.remove(id)
+        handles.remove(id.handle)
+        removed.removeAll { $0 == id }
+    }
+}

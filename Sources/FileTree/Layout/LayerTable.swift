@@ -1,0 +1,238 @@
+// Frozen chunks, and the references to them from live files, content rows and higher layers.
+//
+// Invariants:
+//  1. A frozen chunk's count is the number of references to it. The last one releases the chunk.
+//  2. A live file's writable chunk, if it has one at an index, lies on its reference at that index.
+//  3. A partial tree has only a placeholder for each file with layers, and no frozen chunks.
+
+import Base
+
+/// The first `length` bytes of a frozen chunk, including those that it inherits.
+struct LayerReference: Equatable, Coded {
+    var chunk: ChunkID
+    var length: UInt32
+
+    init(chunk: ChunkID, length: UInt32) { (self.chunk, self.length) = (chunk, length) }
+    func encode(into writer: inout ByteWriter) { writer.put(chunk, length) }
+    init(from reader: inout ByteReader) throws(DecodeError) {
+        try self.init(chunk: reader.get(), length: reader.get())
+    }
+}
+
+struct FrozenChunk: Keyed, Coded {
+    var key: ChunkID
+    var set: SetID
+    /// The truncation number and the visible length when the chunk was frozen.
+    var truncation: UInt32
+    var length: UInt32
+    /// The chunk has content: it is an overlay, or part of a file without holes.
+    var isWritten: Bool
+    var parent: LayerReference?
+    /// All references, and those from frozen chunks. A checkpoint omits both.
+    var references: UInt32 = 0
+    var children: UInt32 = 0
+
+    init(_ place: LayoutChunk, truncation: UInt32, length: UInt32, isWritten: Bool) {
+        (key, set) = (place.chunk, place.set)
+        (self.truncation, self.length, self.isWritten) = (truncation, length, isWritten)
+    }
+    func encode(into writer: inout ByteWriter) {
+        writer.put(key, set, truncation, length, isWritten, parent)
+    }
+    init(from reader: inout ByteReader) throws(DecodeError) {
+        try self.init(
+            LayoutChunk(chunk: reader.get(), set: reader.get()), truncation: reader.get(),
+            length: reader.get(), isWritten: reader.get())
+        parent = try reader.get()
+    }
+}
+
+/// The reference of a live file, or of one of its content rows, at a chunk index.
+struct FileReference: Keyed, Coded {
+    /// As `through`: the live file.
+    static let live = BarrierNumber.none
+
+    struct Key: Comparable, Sendable {
+        var through: BarrierNumber
+        var file: InodeID
+        var index: UInt32
+        static func < (left: Key, right: Key) -> Bool {
+            if left.through != right.through { return left.through < right.through }
+            return left.file != right.file ? left.file < right.file : left.index < right.index
+        }
+    }
+    var key: Key
+    var target: LayerReference
+
+    init(_ file: InodeID, _ index: UInt32, through: BarrierNumber = live, to target: LayerReference)
+    {
+        key = Key(through: through, file: file, index: index)
+        self.target = target
+    }
+    func encode(into writer: inout ByteWriter) {
+        writer.put(key.file, key.index, key.through, target)
+    }
+    init(from reader: inout ByteReader) throws(DecodeError) {
+        try self.init(reader.get(), reader.get(), through: reader.get(), to: reader.get())
+    }
+}
+
+package struct LayerTable: Sendable {
+    private(set) var frozen = OrderedTable<FrozenChunk>()
+    private(set) var references = OrderedTable<FileReference>()
+    /// Changes since this process started. The leader looks for work when the number changes.
+    package private(set) var changes: UInt64 = 0
+
+    package var frozenCount: Int { frozen.count }
+
+    // MARK: Queries
+
+    func references(
+        of file: InodeID, through: BarrierNumber = FileReference.live, from index: UInt32 = 0
+    ) -> some Sequence<FileReference> {
+        references.elements(from: FileReference.Key(through: through, file: file, index: index))
+            .lazy.prefix { $0.key.file == file && $0.key.through == through }
+    }
+    func reference(of file: InodeID, _ index: UInt32, through: BarrierNumber = FileReference.live)
+        -> LayerReference?
+    {
+        references[FileReference.Key(through: through, file: file, index: index)]?.target
+    }
+    func isLayered(_ file: InodeID) -> Bool {
+        !references.isEmpty && references(of: file).contains { _ in true }
+    }
+
+    /// The layers from a reference down, each with the length that is visible through it.
+    func chain(from first: LayerReference?) -> some Sequence<(chunk: FrozenChunk, length: UInt32)> {
+        // The count bounds the walk even if a damaged checkpoint contained a cycle.
+        sequence(state: (frozen, first)) { state -> (chunk: FrozenChunk, length: UInt32)? in
+            guard let link = state.1, let chunk = state.0[link.chunk] else { return nil }
+            state.1 = chunk.parent
+            state.1?.length = min(link.length, chunk.parent?.length ?? 0)
+            return (chunk, link.length)
+        }.prefix(frozen.count)
+    }
+
+    // MARK: Changes
+
+    /// Adds a reference where there is none. Returns false if the chunk is not frozen.
+    @discardableResult mutating func add(_ reference: FileReference) -> Bool {
+        guard !references.contains(reference.key), retain(reference.target.chunk) else {
+            return false
+        }
+        references.insert(reference)
+        return true
+    }
+    private mutating func retain(_ chunk: ChunkID, asParent: Bool = false) -> Bool {
+        frozen.update(chunk) { chunk -> Bool in
+            chunk.references += 1
+            if asParent { chunk.children += 1 }
+            return true
+        } ?? false
+    }
+    private mutating func release(_ first: ChunkID, asParent: Bool, _ chunks: inout ChunkMap) {
+        var (next, asParent) = (ChunkID?.some(first), asParent)
+        changes += 1
+        while let id = next {
+            let left = frozen.update(id) { chunk in
+                chunk.references -= 1
+                if asParent { chunk.children -= 1 }
+                return chunk.references
+            }
+            guard left == 0, let chunk = frozen.remove(id) else { return }
+            chunks.release(LayoutChunk(chunk: id, set: chunk.set))
+            (next, asParent) = (chunk.parent?.chunk, true)
+        }
+    }
+
+    /// Turns a file's writable chunk into its topmost frozen layer.
+    mutating func freeze(_ chunk: FrozenChunk) {
+        var chunk = chunk
+        let (file, index) = (chunk.key.inode, chunk.key.index)
+        chunk.parent = reference(of: file, index)
+        chunk.references = 1
+        if let parent = chunk.parent {
+            chunk.isWritten = true
+            frozen.update(parent.chunk) { $0.children += 1 }
+        }
+        frozen.insert(chunk)
+        references.insert(
+            FileReference(file, index, to: LayerReference(chunk: chunk.key, length: chunk.length)))
+        changes += 1
+    }
+
+    /// Shortens or removes the references of a file or a row, so that nothing shows from `size` on.
+    mutating func truncate(
+        _ file: InodeID, through: BarrierNumber = FileReference.live, to size: UInt64,
+        _ chunks: inout ChunkMap
+    ) {
+        guard !references.isEmpty else { return }
+        let first = UInt32(size / UInt64(Limits.chunk))
+        for reference in Array(references(of: file, through: through, from: first)) {
+            let length = min(reference.target.length, chunkLength(reference.key.index, size: size))
+            if length > 0 {
+                references.update(reference.key) { $0.target.length = length }
+                changes += 1
+            } else {
+                references.remove(reference.key)
+                release(reference.target.chunk, asParent: false, &chunks)
+            }
+        }
+    }
+
+    /// Applies the compare-and-set (V6). `isLive`: the target is a file's writable chunk.
+    mutating func apply(_ bypass: LayerBypass, isLive: Bool, _ chunks: inout ChunkMap) -> Bool {
+        let (file, index) = (bypass.target.inode, bypass.target.index)
+        let link = isLive ? reference(of: file, index) : frozen[bypass.target]?.parent
+        let below = Array(chain(from: link).prefix(bypass.skipped.count + 1))
+        guard let link, !bypass.skipped.isEmpty,
+            below.map({ $0.chunk.key }) == bypass.skipped + (bypass.next.map { [$0] } ?? [])
+        else { return false }
+        let next = bypass.next.map { LayerReference(chunk: $0, length: below.last?.length ?? 0) }
+        if let next { _ = retain(next.chunk, asParent: !isLive) }
+        if !isLive {
+            frozen.update(bypass.target) { $0.parent = next }
+        } else if let next {
+            references.insert(FileReference(file, index, to: next))
+        } else {
+            references.remove(
+                FileReference.Key(through: FileReference.live, file: file, index: index))
+        }
+        release(link.chunk, asParent: !isLive, &chunks)
+        return true
+    }
+
+    /// Records in a partial tree whether a file has layers.
+    mutating func setLayered(_ file: InodeID, _ isLayered: Bool) {
+        guard isLayered != self.isLayered(file) else { return }
+        let none = LayerReference(chunk: ChunkID(inode: file, index: 0, version: 0), length: 1)
+        let placeholder = FileReference(file, 0, to: none)
+        if isLayered { references.insert(placeholder) } else { references.remove(placeholder.key) }
+    }
+
+    // MARK: Checkpoints and restores
+
+    mutating func restore(_ chunk: FrozenChunk) -> Bool { frozen.append(chunk) }
+    /// Counts the references between frozen chunks. Returns false if a count is wrong.
+    mutating func finishRestore() -> Bool {
+        for parent in frozen.compactMap({ $0.parent?.chunk }) where !retain(parent, asParent: true)
+        {
+            return false
+        }
+        return frozen.allSatisfy { $0.references > 0 }
+    }
+    /// Returns false if a number would overflow.
+    mutating func raiseTruncations(by count: UInt32) -> Bool {
+        for chunk in frozen {
+            guard chunk.truncation <= .max - count else { return false }
+            frozen.update(chunk.key) { $0.truncation += count }
+        }
+        return true
+    }
+}
+
+/// The number of bytes that a file of this size has in a chunk.
+func chunkLength(_ index: UInt32, size: UInt64) -> UInt32 {
+    let start = UInt64(index) * UInt64(Limits.chunk)
+    return UInt32(min(size - min(size, start), UInt64(Limits.chunk)))
+}

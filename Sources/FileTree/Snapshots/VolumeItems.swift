@@ -1,0 +1,119 @@
+// The items of a checkpoint that describe volumes. A cell that has never had a volume has none.
+//
+// Usage, reservations, reference counts and indexes are recomputed and never read.
+
+import Base
+
+/// Encodes the items of volumes, one per call.
+struct VolumeItemEncoder: Sendable {
+    private var slot = 1
+
+    mutating func encodeNext(of tree: FileTree, into writer: inout SnapshotWriter) {
+        switch writer.stage {
+        case .volumeCounters:
+            writer.writeOnce(tree.hasVolumes ? tree.volumes.counters : nil) { $0.put($1) }
+        case .volume: writer.walk(tree.volumes.entries) { $0.put($1.volume) }
+        case .label:
+            guard tree.hasVolumes, slot <= tree.inodes.lastSlot else { return writer.leave(.label) }
+            let (volume, stamps) = (tree.inodes[slot].volume, tree.history[slot])
+            if volume != .none || stamps != Stamps() {
+                writer.write(.label) { [slot] in
+                    $0.write(UInt64(slot))
+                    for value in [volume.rawValue, stamps.inode.rawValue, stamps.content.rawValue] {
+                        $0.write(value)
+                    }
+                }
+            }
+            slot += 1
+        case .lease: writer.walk(tree.leases.held) { $0.put($1) }
+        case .conversion: writer.writeOnce(tree.conversion) { $0.put($1) }
+        case .pendingDirectory:
+            writer.walk(tree.conversion?.pending ?? OrderedTable()) { $0.put($1.key) }
+        case .volumeSnapshot: writer.walk(tree.snapshots.entries) { $0.put($1) }
+        case .inodeRow: writer.walk(tree.history.inodes) { $0.put($1) }
+        case .nameRow: writer.walk(tree.history.names) { $0.put($1) }
+        case .contentRow: writer.walk(tree.history.contents) { $0.put($1) }
+        case .frozenChunk: writer.walk(tree.layers.frozen) { $0.put($1) }
+        case .reference: writer.walk(tree.layers.references) { $0.put($1) }
+        case .deletedName: writer.walk(tree.deleted.rows) { $0.put($1) }
+        default: preconditionFailure("not an item of volumes")
+        }
+    }
+}
+
+extension FileTree {
+    /// Reads one item of volumes. Returns false if it is invalid.
+    mutating func read(_ item: SnapshotItem, _ reader: inout ByteReader) throws(DecodeError) -> Bool
+    {
+        guard hasVolumes == (item != .volumeCounters) else { return false }
+        let counters = volumes.counters
+        switch item {
+        case .volumeCounters:
+            volumes.counters = try reader.get()
+            return hasVolumes && volumes.counters.deleted < 1 << 62
+        case .volume:
+            let volume: Volume = try reader.get()
+            guard volume.id > volumes.entries.last?.key ?? .none, volume.id <= counters.volume,
+                volume.barrier.rawValue < .max,
+                VolumeChange.configure(volume.id, volume.settings).fault == nil
+            else { return false }
+            volumes.insert(volume)
+            // A chain of parents must end. A later volume may be the parent.
+            return volumes.chain(volume.id).prefix(volumes.entries.count + 1).count { _ in true }
+                <= volumes.entries.count
+        case .label:
+            let slot = try reader.read(UInt64.self)
+            guard slot > 0, slot <= inodes.lastSlot else { return false }
+            inodes[Int(slot)].volume = try reader.get()
+            history[Int(slot)] = Stamps(inode: try reader.get(), content: try reader.get())
+        case .lease: leases.put(try reader.get(), &volumes)
+        case .conversion:
+            let state: Conversion = try reader.get()
+            conversion = state
+            let parent = volumes[state.volume]?.parent
+            return parent != nil && parent != state.volume
+                && Set([state.from, state.to]) == [state.volume, parent]
+        case .pendingDirectory:
+            return conversion?.pending.append(Conversion.Pending(key: try reader.get())) == true
+        case .volumeSnapshot:
+            let entry: SnapshotTable.Entry = try reader.get()
+            return entry.key <= counters.barrier && snapshots.append(entry)
+        case .inodeRow, .nameRow, .contentRow: return try readRow(item, &reader)
+        case .frozenChunk: return layers.restore(try reader.get())
+        case .reference: return layers.add(try reader.get())
+        case .deletedName:
+            let row: DeletedRow = try reader.get()
+            let kind = inodes.find(row.inode).flatMap { inodes[$0].kind }
+            deleted.insert(row)
+            return row.key.number <= counters.deleted && kind != .directory
+                && row.directory.map { $0.record.kind } == (kind == nil ? [.directory] : [])
+        default: preconditionFailure("not an item of volumes")
+        }
+        return true
+    }
+
+    private mutating func readRow(_ item: SnapshotItem, _ reader: inout ByteReader)
+        throws(DecodeError) -> Bool
+    {
+        var peek = reader
+        let head: RowHead = try peek.get()
+        guard history.head(head.key) == nil, snapshots.entries.contains(head.owner),
+            head.key.through != FileReference.live
+        else { return false }
+        switch item {
+        case .inodeRow: history.insert(try reader.get() as InodeRow)
+        case .nameRow: history.insert(try reader.get() as NameRow)
+        default: history.insert(content: try reader.get())
+        }
+        return history.head(head.key) != nil
+    }
+
+    /// Recomputes the usage of the volumes and the reference counts of frozen chunks.
+    mutating func finishVolumes() -> Bool {
+        guard hasVolumes else { return true }
+        for slot in 1...inodes.lastSlot where inodes[slot].kind != nil && !isHidden(slot) {
+            volumes.count(used: inodes[slot].usage, in: inodes[slot].volume, &+)
+        }
+        return layers.finishRestore()
+    }
+}

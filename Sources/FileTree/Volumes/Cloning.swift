@@ -1,0 +1,116 @@
+// Clones: live inodes with the metadata of objects in snapshots, and references to their chunks.
+
+import Base
+
+extension FileTree {
+    private struct Source {
+        var snapshot: BarrierNumber
+        var version: InodeVersion
+    }
+
+    private func source(of item: CloneItem) throws(FileError) -> Source {
+        guard item.source.isHistorical,
+            case .object(let view, let version) = try HistoricalInode(item.source, in: self)
+        else { throw .invalid }
+        return Source(snapshot: view.id, version: version)
+    }
+
+    /// What the items add to their volume.
+    func usage(cloning items: [CloneItem]) -> VolumeUsage {
+        items.reduce(.zero) { sum, item in
+            guard item.action != .copyAttributes,
+                let new = try? source(of: item).version.record.usage
+            else { return sum }
+            let old = item.action == .create ? nil : inodes.find(item.target)
+            return sum + (new - (old.map { inodes[$0].usage } ?? .zero))
+        }
+    }
+
+    private func sources(of items: [CloneItem]) throws(FileError) -> [Source] {
+        var names: Set<NamePlace> = []
+        return try items.map { (item) throws(FileError) in
+            let (source, slot) = (try source(of: item), try slot(item.target))
+            let target = inodes[slot]
+            guard target.volume == volume(of: items[0].target) else { throw .crossDevice }
+            if item.action == .create {
+                guard target.kind == .directory else { throw .notDirectory }
+                guard !target.flags.contains(.immutable) else { throw .notPermitted }
+                guard find(item.name, in: slot) == nil,
+                    names.insert(NamePlace(parent: item.target, name: item.name)).inserted
+                else { throw .exists }
+            } else {
+                guard target.kind == source.version.record.kind else { throw .invalid }
+                guard target.truncation < .max - UInt32(2 * items.count) else { throw .tooLarge }
+            }
+            return source
+        }
+    }
+
+    mutating func clone(_ items: [CloneItem], by session: SessionID) throws(FileError) -> Outcome {
+        var made: [InodeID] = []
+        for (item, source) in zip(items, try sources(of: items)) {
+            let slot: Int
+            if item.action == .create {
+                let place = NamePlace(parent: item.target, name: item.name)
+                slot = try create(like: source.version, place, by: session)
+            } else {
+                slot = try self.slot(item.target)
+                copyAttributes(of: source.version, to: slot)
+                noteChange(slot)
+            }
+            if item.action != .copyAttributes, inodes[slot].kind == .file {
+                try copyContent(of: source, to: slot, isNew: item.action == .create)
+            }
+            made.append(inodes.id(slot))
+        }
+        return .cloned(made)
+    }
+
+    /// Creates an empty inode with the metadata of an old one, except for its settable flags.
+    mutating func create(like version: InodeVersion, _ place: NamePlace, by session: SessionID)
+        throws(FileError) -> Int
+    {
+        let old = version.record.attributes(of: version.inode)
+        let creation = Creation(
+            parent: place.parent, name: place.name, kind: old.kind, mode: old.mode,
+            device: old.device, target: version.target)
+        guard case .created(let new, _) = try create(creation, by: session) else { throw .invalid }
+        let slot = try slot(new.inode)
+        var version = version
+        version.record.flags.subtract(.settable)
+        copyAttributes(of: version, to: slot)
+        return slot
+    }
+
+    private mutating func copyAttributes(of version: InodeVersion, to slot: Int) {
+        let old = version.record
+        (inodes[slot].user, inodes[slot].group) = (old.user, old.group)
+        (inodes[slot].accessed, inodes[slot].modified) = (old.modified, old.modified)
+        inodes[slot].mode = old.mode
+        inodes[slot].flags = old.flags.subtracting(.sparse).union(
+            inodes[slot].flags.intersection(.sparse))
+        if !old.flags.isDisjoint(with: .settable) { inodes.noteFlagged() }
+        set(version.extended, of: inodes.id(slot))
+    }
+
+    private mutating func copyContent(of source: Source, to slot: Int, isNew: Bool)
+        throws(FileError)
+    {
+        let (old, file) = (source.version, inodes.id(slot))
+        // The thaw freezes the chunks that the source still shares with the snapshot.
+        if history.content(of: old.inode, in: source.snapshot) == nil {
+            thaw(try self.slot(old.inode))
+        }
+        guard let row = history.content(of: old.inode, in: source.snapshot) else { throw .io }
+        if !isNew { _ = try discardContent(slot, from: 0) }
+        for reference in Array(layers.references(of: old.inode, through: row.key.through)) {
+            layers.add(FileReference(file, reference.key.index, to: reference.target))
+        }
+        layers.truncate(file, to: old.record.size, &chunks)
+        setSize(slot, old.record.size)
+        inodes[slot].flags.remove(.sparse)
+        if old.record.flags.contains(.sparse) || old.record.born == .zero {
+            inodes[slot].flags.insert(.sparse)
+        }
+    }
+}

@@ -1,0 +1,263 @@
+// The operator's changes of volumes and snapshots, barriers (V2), and background work.
+
+package import Base
+
+/// An event for the cell's log.
+package struct VolumeEvent: Sendable {
+    package let kind: CellEvent.Kind
+    package let subject: UInt64
+    package let name: String
+}
+
+extension FileTree {
+    /// The most inodes, rows or deleted names that one step of background work visits.
+    private static let step = 512
+
+    // MARK: Barriers
+
+    /// The volume that must have no writers when the change is applied.
+    package func barrier(of change: VolumeChange, by session: SessionID) -> VolumeID? {
+        switch change {
+        case .snapshot(let id, _, _, _): return id
+        case .configure(let id, let new):
+            guard let old = volumes[id]?.settings else { return nil }
+            return new.quota.covers(old.quota) && new.goal == old.goal ? nil : id
+        case .mirror(let id, .some): return volumes[id]?.mirror?.receiver == session ? nil : id
+        default: return nil
+        }
+    }
+    /// The leases in a volume and in those nested in it.
+    package func leases(within volume: VolumeID) -> [HeldLease] {
+        leases.all.filter { volumes.covers(volume, $0.volume) }
+    }
+    package func obstacle(toBarrierOf volume: VolumeID) -> Refusal? {
+        if let lease = leases.all.first(where: { volumes.covers(volume, $0.volume) }) {
+            return Refusal(.leaseHeld, lease.session.rawValue)
+        }
+        let cut = chunks.cutOrders.first { volumes.covers(volume, self.volume(of: $0.chunk.inode)) }
+        return cut.map { Refusal(.truncationPending, $0.set.rawValue) }
+    }
+    /// The reason for which the change fails even without writers.
+    package func refusal(of change: VolumeChange, by session: SessionID) -> Refusal? {
+        do throws(Refusal) {
+            switch change {
+            case .snapshot(let id, let name, _, _):
+                _ = try active(id)
+                if snapshots.count(of: id) >= Limits.snapshots {
+                    throw Refusal(.tooManySnapshots, 0)
+                }
+                if snapshots.all(of: id).contains(where: { $0.name.utf8.elementsEqual(name.utf8) })
+                {
+                    throw Refusal(.snapshotExists, 0)
+                }
+            case .configure(let id, let new):
+                let (old, used) = (try active(id).settings.quota, volumes.used(in: id))
+                if new.quota.bytes < min(old.bytes, used.bytes) {
+                    throw Refusal(.bytesAboveQuota, used.bytes)
+                }
+                if new.quota.files < min(old.files, used.files) {
+                    throw Refusal(.filesAboveQuota, used.files)
+                }
+            case .mirror(let id, _):
+                let receiver = try active(id).mirror?.receiver ?? .none
+                if receiver != .none, receiver != session {
+                    throw Refusal(.otherReceiver, receiver.rawValue)
+                }
+            default: break
+            }
+            return nil
+        } catch {
+            return error
+        }
+    }
+    private func active(_ id: VolumeID) throws(Refusal) -> Volume {
+        guard let volume = volumes[id], volume.state != .removed else {
+            throw Refusal(.unknownVolume, 0)
+        }
+        guard volume.state == .active else { throw Refusal(.conversionOpen, 0) }
+        return volume
+    }
+    private mutating func passBarrier(of volume: VolumeID) throws(Refusal) -> BarrierNumber {
+        var number = volumes.counters.barrier
+        repeat {
+            guard number.rawValue < .max - 1 else { throw Refusal(.tooManySnapshots, 0) }
+            number = BarrierNumber(rawValue: number.rawValue + 1)
+        } while number.handle == 0 || snapshots.id(withHandle: number.handle) != nil
+        (volumes.counters.barrier, volumes.counters.barrierTime) = (number, context.time)
+        volumes.update(volume) { $0.barrier = number }
+        return number
+    }
+
+    // MARK: Operators' changes
+
+    mutating func manage(_ change: VolumeChange, by session: SessionID) throws(Refusal) {
+        let obstacle = barrier(of: change, by: session).flatMap(obstacle(toBarrierOf:))
+        if let refusal = refusal(of: change, by: session) ?? obstacle { throw refusal }
+        switch change {
+        case .create(let directory): try createVolume(at: directory)
+        case .configure(let id, let settings): try configure(id, settings)
+        case .remove(let id): try removeVolume(id)
+        case .snapshot(let volume, let name, let kind, let identity):
+            let id = try passBarrier(of: volume)
+            var new = VolumeSnapshot(
+                id: id, volume: volume, name: name, kind: kind, identity: identity)
+            (new.time, new.usage) = (context.time, volumes.used(in: volume))
+            if kind == .temporary { new.session = session }
+            let isAdded = snapshots.append(SnapshotTable.Entry(new))
+            precondition(isAdded, "barrier numbers ascend")
+            if kind == .manual { note(.snapshotCreated, of: volume, name + "/") }
+        case .removeSnapshot(let id):
+            guard let old = snapshots[id] else { throw Refusal(.unknownSnapshot, 0) }
+            guard old.holds.isEmpty else { throw Refusal(.snapshotHeld, 0) }
+            snapshots.hide(id)
+            if old.kind != .temporary { note(.snapshotRemoved, of: old.volume, old.name + "/") }
+        case .hold(let id, let tag, let isHeld):
+            guard let old = snapshots[id] else { throw Refusal(.unknownSnapshot, 0) }
+            let holds =
+                (old.holds.filter { !$0.utf8.elementsEqual(tag.utf8) } + (isHeld ? [tag] : []))
+                .sorted { $0.utf8.lexicographicallyPrecedes($1.utf8) }
+            guard holds.count <= Limits.holds else { throw Refusal(.tooManyHolds, 0) }
+            snapshots.update(id) { $0.holds = holds }
+        case .mirror(let id, var state):
+            if state == nil, volumes[id]?.mirror != nil { note(.volumePromoted, of: id) }
+            state?.receiver = session
+            volumes.update(id) { $0.mirror = state }
+        default: preconditionFailure("not an operator's change")
+        }
+    }
+
+    private mutating func createVolume(at directory: InodeID) throws(Refusal) {
+        guard !isVolumeRoot(directory) else { throw Refusal(.isVolume, 0) }
+        guard conversion == nil else { throw Refusal(.conversionOpen, 0) }
+        guard volumes.all.count < Limits.volumes, volumes.entries.count < 2 * Limits.volumes,
+            volumes.counters.volume.rawValue < .max
+        else { throw Refusal(.tooManyVolumes, 0) }
+        let id = VolumeID(rawValue: volumes.counters.volume.rawValue + 1)
+        (volumes.counters.volume, volumes.counters.conflict) = (id, nil)
+        let volume = Volume(id: id, root: directory, parent: self.volume(of: directory))
+        volumes.insert(volume)
+        beginConversion(of: volume, isRemoval: false)
+    }
+
+    private mutating func removeVolume(_ id: VolumeID) throws(Refusal) {
+        let volume = try active(id)
+        guard conversion == nil else { throw Refusal(.conversionOpen, 0) }
+        guard snapshots.count(of: id) == 0 else { throw Refusal(.hasSnapshots, 0) }
+        guard deleted.usage(in: id).files == 0 else { throw Refusal(.hasDeletedFiles, 0) }
+        guard volume.settings.goal == nil else { throw Refusal(.hasOwnGoal, 0) }
+        volumes.counters.conflict = nil
+        volumes.update(id) { ($0.settings, $0.mirror) = (VolumeSettings(), nil) }
+        beginConversion(of: volume, isRemoval: true)
+    }
+
+    private mutating func configure(_ id: VolumeID, _ new: VolumeSettings) throws(Refusal) {
+        let (old, time) = (try active(id).settings, context.time)
+        guard new != old else { return }
+        if new.goal != old.goal {
+            let number = try passBarrier(of: id)
+            volumes.update(id) { $0.goalBarrier = number }
+        }
+        volumes.update(id) { volume in
+            volume.settings = new
+            if old.hourly == 0 { volume.nextHourly = time }
+            if old.daily == 0 { volume.nextDaily = time }
+        }
+        note(.volumeChanged, of: id)
+    }
+
+    // MARK: Schedules
+
+    /// The change that takes a volume's due snapshot, if one is due.
+    private func scheduledChange(of id: VolumeID, identity: UInt64, at time: Timestamp)
+        -> VolumeChange?
+    {
+        volumes[id]?.dueSnapshot(at: time).map {
+            .snapshot(
+                id, name: VolumeSnapshot.name(of: $0.kind, at: time), $0.kind, identity: identity)
+        }
+    }
+
+    /// Takes a due snapshot. Retention counts only the snapshots that exist, so an outage or a clock
+    /// jump removes none.
+    package mutating func takeScheduledSnapshot(
+        of id: VolumeID, identity: UInt64, at time: Timestamp
+    ) -> Outcome {
+        guard let kind = volumes[id]?.dueSnapshot(at: time)?.kind,
+            let change = scheduledChange(of: id, identity: identity, at: time)
+        else { return .done }
+        context = ChangeContext(time: time)
+        do throws(Refusal) {
+            try manage(change, by: .none)
+        } catch {
+            guard error.cause == .snapshotExists else { return .refused(error) }
+        }
+        let period = kind.period.nanoseconds
+        let next = Timestamp(nanoseconds: (time.nanoseconds / period + 1) * period)
+        volumes.update(id) {
+            if kind == .hourly { $0.nextHourly = next } else { $0.nextDaily = next }
+        }
+        let kept = volumes[id]?.settings.kept(kind) ?? .max
+        for old in snapshots.all(of: id).filter({ $0.kind == kind }).dropLast(kept)
+        where old.holds.isEmpty {
+            snapshots.hide(old.id)
+        }
+        return .done
+    }
+
+    // MARK: Background work
+
+    /// Whether a conversion or the removal of a snapshot can make progress.
+    package var hasSteps: Bool {
+        !snapshots.removed.isEmpty
+            || conversion?.phase ?? .refreshing != .refreshing && conversionObstacle == nil
+    }
+    /// Whether deleted files or the records of removed volumes are due. This visits every volume.
+    package func hasExpired(at time: Timestamp, isShortOfSpace: Bool) -> Bool {
+        unusedVolume != nil || !expiringVolumes(at: time, isShortOfSpace: isShortOfSpace).isEmpty
+    }
+    /// A removed volume to which no lease, history row or other volume refers.
+    private var unusedVolume: VolumeID? {
+        volumes.entries.first { entry in
+            let volume = entry.volume
+            return volume.state == .removed && snapshots.removed.isEmpty
+                && snapshots.newest(
+                    covering: volume.id,
+                    before: BarrierNumber(rawValue: volume.barrier.rawValue + 1), volumes) == .none
+                && !leases.all.contains { $0.volume == volume.id }
+                && !volumes.entries.contains { $0.volume.parent == volume.id }
+        }?.key
+    }
+
+    /// Does a bounded amount of each kind of background work.
+    package mutating func maintain(
+        at time: Timestamp, isShortOfSpace: Bool, _ sessions: () -> SessionCensus
+    ) {
+        context = ChangeContext(time: time)
+        convert(limit: Self.step, sessions)
+        passRows(limit: Self.step)
+        expireDeleted(at: time, isShortOfSpace: isShortOfSpace, limit: Self.step)
+        if let unused = unusedVolume { volumes.forget(unused) }
+    }
+    /// Deleted files are kept for their full time after a forward jump of the clock.
+    package mutating func noteClockJump(at time: Timestamp) {
+        if hasVolumes { volumes.counters.clockJump = time }
+    }
+
+    // MARK: Events
+
+    package func path(of volume: VolumeID) -> [UInt8] {
+        let path = paths(of: [volumes[volume]?.root ?? .root], limit: Limits.symlinkTarget)[0]
+        return path.isEmpty ? [UInt8(ascii: "/")] : path
+    }
+    /// `prefix` precedes the volume's path, and replaces its first slash.
+    mutating func note(_ kind: CellEvent.Kind, of volume: VolumeID, _ prefix: String = "") {
+        let path = String(
+            decoding: path(of: volume).dropFirst(prefix.isEmpty ? 0 : 1), as: UTF8.self)
+        events.append(
+            VolumeEvent(kind: kind, subject: UInt64(volume.rawValue), name: prefix + path))
+    }
+    /// The events since the last call.
+    package mutating func takeEvents() -> [VolumeEvent] {
+        events.isEmpty ? [] : exchange(&events, with: [])
+    }
+}

@@ -1,0 +1,207 @@
+// What volumes add to the rules of all changes: boundaries, read-only objects, quotas and leases.
+
+package import Base
+
+extension FileTree {
+    /// Checks a valid change against the rules of volumes, and preserves what it will change.
+    /// Returns false if the change must wait. A journal entry is never refused by a quota (V8).
+    package mutating func admit(_ change: Change, by session: SessionID, _ context: ChangeContext)
+        throws(FileError) -> Bool
+    {
+        guard hasVolumes else { return true }
+        self.context = context
+        switch change {
+        case .lock, .unlock, .volume(.create): return true
+        default: break
+        }
+        let touched = touched(by: change)
+        guard !touched.contains(where: { $0.isHistorical }) else { throw .readOnly }
+        if !context.isReplay, changesContent(change),
+            touched.contains(where: { volumes.isReadOnly(volume(of: $0), for: session) })
+        {
+            throw .readOnly
+        }
+        guard try staysInVolume(change) else { return false }
+        switch context.isReplay ? .fits : verdict(on: change) {
+        case .fits: break
+        case .exceeds: throw .quota
+        case .blocked: return false
+        }
+        for inode in touched {
+            if let slot = try? slot(inode) { preserve(slot) }
+        }
+        switch change {
+        case .truncate(let file, _), .allocate(let file, _, _), .volume(.thaw(let file)):
+            let slot = try fileSlot(file)
+            guard inodes[slot].truncation < .max - 1 else { throw .tooLarge }
+            thaw(slot)
+        default: break
+        }
+        return true
+    }
+
+    /// The layer worker thaws files and allocates chunks in mirrors too.
+    private func changesContent(_ change: Change) -> Bool {
+        switch change {
+        case .allocate, .volume(.thaw): false
+        default: true
+        }
+    }
+
+    private func staysInVolume(_ change: Change) throws(FileError) -> Bool {
+        let ends: (InodeID, InodeID)
+        switch change {
+        case .link(let inode, let parent, _): ends = (inode, parent)
+        case .removeDirectory(let parent, let name):
+            if child(parent, name).map(isVolumeRoot) == true { throw .inUse }
+            return true
+        case .rename(let parent, let name, let newParent, let newName, let flags, _, _):
+            if let replaced = child(newParent, newName), isVolumeRoot(replaced),
+                flags.isDisjoint(with: [.exchange, .noReplace]), replaced != child(parent, name)
+            {
+                throw .inUse
+            }
+            ends = (parent, newParent)
+        default: return true
+        }
+        let (one, other) = (inodes[try slot(ends.0)].volume, inodes[try slot(ends.1)].volume)
+        if one == other { return true }
+        guard conversion?.joins(one, other) == true else { throw .crossDevice }
+        return context.isReplay
+    }
+
+    /// Whether the session may be given a permit to write to a file's chunks (V10).
+    package func isWritable(_ file: InodeID, by session: SessionID) -> Bool {
+        !hasVolumes || !isThawDue(file) && !volumes.isReadOnly(volume(of: file), for: session)
+    }
+
+    /// Whether the quotas have room for a change that is not covered by an allowance.
+    package func verdict(on change: Change) -> QuotaVerdict {
+        switch change {
+        case .create(let creation) where child(creation.parent, creation.name) == nil:
+            volumes.verdict(on: VolumeUsage(files: 1), in: volume(of: creation.parent))
+        case .volume(.acquire(let volume, _, let need)): volumes.verdict(on: need, in: volume)
+        case .volume(.clone(let items)) where !items.isEmpty:
+            volumes.verdict(on: usage(cloning: items), in: volume(of: items[0].target))
+        case .volume(.undelete(let key, let parent, _)):
+            volumes.verdict(on: usage(restoring: key), in: volume(of: parent))
+        default: .fits
+        }
+    }
+
+    /// The live inodes that a change of volumes reads or changes.
+    func touched(by change: VolumeChange) -> [InodeID] {
+        switch change {
+        case .thaw(let file): return [file]
+        case .clone(let items): return Set(items.map { $0.target }).sorted()
+        case .undelete(let key, let parent, _):
+            let linked = deleted.rows[key].flatMap { try? slot($0.inode) }
+            return [parent] + (linked.map { [inodes.id($0)] } ?? [])
+        // The holder of the parent could otherwise remove the directory in its journal.
+        case .create(let directory): return [directory, (try? parent(of: directory)) ?? directory]
+        default: return []
+        }
+    }
+
+    mutating func perform(_ change: VolumeChange, by session: SessionID) throws(FileError)
+        -> Outcome
+    {
+        guard context.format >= CellFacts.volumeFormat else { throw .notSupported }
+        switch change {
+        case .acquire(let volume, let number, let need):
+            guard volumes[volume]?.state ?? .removed != .removed else { throw .notFound }
+            guard !volumes.isReadOnly(volume, for: session) else { throw .readOnly }
+            let allowance = leases.grant(need, in: volume, to: session, number: number, &volumes)
+            return .leased(
+                WriteLease(
+                    volume: volume, barrier: volumes.barrier(of: volume), allowance: allowance,
+                    goal: volumes.goal(of: volume)))
+        case .release(let volume, let number):
+            if let lease = leases.lease(of: session, in: volume), lease.number <= number {
+                leases.remove(lease, &volumes)
+            }
+        case .refreshed(let number): if conversion?.number == number { noteRefreshed(session) }
+        case .thaw(let file):
+            let slot = try fileSlot(file)
+            return .opened(attributes(slot), headLayout(slot))
+        case .clone(let items): return try clone(items, by: session)
+        case .undelete(let key, let parent, let name):
+            return try undelete(key, parent, name, by: session)
+        case .purge(let keys): for key in keys { purge(key) }
+        case .bypass(let bypass):
+            let chunk = bypass.target
+            let top = inodes.find(chunk.inode).flatMap {
+                chunks.chunk(chunk.index, of: chunk.inode, inodes[$0])
+            }
+            guard layers.apply(bypass, isLive: top?.chunk == chunk, &chunks) else {
+                return .refused(Refusal(.changedChain, 0))
+            }
+        default:
+            if case .create(let directory) = change { _ = try directorySlot(directory) }
+            do throws(Refusal) { try manage(change, by: session) } catch { return .refused(error) }
+        }
+        return .done
+    }
+
+    /// Counts the growth or shrinkage of an inode. Growth uses the allowance of the acting session.
+    mutating func account(_ slot: Int, from old: VolumeUsage, isAllowed: Bool) {
+        let (volume, new) = (inodes[slot].volume, inodes[slot].usage)
+        guard volume != .none, hasVolumes else { return }
+        volumes.count(used: new.combined(with: old, &-), in: volume, &+)
+        if isAllowed { leases.spend(new - old, in: volume, by: actor, &volumes) }
+    }
+
+    // MARK: Sessions
+
+    /// Ends what a session has in volumes. Returns true if it must be fenced for their sake.
+    mutating func endVolumeSession(_ session: SessionID, isLost: Bool) -> Bool {
+        guard hasVolumes else { return false }
+        let held = leases.leases(of: session)
+        for lease in held { leases.expire(session, in: lease.volume, &volumes) }
+        if isLost, let state = conversion, state.awaited.contains(session) {
+            leases.expire(session, in: state.to, &volumes)
+        }
+        noteRefreshed(session)
+        for id in snapshots.temporary(of: session) { snapshots.hide(id) }
+        for volume in volumes.all where volume.mirror?.receiver == session {
+            volumes.update(volume.id) { $0.mirror?.receiver = .none }
+        }
+        return !held.isEmpty
+    }
+
+    /// The ended sessions whose leases wait only for the fence, and for no open end.
+    package var fenceableLeaseHolders: [SessionID] {
+        guard leases.expiredCount > 0 else { return [] }
+        return leases.all.filter { $0.isExpired && !locks.awaitingFence.contains($0.session) }
+            .map { $0.session }
+    }
+    package mutating func freeLeases(of session: SessionID) {
+        for lease in leases.leases(of: session) { leases.remove(lease, &volumes) }
+    }
+}
+
+extension VolumeChange {
+    /// The error that refuses the change in every state, or nil.
+    var fault: FileError? {
+        switch self {
+        case .clone(let items):
+            guard (1...Limits.clonedItems).contains(items.count) else { return .invalid }
+            return items.lazy.filter { $0.action == .create }.compactMap { nameFault($0.name) }
+                .first
+        case .undelete(_, _, let name): return nameFault(name)
+        case .purge(let keys): return keys.count > Limits.purgedNames ? .invalid : nil
+        case .acquire(_, _, let need):
+            return need.bytes > 1 << 62 || need.files > 1 << 62 ? .invalid : nil
+        case .snapshot(_, let name, let kind, let identity):
+            let isOwn = kind == .manual || kind == .temporary
+            return VolumeSnapshot.isName(name) && isOwn && identity != 0 ? nil : .invalid
+        case .hold(_, let tag, _): return VolumeSnapshot.isName(tag) ? nil : .invalid
+        case .configure(_, let settings):
+            guard (1...Limits.volumeGoal).contains(settings.goal ?? 1),
+                Int(settings.hourly) + Int(settings.daily) < Limits.snapshots
+            else { return .invalid }
+            return settings.snapshotDirectory.flatMap(nameFault)
+        default: return nil
+        }
+    }
+}

@@ -1,0 +1,163 @@
+// The leader's answers to queries about volumes, and its reports on them.
+
+import Base
+import FileTree
+import MasterState
+import Node
+import Wire
+
+extension MasterCore {
+    /// The most volumes in one reply, and the most sets in the reply with a chain.
+    private static let volumePage = 128
+    private static let chainSets = 256
+    /// Health warns from this share of a quota, and once a scheduled snapshot is this late.
+    private static let warnedPercent: UInt64 = 90
+    private static let warnedDelay = Interval.seconds(300)
+
+    mutating func result(of query: VolumeQuery, by session: SessionID) throws(FileError)
+        -> MetadataReply
+    {
+        switch query {
+        case .flushed(let volume):
+            lead?.barriers.confirmFlush(of: volume, by: session)
+            return .outcome(.done)
+        case .jobs(let declined):
+            let cellGoal = goal
+            let found = lead?.jobs.next(
+                declined: declined, metadata, cellGoal: cellGoal, now: time.now)
+            return .volume(.jobs(found?.jobs ?? [], isSweeping: found?.isSweeping ?? false))
+        case .snapshotDirectory(let volume):
+            return .bytes(metadata.tree.volumes.snapshotDirectory(in: volume))
+        case .space(let inode):
+            let volume = (try? metadata.tree.attributes(of: inode))?.volume ?? .none
+            return knowsSpace ? .statistics(space(in: volume)) : .outcome(.retry)
+        default: return .volume(try page(query, by: session))
+        }
+    }
+
+    private func page(_ query: VolumeQuery, by session: SessionID) throws(FileError) -> VolumeReply
+    {
+        let tree = metadata.tree
+        switch query {
+        case .chain(let file, let index):
+            var chain = try tree.chain(of: file, index: index)
+            chain.layout.sets = Set(chain.layers.prefix(Self.chainSets).map(\.set)).sorted()
+                .compactMap { metadata.cluster.setView($0, isUp: isUp) }
+            return .chain(chain)
+        case .deleted(let path, let first):
+            let key = metadata.keys.key(of: session)
+            let page = tree.deletedFiles(at: path, below: key?.root ?? .root, from: first) { row in
+                key.map { tree.reaches(row, with: $0, by: session) } ?? true
+            }
+            return .deleted(page.files, next: page.next)
+        case .volumes(let last):
+            let rest = tree.volumes.all.drop { $0.id <= last }
+            let page = statuses(of: Array(rest.prefix(Self.volumePage)))
+            return .volumes(
+                page, next: rest.count > page.count ? page.last?.volume.id : nil,
+                isEnabled: tree.hasVolumes, conflict: tree.volumes.conflict)
+        case .snapshots(let volume): return .snapshots(tree.snapshots.all(of: volume))
+        case .changedInodes(let pair, let cursor):
+            let page = try SnapshotComparison(pair, of: tree).inodes(from: cursor)
+            return .inodes(page.inodes, next: page.next)
+        case .changedNames(let pair, let directory, let cookie):
+            let page = try SnapshotComparison(pair, of: tree).names(of: directory, after: cookie)
+            return .names(page.changes, next: page.next)
+        case .changedChunks(let pair, let file, let first):
+            let page = try SnapshotComparison(pair, of: tree).chunks(of: file, from: first)
+            return .chunks(page.indexes, next: page.next)
+        case .images(let snapshot, let inodes) where inodes.count <= VolumeQuery.page:
+            return .images(try SnapshotView(snapshot, of: tree).images(of: inodes))
+        case .places(let snapshot, let inodes) where inodes.count <= VolumeQuery.page:
+            return .places(try SnapshotView(snapshot, of: tree).places(of: inodes))
+        default: throw .invalid
+        }
+    }
+
+    /// The space at the volume's goal, limited by the tightest quota.
+    private func space(in volume: VolumeID) -> CellStatistics {
+        var space = statistics
+        let (own, quota) = (
+            metadata.tree.volumes.goal(of: volume), metadata.tree.volumes.tightestQuota(of: volume)
+        )
+        if own != 0 {
+            space.capacity = space.capacity / UInt64(own) * UInt64(goal)
+            space.free = space.free / UInt64(own) * UInt64(goal)
+        }
+        if quota.size.bytes != .max {
+            space.free = min(space.free, quota.free.bytes)
+            space.capacity = quota.size.bytes - quota.free.bytes + space.free
+        }
+        if volume != .none { space.files = metadata.tree.volumes.used(in: volume).files }
+        return space
+    }
+
+    private func paths(of volumes: [Volume]) -> [[UInt8]] {
+        metadata.tree.paths(of: volumes.map(\.root), limit: Limits.symlinkTarget)
+            .map { $0.isEmpty ? [UInt8(ascii: "/")] : $0 }
+    }
+
+    private func statuses(of volumes: [Volume]) -> [VolumeStatus] {
+        let tree = metadata.tree
+        return zip(volumes, paths(of: volumes)).map { volume, path in
+            var status = VolumeStatus(volume, path: path)
+            (status.used, status.deleted) = (
+                tree.volumes.used(in: volume.id), tree.deleted.usage(in: volume.id)
+            )
+            status.snapshots = UInt32(
+                tree.snapshots.all(of: volume.id).count { $0.kind != .temporary })
+            let own = tree.volumes.goal(of: volume.id)
+            status.goal = own == 0 ? UInt8(goal) : own
+            status.keepDeletedSeconds = tree.volumes.keepDeletedSeconds(in: volume.id)
+            status.snapshotDirectory = tree.volumes.snapshotDirectory(in: volume.id)
+            status.movingBytes = lead?.jobs.movingBytes(in: volume.id, tree.volumes)
+            if let conversion = tree.conversion, conversion.volume == volume.id {
+                status.converted = conversion.visited
+                status.awaited = conversion.awaited.first ?? tree.conversionObstacle?.holder
+            }
+            return status
+        }
+    }
+
+    // MARK: Monitoring
+
+    var volumeFaults: [VolumeFault] {
+        func percent(_ used: UInt64, of quota: UInt64) -> UInt64 {
+            used >= quota ? 100 : UInt64(UInt128(used) * 100 / UInt128(quota))
+        }
+        let faults = metadata.tree.volumes.all.compactMap { volume -> (Volume, VolumeFault)? in
+            let (used, quota) = (metadata.tree.volumes.used(in: volume.id), volume.settings.quota)
+            let share = max(
+                percent(used.bytes, of: quota.bytes), percent(used.files, of: quota.files))
+            let delay = volume.dueSnapshot(at: logTime).map { logTime - $0.since } ?? .zero
+            let fault = VolumeFault(
+                path: [], percent: share < Self.warnedPercent ? 0 : UInt8(share),
+                overdueSeconds: delay < Self.warnedDelay ? 0 : UInt32(clamping: delay.wholeSeconds))
+            return fault.percent > 0 || fault.overdueSeconds > 0 ? (volume, fault) : nil
+        }.prefix(VolumeFault.limit)
+        return zip(faults, paths(of: faults.map(\.0))).map { entry, path in
+            VolumeFault(
+                path: path, percent: entry.1.percent, overdueSeconds: entry.1.overdueSeconds)
+        }
+    }
+
+    var volumeMeasures: [Measure] {
+        let tree = metadata.tree
+        guard tree.hasVolumes else { return [] }
+        let totals = [
+            Measure(.historyRows, UInt64(tree.history.count)),
+            Measure(.frozenChunks, UInt64(tree.layers.frozenCount)),
+        ]
+        return totals
+            + statuses(of: tree.volumes.all).flatMap { status in
+                let label = MeasureLabel("volume", String(decoding: status.path, as: UTF8.self))
+                let quota = status.volume.settings.quota
+                let values: [(MeasureName, UInt64)] = [
+                    (.volumeBytes, status.used.bytes), (.volumeFiles, status.used.files),
+                    (.quotaBytes, quota.bytes), (.quotaFiles, quota.files),
+                    (.deletedBytes, status.deleted.bytes), (.snapshots, UInt64(status.snapshots)),
+                ]
+                return values.filter { $0.1 != .max }.map { Measure($0.0, $0.1, label) }
+            }
+    }
+}
