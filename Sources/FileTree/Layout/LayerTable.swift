@@ -185,9 +185,11 @@ package struct LayerTable: Sendable {
         let (file, index) = (bypass.target.inode, bypass.target.index)
         let link = isLive ? reference(of: file, index) : frozen[bypass.target]?.parent
         let below = Array(chain(from: link).prefix(bypass.skipped.count + 1))
-        guard let link, !bypass.skipped.isEmpty,
+        guard let link,
             below.map({ $0.chunk.key }) == bypass.skipped + (bypass.next.map { [$0] } ?? [])
         else { return false }
+        // A worker skips nothing to learn whether the target still exists.
+        guard !bypass.skipped.isEmpty else { return true }
         let next = bypass.next.map { LayerReference(chunk: $0, length: below.last?.length ?? 0) }
         if let next { _ = retain(next.chunk, asParent: !isLive) }
         if !isLive {
