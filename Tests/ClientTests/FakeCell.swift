@@ -92,6 +92,7 @@ struct FakeState {
         return Int64(time.tv_sec) * 1_000_000_000 + Int64(time.tv_nsec)
     }
     var faults = Faults()
+    var volume = FakeVolume()
     var files: [InodeID: File] = [:]
     var names: [[UInt8]: InodeID] = [:]
     var blocks: [Block: [Stored]] = [:]
@@ -309,6 +310,9 @@ extension FakeCell {
             let holder = state.appenders[wish.inode] ?? session
             let isHeld = holder != session && state.sessions.contains(holder)
             return .outcome(isHeld ? .held(holder, wish) : .done)
+        case .volume(let query): return answer(query, &state)
+        case .wanted where !state.volume.recalls.isEmpty:
+            return .volume(.recalls(exchange(&state.volume.recalls, with: [])))
         case .wanted:
             return .wanted(state.wanted.filter { state.appenders[$0] == session }.sorted())
         case .statistics:
@@ -317,16 +321,19 @@ extension FakeCell {
         }
     }
 
-    private func layout(
+    func layout(
         _ inode: InodeID, _ first: UInt32, _ count: UInt32, _ state: FakeState
     ) -> Layout {
         guard let file = state.files[inode] else {
             return Layout(inode: inode, truncation: 0, cuts: [], chunks: [], sets: [])
         }
         let chunks = (first..<first + count).compactMap { file.chunks[$0] }
-        return Layout(
+        var layout = Layout(
             inode: inode, truncation: file.truncation, cuts: file.cuts, chunks: chunks,
             sets: Set(chunks.map(\.set)).sorted().map { view($0, state) })
+        layout.stamp = state.volume.stamps[inode] ?? .none
+        layout.isLayered = state.volume.frozen[inode] != nil
+        return layout
     }
 
     private func place(_ inode: InodeID, _ index: UInt32, _ version: UInt32) -> LayoutChunk {
@@ -353,6 +360,8 @@ extension FakeCell {
                     inode: inode, kind: creation.kind, mode: creation.mode, modified: now,
                     changed: now))
             file.chunks[0] = place(inode, 0, 0)
+            file.attributes.volume = state.volume.id
+            state.volume.stamps[inode] = state.volume.barrier
             state.files[inode] = file
             state.names[creation.name] = inode
             if creation.isOpen { state.opened[inode, default: 0] += 1 }
@@ -381,6 +390,7 @@ extension FakeCell {
                 state.wanted.remove(range.inode)
             }
             return .done
+        case .volume(let change): return apply(change, session, &state)
         case .closeSession: return .done
         default: return .failed(.notSupported)
         }

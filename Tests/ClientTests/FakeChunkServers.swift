@@ -16,6 +16,10 @@ extension FakeCell {
                 let epoch = state.epochs[request.context.set] ?? Epoch(rawValue: 1)
                 return [WriteReply(status: status, epoch: epoch, number: .none).frame()]
             }
+        case .fillRequest:
+            guard let request = try? FillRequest(frame) else { return [] }
+            let status = state.withLock { fill(request.write, &$0) }
+            return [WriteReply(status: status, epoch: Epoch(rawValue: 1), number: .none).frame()]
         case .readRequest:
             guard let request = try? ReadRequest(frame) else {
                 guard state.withLock({ $0.faults.diskLatency }) != nil else { return [] }
@@ -63,6 +67,7 @@ extension FakeCell {
         for chunk in chunks where request.context.truncation < state.truncations[chunk] ?? 0 {
             return .outdated
         }
+        state.check(request)
         var number = request.sequence
         for extent in request.extents {
             let key = FakeState.Number(
@@ -129,7 +134,8 @@ extension FakeCell {
             ReadReply(
                 status: .done, epoch: configuration.epoch,
                 number: RecordNumber(rawValue: UInt64(state.writes)), blocks: answered,
-                isLast: true, pieces: pieces
+                isLast: true, pieces: pieces,
+                stored: request.count == 0 ? blockMap(of: request.chunk, state) : []
             ).frame())
         return frames
     }
