@@ -57,7 +57,7 @@ final class WriteGate: Sendable {
             }
             let size = pass.volume == .none ? known : node.state.withLock { $0.size }
             let turn = Turn(node: node, pass: pass, size: size)
-            if growth.bytes(from: size) <= pass.bytes { return turn }
+            if pass.volume == .none || growth.bytes(from: size) <= pass.bytes { return turn }
             // The file was truncated meanwhile.
             end(turn)
         }
