@@ -48,11 +48,14 @@ struct VolumeModel {
         }
         return entries
     }
-    func walk(_ directory: InodeID, _ path: String = "") -> [(path: String, parent: InodeID, entry: DirectoryEntry)] {
+    func walk(_ directory: InodeID, _ path: String = "") -> [(
+        path: String, parent: InodeID, entry: DirectoryEntry
+    )] {
         list(directory).flatMap { entry in
             let own = path + "/" + String(decoding: entry.name, as: UTF8.self)
             #expect((try? tree.lookup(directory, entry.name)) == entry.attributes)
-            return [(own, directory, entry)] + (entry.kind == .directory ? walk(entry.inode, own) : [])
+            return [(own, directory, entry)]
+                + (entry.kind == .directory ? walk(entry.inode, own) : [])
         }
     }
 
@@ -138,12 +141,16 @@ struct VolumeModel {
                 change = .rename(
                     parent: parent, name: entry.name, newParent: new.parent, newName: new.name,
                     flags: random.chance(1, of: 4) ? .exchange : [], holders: holders)
-            case 6: change = .setExtendedAttribute(entry.inode, name: new.name, value: Array("\(next())".utf8), flags: [])
+            case 6:
+                change = .setExtendedAttribute(
+                    entry.inode, name: new.name, value: Array("\(next())".utf8), flags: [])
             default: break
             }
         }
         if cell.change(change) == .failed(.crossDevice) { reached.insert("boundary") }
-        if random.chance(1, of: 8) { cell.succeeds(.releaseOrphans(cell.metadata.orphans(of: cell.session))) }
+        if random.chance(1, of: 8) {
+            cell.succeeds(.releaseOrphans(cell.metadata.orphans(of: cell.session)))
+        }
     }
 
     private mutating func changeContent() {
@@ -169,7 +176,8 @@ struct VolumeModel {
             layout = try? tree.layout(file, first: index, count: 1)
         }
         if layout?.chunks.isEmpty == true { layout = cell.allocate(file, index, [cell.sets[1]]) }
-        return layout.flatMap { layout in layout.chunks.first.map { ($0.chunk, layout.truncation) } }
+        return layout.flatMap { layout in layout.chunks.first.map { ($0.chunk, layout.truncation) }
+        }
     }
 
     private mutating func manageSnapshots() {
@@ -178,7 +186,9 @@ struct VolumeModel {
             #expect(cell.change(.volume(.removeSnapshot(id))) == .done)
         } else if let volume = pick(tree.volumes.all), volume.state == .active {
             let name = "s\(next())"
-            #expect(cell.change(.volume(.snapshot(volume.id, name: name, .manual, identity: 1))) == .done)
+            #expect(
+                cell.change(.volume(.snapshot(volume.id, name: name, .manual, identity: 1)))
+                    == .done)
             guard let id = tree.snapshots.all(of: volume.id).last?.id else { return }
             images[id] = (volume.root, image(of: volume.root))
         }
@@ -203,7 +213,9 @@ struct VolumeModel {
         else { return }
         let place = anyPlace()
         var item = CloneItem(source.entry.inode, .create, place.parent, name: place.name)
-        if random.chance(1, of: 3), let file = anyFile() { item = CloneItem(item.source, .copyContent, file.inode) }
+        if random.chance(1, of: 3), let file = anyFile() {
+            item = CloneItem(item.source, .copyContent, file.inode)
+        }
         guard case .cloned(let inodes) = cell.change(.volume(.clone([item]))) else { return }
         contents[inodes[0]] = image[source.path]?.blocks
         reached.insert("clone")
@@ -220,7 +232,9 @@ struct VolumeModel {
     private mutating func undelete() {
         guard let file = pick(deletedFiles) else { return }
         let place = anyPlace()
-        if case .entry = cell.change(.volume(.undelete(file.key, parent: place.parent, name: place.name))) {
+        if case .entry = cell.change(
+            .volume(.undelete(file.key, parent: place.parent, name: place.name)))
+        {
             reached.insert("undelete")
         }
     }
@@ -229,13 +243,17 @@ struct VolumeModel {
 
     private mutating func work() {
         var (sweep, jobs) = (LayerSweep(visitsFiles: true), [LayerJob]())
-        while !sweep.isFinished { jobs += sweep.advance(tree, cellGoal: 3, goal: { _ in 0 }, isNew: { _ in true }) }
+        while !sweep.isFinished {
+            jobs += sweep.advance(tree, cellGoal: 3, goal: { _ in 0 }, isNew: { _ in true })
+        }
         switch pick(jobs) {
         case .merge(let layers, let next):
             merge(layers, next: next)
             reached.insert("merge")
         case .flatten(let file, let index):
-            guard writableChunk(of: file, index) != nil, let chain = try? tree.chain(of: file, index: index) else { return }
+            guard writableChunk(of: file, index) != nil,
+                let chain = try? tree.chain(of: file, index: index)
+            else { return }
             merge(chain.layers, next: nil)
             reached.insert("flatten")
         case nil: break
@@ -266,7 +284,9 @@ struct VolumeModel {
         cell.expect(.done, .begin(round: 1, leader: MasterID(rawValue: 1)))
         cell.expect(.done, .tick)
         let cuts = cell.metadata.pendingCuts(limit: .max) { _ in true }
-        for cut in cuts { store[cut.chunk] = store[cut.chunk]?.filter { $0.key * Self.block < cut.from } }
+        for cut in cuts {
+            store[cut.chunk] = store[cut.chunk]?.filter { $0.key * Self.block < cut.from }
+        }
         let drops = cell.metadata.pendingDrops(limit: .max) { _ in true }
         for chunk in drops.flatMap(\.chunks) { store[chunk] = nil }
         cell.expect(.done, .confirmCuts(cuts))
@@ -282,6 +302,8 @@ struct VolumeModel {
         }
         cell.succeeds(.releaseOrphans(cell.metadata.orphans(of: cell.session)))
         cell.now = cell.now + .seconds(2 * 86_400)
-        repeat { maintain() } while tree.hasSteps || tree.hasExpired(at: cell.now, isShortOfSpace: false)
+        repeat {
+            maintain()
+        } while tree.hasSteps || tree.hasExpired(at: cell.now, isShortOfSpace: false)
     }
 }

@@ -8,7 +8,9 @@ import Testing
 extension VolumeModel {
     fileprivate func checkSnapshots() {
         _ = image(of: .root)
-        for (id, taken) in images { #expect(image(of: taken.root.inSnapshot(id)) == taken.image, "snapshot \(id)") }
+        for (id, taken) in images {
+            #expect(image(of: taken.root.inSnapshot(id)) == taken.image, "snapshot \(id)")
+        }
     }
 
     /// Labels follow the tree, and a reloaded checkpoint has the same usage and digest.
@@ -47,7 +49,9 @@ extension VolumeModel {
         for inode in Set(contents.keys).union(seen) {
             let sides = views.map { $0.images(of: [inode])[0]?.attributes }
             guard var before = sides[0], var after = sides[1] else { continue }
-            #expect(inode == root || views[1].places(of: [inode])[0].flatMap { entries[$0] } == inode.slot)
+            #expect(
+                inode == root
+                    || views[1].places(of: [inode])[0].flatMap { entries[$0] } == inode.slot)
             (before.volume, after.volume) = (.none, .none)
             if before != after { #expect(changed.contains(inode)) }
             (before.inode, after.inode) = (inode.inSnapshot(old), inode.inSnapshot(new))
@@ -79,12 +83,16 @@ func volumeModel() throws {
             model.checkSnapshots()
             try model.checkReload()
             let ids = model.images.keys.sorted()
-            for (old, new) in zip(ids, ids.reversed()) where old != new { try model.checkComparison(old, new) }
+            for (old, new) in zip(ids, ids.reversed()) where old != new {
+                try model.checkComparison(old, new)
+            }
         }
         model.removeEverything()
         model.cell.expectEqualTwins()
         #expect(model.tree.history.count == 0 && model.tree.layers.frozenCount == 0, "seed \(seed)")
-        #expect(model.store.isEmpty && model.cell.metadata.cluster.setRecords.allSatisfy { $0.chunks == 0 })
+        #expect(
+            model.store.isEmpty
+                && model.cell.metadata.cluster.setRecords.allSatisfy { $0.chunks == 0 })
         #expect(model.tree.counts.files == 0 && model.tree.deleted.count == 0)
         for volume in model.tree.volumes.all {
             let directories = UInt64(model.walk(volume.root).count + 1)
@@ -92,7 +100,8 @@ func volumeModel() throws {
         }
         reached.formUnion(model.reached)
     }
-    #expect(reached == ["boundary", "clone", "conflict", "flatten", "merge", "removal", "undelete"])
+    #expect(
+        reached == ["boundary", "clone", "conflict", "flatten", "merge", "removal", "undelete"])
 }
 
 @Test("A damaged checkpoint with volumes is refused, or gives a state that takes changes")
@@ -103,12 +112,14 @@ func damagedVolumeItems() throws {
     var refused = 0
     for _ in 0..<300 {
         var damaged = block
-        damaged[block.count - 1 - model.random.below(block.count / 3)] ^= 1 << UInt8(model.random.below(8))
+        damaged[block.count - 1 - model.random.below(block.count / 3)] ^=
+            1 << UInt8(model.random.below(8))
         guard var state = try? decode([damaged]) else {
             refused += 1
             continue
         }
-        let late = Command(time: state.time + .seconds(2 * 86_400), action: .maintainVolumes(isShortOfSpace: true))
+        let late = Command(
+            time: state.time + .seconds(2 * 86_400), action: .maintainVolumes(isShortOfSpace: true))
         #expect(state.apply(late, slot: state.applied.next) == .done)
     }
     #expect(refused > 0)

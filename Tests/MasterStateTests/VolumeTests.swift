@@ -21,7 +21,9 @@ private struct VolumeCell {
         configure(&settings)
         #expect(cell.change(.volume(.configure(id, settings))) == .done)
     }
-    mutating func settle() { while tree.hasSteps { cell.expect(.done, .maintainVolumes(isShortOfSpace: false)) } }
+    mutating func settle() {
+        while tree.hasSteps { cell.expect(.done, .maintainVolumes(isShortOfSpace: false)) }
+    }
 
     @discardableResult mutating func snapshot(_ name: String) -> Outcome {
         cell.change(.volume(.snapshot(id, name: name, .manual, identity: 7)))
@@ -55,7 +57,8 @@ func barrierObstacles() {
     volume.cell.extend(file, to: 100)
     volume.cell.succeeds(.truncate(file, size: 50))
     #expect(volume.snapshot("a") == .refused(Refusal(.truncationPending, 1)))
-    volume.cell.expect(.done, .confirmCuts(volume.cell.metadata.pendingCuts(limit: 9) { _ in true }))
+    volume.cell.expect(
+        .done, .confirmCuts(volume.cell.metadata.pendingCuts(limit: 9) { _ in true }))
     #expect(volume.snapshot("a") == .done)
     #expect(volume.snapshot("a") == .refused(Refusal(.snapshotExists, 0)))
 }
@@ -64,8 +67,10 @@ func barrierObstacles() {
 func quotas() {
     var volume = VolumeCell { $0.quota = VolumeUsage(bytes: 1_000, files: 2) }
     let file = volume.cell.create("f", in: volume.root)
-    volume.cell.fails(.quota, .create(Creation(parent: volume.root, name: [1], kind: .file, mode: 0)))
-    volume.cell.fails(.exists, .create(Creation(parent: volume.root, name: [102], kind: .file, mode: 0)))
+    volume.cell.fails(
+        .quota, .create(Creation(parent: volume.root, name: [1], kind: .file, mode: 0)))
+    volume.cell.fails(
+        .exists, .create(Creation(parent: volume.root, name: [102], kind: .file, mode: 0)))
     guard case .leased(let lease) = volume.acquire(600) else { return #expect(Bool(false)) }
     #expect(lease.allowance == VolumeUsage(bytes: 650))
     let first = exchange(&volume.cell.session, with: .none)
@@ -81,7 +86,9 @@ func quotas() {
     volume.cell.extend(file, to: 1_200)
     var lower = VolumeSettings()
     lower.quota.bytes = 900
-    #expect(volume.cell.change(.volume(.configure(volume.id, lower))) == .refused(Refusal(.bytesAboveQuota, 1_200)))
+    #expect(
+        volume.cell.change(.volume(.configure(volume.id, lower)))
+            == .refused(Refusal(.bytesAboveQuota, 1_200)))
     // An orphan counts until it is released, and a deleted file does not count.
     _ = volume.cell.unlink("f", in: volume.root, holders: [second])
     #expect(volume.tree.volumes.used(in: volume.id) == VolumeUsage(bytes: 1_200, files: 2))
@@ -125,9 +132,15 @@ func conversionWaits() {
     #expect(cell.change(.volume(.create(top))) == .retry)
     cell.succeeds(.unlock([.names(of: top)]))
     #expect(cell.change(.volume(.create(top))) == .done)
-    func settle() { while cell.metadata.tree.hasSteps { cell.expect(.done, .maintainVolumes(isShortOfSpace: false)) } }
+    func settle() {
+        while cell.metadata.tree.hasSteps {
+            cell.expect(.done, .maintainVolumes(isShortOfSpace: false))
+        }
+    }
     settle()
-    #expect(cell.metadata.tree.conversionObstacle?.inode == inner && cell.attributes(file)?.volume == VolumeID.none)
+    #expect(
+        cell.metadata.tree.conversionObstacle?.inode == inner
+            && cell.attributes(file)?.volume == VolumeID.none)
     cell.succeeds(.unlock([.names(of: inner)]))
     settle()
     let snapshot = Change.volume(.snapshot(VolumeID(rawValue: 1), name: "a", .manual, identity: 1))
@@ -149,7 +162,8 @@ func schedules() throws {
     let first = try #require(volume.tree.snapshots.all(of: volume.id).first?.id)
     volume.cell.succeeds(.volume(.hold(first, tag: "keep", isHeld: true)))
     for hours in [0, 1, 1, 48] as [Int64] { run(after: hours) }
-    #expect(volume.names == ["hourly-1970-01-01T00", "hourly-1970-01-01T02", "hourly-1970-01-03T02"])
+    #expect(
+        volume.names == ["hourly-1970-01-01T00", "hourly-1970-01-01T02", "hourly-1970-01-03T02"])
     volume.cell.succeeds(.volume(.configure(volume.id, VolumeSettings())))
     run(after: 1)
     #expect(volume.names.count == 3)
@@ -162,9 +176,12 @@ func deletedFiles() throws {
     let file = volume.cell.create("f", in: directory)
     _ = volume.cell.unlink("f", in: directory, holders: [volume.cell.session])
     volume.cell.succeeds(.removeDirectory(parent: volume.root, name: [UInt8](name: "d")))
-    let rows = volume.tree.deletedFiles(at: [UInt8](name: "/v/d"), below: .root, from: .first) { _ in true }.files
+    let rows = volume.tree.deletedFiles(at: [UInt8](name: "/v/d"), below: .root, from: .first) {
+        _ in true
+    }.files
     #expect(rows.map(\.path) == ["/v/d/f", "/v/d"].map([UInt8].init(name:)))
-    let restore = Change.volume(.undelete(rows[0].key, parent: volume.root, name: [UInt8](name: "g")))
+    let restore = Change.volume(
+        .undelete(rows[0].key, parent: volume.root, name: [UInt8](name: "g")))
     volume.cell.fails(.inUse, restore)
     volume.cell.succeeds(.releaseOrphans([file]))
     #expect(volume.cell.attributes(file) == nil)
@@ -179,7 +196,9 @@ func deletedFiles() throws {
     volume.cell.expect(.done, .postponeDeadlines(.seconds(90_000)))
     #expect(!volume.tree.hasExpired(at: volume.cell.now, isShortOfSpace: false))
     volume.cell.expect(.done, .maintainVolumes(isShortOfSpace: true))
-    #expect(volume.tree.deleted.count == 0 && volume.cell.metadata.events.all.last?.kind == .deletedPurgedEarly)
+    #expect(
+        volume.tree.deleted.count == 0
+            && volume.cell.metadata.events.all.last?.kind == .deletedPurgedEarly)
 }
 
 @Test("Only the receiver changes a mirror, and a restored dump knows which layers had content")
@@ -211,7 +230,10 @@ func guestsInVolumes() throws {
     volume.cell.create("own", in: home)
     volume.cell.create("secret", in: volume.root)
     volume.snapshot("a")
-    let (own, secret) = (try #require(volume.find("home/.snapshots/a/own")), try #require(volume.find(".snapshots/a/secret")))
+    let (own, secret) = (
+        try #require(volume.find("home/.snapshots/a/own")),
+        try #require(volume.find(".snapshots/a/secret"))
+    )
     volume.cell.enter(ClientKey(id: 5, name: "guest", root: home))
     volume.cell.succeeds(.volume(.clone([CloneItem(own, .create, home, name: [1])])))
     volume.cell.fails(.stale, .volume(.clone([CloneItem(secret, .create, home, name: [2])])))

@@ -28,6 +28,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case promises
     /// The round trips and the hazards of clients that share files.
     case sharing
+    /// Snapshots, clones, quotas and goals of a volume with writers.
+    case volumes
 }
 
 /// How a run ended.
@@ -88,6 +90,7 @@ package func simulate(
         case .files: FilesScenario(random: &random)
         case .promises: PromisesScenario(random: &random)
         case .sharing: SharingScenario(seed: seed, random: &random)
+        case .volumes: VolumesScenario(random: &random)
         case .keys where seed % 4 == 0: RightsScenario(withKeys: true, random: &random)
         case .keys: FilesScenario(withKeys: true, random: &random)
         }

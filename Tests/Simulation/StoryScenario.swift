@@ -20,7 +20,7 @@ class StoryScenario: WorldObserver, @unchecked Sendable {
     var chaos: Chaos?
     var reached: Set<String> = []
 
-    init(title: String, isFull: Bool = false, random: inout SeededRandom) {
+    init(title: String, isFull: Bool = false, clients: Int = 2, random: inout SeededRandom) {
         self.title = title
         masters = random.chance(1, of: 2) ? 1 : 3
         var sizes = ReplicasScenario.Sizes(isFull: false, random: &random)
@@ -35,19 +35,26 @@ class StoryScenario: WorldObserver, @unchecked Sendable {
                     number, place: nodes.count, masters: masters, sizes, &random
                 ).0)
         }
-        let world = World(nodes: nodes, clients: 2, random: &random)
-        let addresses = ReplicasScenario.addresses(masters)
-        let options = ClientOptions(
-            label: "program", cacheBytes: 1 << 20, writeBufferBytes: 4 << 20, usesJournal: true)
-        let programs = (0..<2).map { number in
-            let process = SimProcess(
-                number: number, world: world, masters: addresses, options: options, random: &random)
-            return Program(process, random: &random)
-        }
-        (self.world, writer, observer) = (world, programs[0], programs[1])
+        world = World(nodes: nodes, clients: clients, random: &random)
+        writer = Self.program(0, in: world, masters: masters, &random)
+        observer = Self.program(1, in: world, masters: masters, &random)
         self.random = random.fork()
         world.observer = self
         world.describeFrame = ReplicasScenario.describe
+    }
+
+    static func program(
+        _ number: Int, in world: World, masters: Int, usesJournal: Bool = true,
+        _ random: inout SeededRandom
+    ) -> Program {
+        let options = ClientOptions(
+            label: "program", cacheBytes: 1 << 20, writeBufferBytes: 4 << 20,
+            usesJournal: usesJournal)
+        let process = SimProcess(
+            number: number, world: world, masters: ReplicasScenario.addresses(masters),
+            options: options,
+            random: &random)
+        return Program(process, random: &random)
     }
 
     var probes: [String] { (reached + [title]).sorted() }

@@ -170,6 +170,12 @@ private func expectNoFailure(
             probes: ["leader-restarted", "interrupted", "granted-despite-interrupt"])
     }
 
+    @Test("Snapshots are consistent and never change, and quotas hold, under faults")
+    func volumes() async throws {
+        try await expectNoFailure(
+            "volumes", from: 0, count: 40, probes: ["clone", "goal", "quota", "writer-died"])
+    }
+
     @Test("Wrong usage is told and ends with 2")
     func usage() async throws {
         let result = try await simulate(["--sed", "7"])
