@@ -32,14 +32,11 @@ package struct DeletedFiles: Sendable {
     {
         self.service = service
         self.path = RemotePath(names: path.names)
-        guard let seconds else {
-            since = .zero
-            return
-        }
+        // This also opens the session that a client key needs for the list.
         let now = try attempt(path.text) { () throws(FileError) in
             try service.fileSystem.admin.now()
         }
-        since = now + .seconds(-Int64(seconds))
+        since = seconds.map { now + .seconds(-Int64($0)) } ?? .zero
     }
 
     private func forEachPage(

@@ -103,9 +103,8 @@ extension CellEvent {
         }
     }
     private func snapshot(_ show: NameStyle) -> String {
-        let path = name.drop { $0 != "/" }
-        return "snapshot \(show(String(name.prefix { $0 != "/" }))) of volume "
-            + show(String(path.hasPrefix("//") ? path.dropFirst() : path))
+        "snapshot \(show(String(name.prefix { $0 != "/" }))) of volume "
+            + show(String(name.drop { $0 != "/" }))
     }
     private var outageStart: String {
         Amounts.local(time + .seconds(-Int64(UInt32(clamping: subject))))

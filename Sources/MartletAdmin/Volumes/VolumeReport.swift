@@ -38,7 +38,7 @@ extension VolumeStatus {
         return [
             Amounts.human(used.bytes) + (quota.bytes.map { " of \(Amounts.human($0))" } ?? ""),
             "\(used.files)" + (quota.files.map { " of \($0)" } ?? ""),
-            goal == 0 ? "cell" : "\(goal)", "\(snapshots)",
+            "\(goal)", "\(snapshots)",
             schedule.isEmpty ? "-" : schedule.joined(separator: ", "), Amounts.human(deleted.bytes),
             Amounts.duration(UInt64(keepDeletedSeconds)), stateText,
         ]
@@ -72,7 +72,8 @@ extension VolumeStatus {
         return JSON([
             "id": path.name, "state": "\(volume.state)", "text": stateText, "bytes": used.bytes,
             "files": used.files, "quota_bytes": quota.bytes, "quota_files": quota.files,
-            "goal": goal == 0 ? nil : goal, "bytes_to_move": movingBytes, "snapshots": snapshots,
+            "goal": goal, "own_goal": volume.settings.goal, "bytes_to_move": movingBytes,
+            "snapshots": snapshots,
             "hourly": volume.settings.hourly, "daily": volume.settings.daily,
             "snapshot_dir": snapshotDirectory.name, "keep_deleted_seconds": keepDeletedSeconds,
             "deleted_bytes": deleted.bytes, "deleted_files": deleted.files, "mirror": mirror,

@@ -33,15 +33,15 @@ package struct StreamSender: Sendable {
     private let volume: VolumeStatus
     private let snapshot: VolumeSnapshot
     private let base: VolumeSnapshot?
-    private let comparison: SnapshotComparison
-    private var progress: ToolProgress { comparison.progress }
+    private let reader: DifferenceReader
+    private var progress: ToolProgress { reader.progress }
 
     package init(
         _ snapshot: VolumeSnapshot, from base: VolumeSnapshot?, of volume: VolumeStatus,
         _ service: VolumeService, _ progress: ToolProgress
     ) {
         (self.snapshot, self.base, self.volume, self.service) = (snapshot, base, volume, service)
-        comparison = SnapshotComparison(
+        reader = DifferenceReader(
             fileSystem: service.fileSystem, root: volume.volume.root,
             pair: SnapshotPair(old: base?.id, new: snapshot.id), progress: progress)
     }
@@ -60,7 +60,7 @@ package struct StreamSender: Sendable {
                 encoder.append(record)
                 if encoder.count >= StreamFormat.largestData { try output(encoder.take()) }
             }
-            let difference = try comparison.difference()
+            let difference = try reader.difference()
             try sendMetadata(difference, start, emit)
             try sendData(difference, start, emit)
             encoder.finish()
@@ -83,7 +83,7 @@ package struct StreamSender: Sendable {
             root: difference.root, start: start)
         try emit(.header(header))
         if let base {
-            let places = try comparison.places(
+            let places = try reader.places(
                 of: difference.entries.filter { $0.value.old != nil }.keys, in: base.id,
                 known: difference.names.places(of: \.old))
             let ordered = places.map { (depth: places.way(to: $1).count, id: $0, place: $1) }
@@ -143,7 +143,7 @@ package struct StreamSender: Sendable {
 
     private func changedChunks(of file: File) throws -> [UInt32] {
         if isReadWhole(file) { return [0] }
-        return try comparison.changedChunks(file.id, isNew: file.oldSize == nil)
+        return try reader.changedChunks(file.id, isNew: file.oldSize == nil)
             .filter { UInt64($0) * UInt64(Limits.chunk) < file.size }
     }
 

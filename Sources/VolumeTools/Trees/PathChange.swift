@@ -21,10 +21,10 @@ package struct PathChange: Sendable {
         _ service: VolumeService, _ progress: ToolProgress
     ) throws(MartletError) -> [PathChange] {
         func changes(_ new: BarrierNumber) throws -> [PathChange] {
-            let comparison = SnapshotComparison(
+            let reader = DifferenceReader(
                 fileSystem: service.fileSystem, root: volume.volume.root,
                 pair: SnapshotPair(old: old, new: new), progress: progress)
-            return try all(comparison, from: old, below: volume.path)
+            return try all(reader, from: old, below: volume.path)
         }
         return try describing(volume.path.name) {
             try new.map(changes) ?? service.withTemporarySnapshot(of: volume, changes)
@@ -32,17 +32,17 @@ package struct PathChange: Sendable {
     }
 
     private static func all(
-        _ comparison: SnapshotComparison, from old: BarrierNumber, below top: [UInt8]
+        _ reader: DifferenceReader, from old: BarrierNumber, below top: [UInt8]
     ) throws -> [PathChange] {
-        let difference = try comparison.difference()
+        let difference = try reader.difference()
         let (names, entries) = (difference.names, difference.entries)
         let modified = entries.filter { $0.value.isModified }.map(\.key)
-        let olds = try comparison.places(
+        let olds = try reader.places(
             of: names.filter { $0.old != nil }.map(\.place.parent), in: old,
             known: names.places(of: \.old))
-        let news = try comparison.places(
+        let news = try reader.places(
             of: names.filter { $0.new != nil }.map(\.place.parent) + modified,
-            in: comparison.pair.new, known: names.places(of: \.new))
+            in: reader.pair.new, known: names.places(of: \.new))
         func path(_ place: NamePlace?, _ places: [InodeID: NamePlace]) -> [UInt8] {
             (place.map(places.way) ?? []).reduce(top) { $0.appending($1) }
         }

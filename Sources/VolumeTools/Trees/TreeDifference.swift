@@ -36,7 +36,7 @@ struct TreeDifference: Sendable {
 }
 
 /// Reads two snapshots of a volume.
-struct SnapshotComparison: Sendable {
+struct DifferenceReader: Sendable {
     private static let batch = 4 * VolumeQuery.page
 
     let fileSystem: FileSystem

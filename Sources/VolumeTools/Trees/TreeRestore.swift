@@ -60,7 +60,7 @@ package struct TreeRestore {
 
     private func plan(from present: BarrierNumber, to target: BarrierNumber?) throws -> Plan {
         let pair = SnapshotPair(old: target == nil ? nil : present, new: target ?? present)
-        let found = try SnapshotComparison(
+        let found = try DifferenceReader(
             fileSystem: service.fileSystem, root: volume.volume.root, pair: pair, progress: progress
         ).difference()
         let difference = target == nil ? found.emptying : found

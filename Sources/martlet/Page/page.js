@@ -231,7 +231,7 @@ const pages = {
     return [make("h1", {}, "Volumes"),
       table(["volume", "used", "files", "goal", { number: "snapshots" }, "schedule", { number: "deleted" }, "state"], (await ask("volumes")).volumes.map((volume) => [
         { wide: link("volumes", volume.id, volume.id) }, usage(volume.bytes, volume.quota_bytes, bytes), usage(volume.files, volume.quota_files, count),
-        volume.goal ?? "cell", { number: count(volume.snapshots) }, schedule(volume), { number: bytes(volume.deleted_bytes) }, volume.text]),
+        count(volume.goal), { number: count(volume.snapshots) }, schedule(volume), { number: bytes(volume.deleted_bytes) }, volume.text]),
       "No volumes. martlet volume create makes one.")];
   },
 

@@ -177,6 +177,10 @@ struct SnapshotSchedule: ParsableCommand {
             let volume = try service.volume(at: path)
             var settings = volume.volume.settings
             (settings.hourly, settings.daily) = (hourly ?? settings.hourly, daily ?? settings.daily)
+            guard Int(settings.hourly) + Int(settings.daily) < Limits.snapshots else {
+                throw MartletError(
+                    .usage, "a schedule can keep at most \(Limits.snapshots - 1) snapshots in all")
+            }
             try service.configure(volume, settings, asJSON: json)
         }
     }
