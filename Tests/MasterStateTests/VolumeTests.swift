@@ -240,3 +240,43 @@ func guestsInVolumes() throws {
     volume.cell.fails(.notPermitted, .volume(.removeSnapshot(BarrierNumber(rawValue: 1))))
     guard case .leased = volume.acquire(1) else { return #expect(Bool(false)) }
 }
+
+@Test("A journal may exceed a quota, and a lease names a barrier whose snapshot is gone")
+func journalsAndLeases() throws {
+    var volume = VolumeCell { $0.quota.files = 2 }
+    let file = volume.cell.create("f", in: volume.root, set: volume.cell.sets[0])
+    volume.cell.extend(file, to: 100)
+    volume.cell.expect(.done, .operate(.useJournals(true)))
+    volume.snapshot("a")
+    volume.cell.succeeds(.volume(.removeSnapshot(BarrierNumber(rawValue: 1))))
+    guard case .leased(let lease) = volume.acquire(0) else { return #expect(Bool(false)) }
+    #expect(lease.barrier == BarrierNumber(rawValue: 1))
+    volume.cell.succeeds(.volume(.thaw(file)))
+    #expect(try volume.tree.chain(of: file, index: 0).top == nil)
+    volume.cell.succeeds(.delegate([volume.root], names: 9))
+    let inode = volume.cell.reserve(1).inodes.first
+    let creation = Creation(parent: volume.root, name: [1], kind: .fifo, mode: 0, inode: inode)
+    let entry = JournalEntry(time: volume.cell.now, change: .create(creation))
+    #expect(volume.cell.change(.journal([entry])) == .done)
+}
+
+@Test("A bypass keeps the shortest visible length of the layers that it skips")
+func bypassLength() throws {
+    var volume = VolumeCell()
+    let file = volume.cell.create("f", in: volume.root, set: volume.cell.sets[0])
+    volume.cell.extend(file, to: 100)
+    volume.snapshot("a")
+    volume.cell.succeeds(.truncate(file, size: 10))
+    volume.cell.succeeds(.truncate(file, size: 100))
+    _ = volume.cell.allocate(file, 0, [volume.cell.sets[0]])
+    volume.snapshot("b")
+    _ = volume.cell.allocate(file, 0, [volume.cell.sets[0]])
+    let layers = try volume.tree.chain(of: file, index: 0).layers.map(\.chunk)
+    let number = SetNumber(set: volume.cell.sets[0], number: RecordNumber(rawValue: 9))
+    let bypass = LayerBypass(
+        target: layers[0], skipped: [layers[1]], next: layers[2], number: number)
+    #expect(volume.cell.change(.volume(.bypass(bypass))) == .done)
+    #expect(try volume.tree.chain(of: file, index: 0).frozen.map(\.bounds.length) == [10])
+    #expect(volume.cell.metadata.cluster.set(number.set)?.number == number.number)
+    #expect(volume.cell.change(.volume(.bypass(bypass))) == .refused(Refusal(.changedChain, 0)))
+}

@@ -195,7 +195,7 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
     }
 
     private func raceForQuota() {
-        let piece = 20_000
+        let piece = 15_000
         perform(admin) { [self] _ in
             settings.quota.bytes = (try status()?.used.bytes ?? 0) + UInt64(30 * piece)
             try submit(.configure(volume, settings))

@@ -47,6 +47,9 @@ final class Layers: Sendable {
     private struct CachedMap {
         let successor: ChunkID?
         let stored: [UInt32]
+        /// The only file for which the map holds. The top layer in a snapshot may not be frozen
+        /// yet, and becomes writable again if its volume is removed.
+        let file: InodeID?
     }
     private let metadata: MetadataClient
     private let routes: SetRoutes
@@ -88,7 +91,7 @@ final class Layers: Sendable {
         while true {
             let layers = chain.layers
             let successors = layers.dropFirst().map(\.chunk) + [ChunkID?.none]
-            var stored = zip(layers, successors).map(cachedMap)
+            var stored = zip(layers, successors).map { cachedMap(of: $0, before: $1, in: inode) }
             let unknown = layers.indices.filter { stored[$0].isEmpty }
             let cuts = FileMap(chain.layout, first: index, count: 1).cuts(of: index)
             let read = try blockMaps(of: unknown.map { layers[$0] }, cuts: cuts, deadline)
@@ -105,7 +108,9 @@ final class Layers: Sendable {
             }
             maps.withLock { maps in
                 for position in unknown where layers[position].bounds.isFrozen {
-                    let map = CachedMap(successor: successors[position], stored: stored[position])
+                    let map = CachedMap(
+                        successor: successors[position], stored: stored[position],
+                        file: position == 0 && inode.isHistorical ? inode : nil)
                     maps.set(layers[position].chunk, to: map)
                 }
             }
@@ -114,9 +119,11 @@ final class Layers: Sendable {
     }
 
     /// Returns an empty array if the map is not cached.
-    private func cachedMap(of layer: ChunkLayer, before successor: ChunkID?) -> [UInt32] {
+    private func cachedMap(of layer: ChunkLayer, before successor: ChunkID?, in file: InodeID)
+        -> [UInt32]
+    {
         guard layer.bounds.isFrozen, case let known?? = maps.withLock({ $0.use(layer.chunk) }),
-            known.successor == successor
+            known.successor == successor, known.file ?? file == file
         else { return [] }
         return known.stored
     }

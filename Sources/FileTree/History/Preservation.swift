@@ -52,11 +52,11 @@ extension FileTree {
             && cookie < row.version.nextCookie
     }
 
-    /// Whether a snapshot or an earlier goal still has a claim on the file's writable chunks.
+    /// Whether the file's writable chunks predate a barrier. They are frozen even if its snapshot is
+    /// gone, because readers and metadata dumps may still know them as part of that snapshot.
     package func isThawDue(_ file: InodeID) -> Bool {
         guard hasVolumes, let slot = inodes.find(file) else { return false }
-        return history[slot].content
-            < max(newestSnapshot(of: slot), volumes.goalBarrier(of: inodes[slot].volume))
+        return history[slot].content < volumes.barrier(of: inodes[slot].volume)
     }
 
     /// Must precede every change of a file's content. The file has no pending truncation if this
@@ -83,15 +83,8 @@ extension FileTree {
         let record = inodes[slot]
         let own = chunks.takeChunks(of: inodes.id(slot), &inodes[slot], from: 0)
         for place in own {
-            let length = chunkLength(place.chunk.index, size: record.size)
-            guard length > 0 else {
-                chunks.release(place)
-                continue
-            }
-            layers.freeze(
-                FrozenChunk(
-                    place, truncation: record.truncation, length: length,
-                    isWritten: !record.flags.contains(.sparse) && record.born != .zero))
+            let chunk = record.freezing(place)
+            if chunk.length > 0 { layers.freeze(chunk) } else { chunks.release(place) }
         }
         if !own.isEmpty { inodes[slot].truncation &+= 1 }
     }

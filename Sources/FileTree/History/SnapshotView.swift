@@ -157,9 +157,7 @@ package struct SnapshotView: Sendable {
         if row == nil, let slot = tree.inodes.find(file.inode),
             let top = tree.chunks.chunk(index, of: file.inode, tree.inodes[slot])
         {
-            let bounds = LayerBounds(
-                truncation: tree.inodes[slot].truncation, length: length, isFrozen: true)
-            layers.insert(ChunkLayer(chunk: top.chunk, set: top.set, bounds: bounds), at: 0)
+            layers.insert(tree.layer(tree.inodes[slot].freezing(top), length: length), at: 0)
         }
         return layers
     }

@@ -233,6 +233,15 @@ package struct LayerTable: Sendable {
     }
 }
 
+extension InodeRecord {
+    /// One of the file's writable chunks, as it would be frozen now.
+    func freezing(_ place: LayoutChunk) -> FrozenChunk {
+        FrozenChunk(
+            place, truncation: truncation, length: chunkLength(place.chunk.index, size: size),
+            isWritten: !flags.contains(.sparse) && born != .zero)
+    }
+}
+
 /// The number of bytes that a file of this size has in a chunk.
 func chunkLength(_ index: UInt32, size: UInt64) -> UInt32 {
     let start = UInt64(index) * UInt64(Limits.chunk)
