@@ -11,8 +11,10 @@ package struct RestoredFile: Sendable {
     package var isSparse: Bool
     /// False for files of release 7078c47, which may have holes without being marked sparse.
     package var tracksHoles: Bool
-    /// The chunks that begin within the file; never empty.
+    /// The writable chunks that begin within the file.
     package var chunks: [LayoutChunk]
+    /// The frozen layers that had content in the dump.
+    package var layers: [ChunkLayer]
 }
 
 extension FileTree {
@@ -65,11 +67,13 @@ extension FileTree {
         let count = UInt32((record.size - 1) / UInt64(Limits.chunk) + 1)
         let bound = firstTruncation
         let chunks = layout(slot, first: 0, count: count).chunks.filter { $0.chunk.version < bound }
-        guard !chunks.isEmpty else { return nil }
+        let layers = layers.references(of: inodes.id(slot))
+            .flatMap { frozenLayers(from: $0.target) }.filter { $0.bounds.mustExist }
+        guard !chunks.isEmpty || !layers.isEmpty else { return nil }
         return RestoredFile(
             inode: inodes.id(slot), size: record.size, changed: record.changed,
             truncation: record.truncation, isSparse: record.flags.contains(.sparse),
-            tracksHoles: record.born != .zero, chunks: chunks)
+            tracksHoles: record.born != .zero, chunks: chunks, layers: layers)
     }
 
 }

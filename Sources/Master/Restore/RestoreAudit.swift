@@ -121,7 +121,7 @@ package struct RestoreAudit: Sendable {
             } else if file == nil {
                 record(Finding(slot: finding.slot, verdict: .intact), at: recheckCursor)
             }
-            work += file?.chunks.count ?? 1
+            work += file.map { $0.chunks.count + $0.layers.count } ?? 1
             recheckCursor += 1
         }
     }
@@ -136,6 +136,12 @@ package struct RestoreAudit: Sendable {
                 set: place.set, chunk: place.chunk, length: file.length(of: place.chunk),
                 lostTruncations: min(known, end - 1) + 1..<end)
         }
+        unsent += file.layers.map { layer in
+            let known = layer.bounds.truncation &- Limits.loadedTruncations
+            return ChunkProbe(
+                set: layer.set, chunk: layer.chunk, length: layer.bounds.length,
+                lostTruncations: min(known, end - 1) + 1..<end)
+        }
     }
 
     // MARK: Verdicts
@@ -144,10 +150,10 @@ package struct RestoreAudit: Sendable {
         guard !batch.isEmpty else { return }
         for (file, index) in batch {
             var finding = judge(file)
-            // A truncation may have overtaken the probes.
-            if finding.verdict != .intact,
-                metadata.tree.restoredFile(at: finding.slot)?.truncation != file.truncation
-            {
+            // A truncation or a merge may have overtaken the probes.
+            let now =
+                finding.verdict == .intact ? file : metadata.tree.restoredFile(at: finding.slot)
+            if now?.truncation != file.truncation || now?.layers != file.layers {
                 finding.verdict = .unchecked
             }
             if let index {
@@ -177,14 +183,19 @@ package struct RestoreAudit: Sendable {
         func finding(_ verdict: Verdict, at index: Int = 0) -> Finding {
             Finding(
                 slot: Int(file.inode.slot), verdict: verdict, changed: file.changed,
-                chunk: file.chunks[index].chunk.index)
+                chunk: file.places[index].chunk.index)
+        }
+        // A layer may lack blocks, but not all of them.
+        let layers = file.layers.map { results[$0.chunk] ?? .unknown }
+        if let index = layers.firstIndex(where: { $0 == .destroyed || $0 == .absent }) {
+            return finding(.lost, at: found.count + index)
         }
         if let index = found.firstIndex(where: { $0 == .destroyed || $0 == .absent && file.isDense }
         ) {
             return finding(.lost, at: index)
         }
-        if found.contains(.unknown) { return finding(.unchecked) }
-        if found.allSatisfy({ $0 == .absent }) {
+        if (found + layers).contains(.unknown) { return finding(.unchecked) }
+        if layers.isEmpty, found.allSatisfy({ $0 == .absent }) {
             // Creating a file places its first chunk; only a write places a later one.
             let wasWritten = !file.isSparse || file.chunks.contains { $0.chunk.index > 0 }
             return finding(wasWritten ? .lost : .suspect)
@@ -232,7 +243,7 @@ package struct RestoreAudit: Sendable {
             page.next = index + 1 < findings.count ? UInt64(finding.slot) : nil
             guard finding.verdict == .lost || finding.verdict == .suspect,
                 let file = metadata.tree.restoredFile(at: finding.slot),
-                let place = file.chunks.first(where: { $0.chunk.index == finding.chunk })
+                let place = file.places.first(where: { $0.chunk.index == finding.chunk })
             else { continue }
             page.files.append(
                 RestoreLoss(
@@ -249,6 +260,10 @@ package struct RestoreAudit: Sendable {
 extension RestoredFile {
     /// Every byte of the file was written.
     fileprivate var isDense: Bool { tracksHoles && !isSparse }
+
+    fileprivate var places: [LayoutChunk] {
+        chunks + layers.map { LayoutChunk(chunk: $0.chunk, set: $0.set) }
+    }
 
     fileprivate func length(of chunk: ChunkID) -> UInt32 {
         UInt32(min(size - UInt64(chunk.index) * UInt64(Limits.chunk), UInt64(Limits.chunk)))
