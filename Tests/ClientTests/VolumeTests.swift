@@ -137,7 +137,7 @@ private final class Writer {
         let inode = writer.file.inode
         writer.cell.state.withLock { state in
             state.volume.afterChain = { state in
-                // The map of the first layer is read before the merge, and that of the second after.
+                // The map of the first layer is read before the merge, the second map after it.
                 let layers = state.volume.frozen[inode] ?? []
                 state.merge(inode, into: 0)
                 let copy = FakeState.Block(chunk: layers[0].chunk, block: 1)

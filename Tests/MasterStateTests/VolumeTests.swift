@@ -92,6 +92,9 @@ func quotas() {
     // An orphan counts until it is released, and a deleted file does not count.
     _ = volume.cell.unlink("f", in: volume.root, holders: [second])
     #expect(volume.tree.volumes.used(in: volume.id) == VolumeUsage(bytes: 1_200, files: 2))
+    let request = Change.volume(.acquire(volume.id, number: 9, need: VolumeUsage(bytes: 1_000)))
+    #expect(volume.tree.fits(request, withoutOrphansSince: .zero))
+    #expect(!volume.tree.fits(request, withoutOrphansSince: volume.cell.now + .seconds(1)))
     volume.cell.succeeds(.releaseOrphans([file]))
     #expect(volume.tree.volumes.used(in: volume.id) == VolumeUsage(files: 1))
 }

@@ -43,9 +43,7 @@ final class VolumeWriter: @unchecked Sendable {
         var state = states[states.count - 1]
         change(&state)
         states.append(state)
-        program.world.say(
-            "writer \(number) begins call \(calls.count + 1): \(difference(of: state, from: calls.count))"
-        )
+        program.world.say("writer \(number) begins: \(difference(of: state, from: calls.count))")
         calls.append((program.world.now, nil))
         try body()
         program.world.say("writer \(number) ends call \(calls.count)")
@@ -118,7 +116,8 @@ final class VolumeWriter: @unchecked Sendable {
                 let (found, wanted) = (state[name] ?? [], expected[name] ?? [])
                 let offset = zip(found, wanted).prefix { $0 == $1 }.count
                 return
-                    "after call \(index) of writer \(number), file \(name): \(found.count) bytes, not \(wanted.count); equal up to \(offset)"
+                    "after call \(index) of writer \(number), file \(name): \(found.count) bytes, "
+                    + "not \(wanted.count); equal up to \(offset)"
             }.joined(separator: "; ")
     }
 }

@@ -85,7 +85,7 @@ enum HistoricalInode {
         }
     }
 
-    /// The snapshots of the volumes that enclose a directory. An inner one hides an outer one's name.
+    /// The snapshots of the volumes that enclose a directory. Inner names hide outer ones.
     private static func snapshots(of slot: Int, _ tree: FileTree) -> [VolumeSnapshot] {
         tree.volumes.chain(tree.inodes[slot].volume).flatMap { tree.snapshots.all(of: $0.key) }
     }

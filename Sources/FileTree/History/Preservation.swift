@@ -52,8 +52,8 @@ extension FileTree {
             && cookie < row.version.nextCookie
     }
 
-    /// Whether the file's writable chunks predate a barrier. They are frozen even if its snapshot is
-    /// gone, because readers and metadata dumps may still know them as part of that snapshot.
+    /// Whether the file's writable chunks predate a barrier. They are frozen even if its snapshot
+    /// is gone, because readers and metadata dumps may still know them as part of that snapshot.
     package func isThawDue(_ file: InodeID) -> Bool {
         guard hasVolumes, let slot = inodes.find(file) else { return false }
         return history[slot].content < volumes.barrier(of: inodes[slot].volume)

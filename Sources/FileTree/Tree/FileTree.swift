@@ -56,7 +56,7 @@ package struct FileTree: Sendable {
     package internal(set) var firstTruncation: UInt32 = 0
     /// The context of the change in progress, and the session whose allowance it uses.
     var context = ChangeContext(time: .zero)
-    var actor = SessionID.none
+    var spender = SessionID.none
 
     init(isPartial: Bool, lastOrder: UInt64 = 0) {
         inodes = InodeTable(isPartial: isPartial)
@@ -89,8 +89,8 @@ package struct FileTree: Sendable {
         _ change: Change, by session: SessionID, _ context: ChangeContext
     ) throws(FileError) -> Outcome {
         self.context = context
-        actor = session
-        defer { actor = .none }
+        spender = session
+        defer { spender = .none }
         switch change {
         case .create(let creation): return try create(creation, by: session)
         case .link(let inode, let parent, let name):
@@ -126,7 +126,7 @@ package struct FileTree: Sendable {
         case .delegate(let directories, _): return try delegate(directories, to: session)
         case .reserve(let count): return reserve(count, for: session)
         case .volume(let change):
-            actor = .none
+            spender = .none
             return try perform(change, by: session)
         case .openSession, .renewSession, .closeSession, .operate, .journal: throw .invalid
         }

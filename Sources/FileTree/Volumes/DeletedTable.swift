@@ -1,7 +1,7 @@
 // The names that were removed in volumes and can be restored (V11).
 //
 // Invariants:
-//  1. A row keeps the inode of a file. Without links and holders, that inode is hidden from clients.
+//  1. A row keeps the inode of a file. Without links and holders, clients do not see that inode.
 //  2. A directory's row contains a copy of it, and is newer than the rows of its former entries.
 
 package import Base

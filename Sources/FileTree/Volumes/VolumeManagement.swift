@@ -177,8 +177,8 @@ extension FileTree {
         }
     }
 
-    /// Takes a due snapshot. Retention counts only the snapshots that exist, so an outage or a clock
-    /// jump removes none.
+    /// Takes a due snapshot. Retention counts only the snapshots that exist, so an outage or a
+    /// clock jump removes none.
     package mutating func takeScheduledSnapshot(
         of id: VolumeID, identity: UInt64, at time: Timestamp
     ) -> Outcome {

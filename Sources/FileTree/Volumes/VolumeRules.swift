@@ -75,17 +75,32 @@ extension FileTree {
         !hasVolumes || !isThawDue(file) && !volumes.isReadOnly(volume(of: file), for: session)
     }
 
-    /// Whether the quotas have room for a change that is not covered by an allowance.
-    package func verdict(on change: Change) -> QuotaVerdict {
+    /// What a change adds to a volume, unless an allowance covers it.
+    private func charge(of change: Change) -> (volume: VolumeID, need: VolumeUsage)? {
         switch change {
         case .create(let creation) where child(creation.parent, creation.name) == nil:
-            volumes.verdict(on: VolumeUsage(files: 1), in: volume(of: creation.parent))
-        case .volume(.acquire(let volume, _, let need)): volumes.verdict(on: need, in: volume)
+            (volume(of: creation.parent), VolumeUsage(files: 1))
+        case .volume(.acquire(let volume, _, let need)): (volume, need)
         case .volume(.clone(let items)) where !items.isEmpty:
-            volumes.verdict(on: usage(cloning: items), in: volume(of: items[0].target))
+            (volume(of: items[0].target), usage(cloning: items))
         case .volume(.undelete(let key, let parent, _)):
-            volumes.verdict(on: usage(restoring: key), in: volume(of: parent))
-        default: .fits
+            (volume(of: parent), usage(restoring: key))
+        default: nil
+        }
+    }
+    package func verdict(on change: Change) -> QuotaVerdict {
+        charge(of: change).map { volumes.verdict(on: $0.need, in: $0.volume) } ?? .fits
+    }
+    /// Whether the change would fit without the orphans that have changed since a time. A client
+    /// that has only looked up a removed file holds it for a few seconds (K13).
+    package func fits(_ change: Change, withoutOrphansSince time: Timestamp) -> Bool {
+        guard let (volume, need) = charge(of: change) else { return true }
+        let recent = Set(orphans.holdings.prefix(Limits.sessions).map { $0.inode })
+            .compactMap(inodes.find).map { inodes[$0] }.filter { $0.changed >= time }
+        return volumes.chain(volume).allSatisfy { entry in
+            let used = recent.filter { volumes.covers(entry.key, $0.volume) }
+                .reduce(entry.used) { $0 - $1.usage }
+            return (entry.volume.settings.quota - used).covers(need)
         }
     }
 
@@ -148,7 +163,7 @@ extension FileTree {
         let (volume, new) = (inodes[slot].volume, inodes[slot].usage)
         guard volume != .none, hasVolumes else { return }
         volumes.count(used: new.combined(with: old, &-), in: volume, &+)
-        if isAllowed { leases.spend(new - old, in: volume, by: actor, &volumes) }
+        if isAllowed { leases.spend(new - old, in: volume, by: spender, &volumes) }
     }
 
     // MARK: Sessions

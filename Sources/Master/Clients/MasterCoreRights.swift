@@ -86,7 +86,7 @@ extension MasterCore {
             case .barrier(let session, let number):
                 lead?.barriers.delays(.request(session, number)) == true
             case .pause(let volume): lead?.barriers.withholds(volume, metadata.tree) == true
-            case .allowances: false
+            case .allowances, .orphans: false
             }
         }
     }

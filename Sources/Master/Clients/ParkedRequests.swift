@@ -34,6 +34,8 @@ enum Conflict: Hashable, Sendable, CustomStringConvertible {
     case pause(VolumeID)
     /// The allowances of the write leases in a volume (V8).
     case allowances(VolumeID)
+    /// Removed files that count against a quota until their holders release them.
+    case orphans
 
     var description: String {
         switch self {
@@ -42,6 +44,7 @@ enum Conflict: Hashable, Sendable, CustomStringConvertible {
         case .leases(let directory, _): "the clients that cache directory \(directory)"
         case .kernelLease: "the kernel cache of another client"
         case .writers(let inode, _): "the clients that have buffered writes to inode \(inode)"
+        case .orphans: "the clients that still hold removed files of a full volume"
         case .barrier: "the writers of a volume to flush and pause"
         case .pause(let volume): "a snapshot or a new setting of volume \(volume)"
         case .allowances(let volume): "the clients that have reserved the quota of volume \(volume)"
@@ -51,7 +54,8 @@ enum Conflict: Hashable, Sendable, CustomStringConvertible {
     fileprivate var end: Instant {
         switch self {
         case .leases(_, let until), .kernelLease(let until): until
-        case .delegation, .writers, .barrier, .pause, .allowances: Instant(nanoseconds: .max)
+        case .delegation, .writers, .barrier, .pause, .allowances, .orphans:
+            Instant(nanoseconds: .max)
         }
     }
 }

@@ -107,7 +107,7 @@ struct Barriers: Sendable {
                 )
                 releases += 1
             case .flushing(let holders):
-                // The lease of a lost client goes once it is fenced. A pause would not speed that up.
+                // The lease of a lost client goes once it is fenced. A pause would not help.
                 guard
                     !holders.contains(where: {
                         tree.leases.lease(of: $0.session, in: $0.volume) != nil

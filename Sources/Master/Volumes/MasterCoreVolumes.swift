@@ -54,11 +54,26 @@ extension MasterCore {
             lead?.barriers.withholds(volume, metadata.tree) == true
         {
             park(queued.request, behind: .pause(volume))
-        } else if case .blocked(let volume) = metadata.tree.verdict(on: queued.change) {
+        } else {
+            return awaitsQuota(queued)
+        }
+        return true
+    }
+
+    /// Parks a change for which the quota will have room. Returns false if it can proceed.
+    private mutating func awaitsQuota(_ queued: QueuedChange) -> Bool {
+        switch metadata.tree.verdict(on: queued.change) {
+        case .fits: return false
+        case .blocked(let volume):
             lead?.barriers.recallAllowances(in: volume, metadata.tree)
             park(queued.request, behind: .allowances(volume))
-        } else {
-            return false
+        case .exceeds:
+            // A client releases an unused orphan at its second renewal.
+            let since = logTime + Limits.sessionRenewal * -3
+            guard metadata.tree.fits(queued.change, withoutOrphansSince: since) else {
+                return false
+            }
+            park(queued.request, behind: .orphans)
         }
         return true
     }
