@@ -133,11 +133,12 @@ final class ReplicaReader: Sendable {
                     for: view.locations.map(\.address.logText).joined(separator: ", "),
                     "no replica can answer")
             }
-            // The set of a merged layer may no longer exist.
-            if place.bounds != nil { node.state.withLock { $0.forgetChain(of: block.chunk) } }
             let before = routeState(of: place.set, node)
             refreshRoute(of: place.set, within: Self.routeTimeout, deadline)
             guard before == routeState(of: place.set, node) else { continue }
+            // The set of a merged layer may no longer exist. This comes last, because a new chain
+            // outdates the record number that lets a backup answer.
+            if place.bounds != nil { node.state.withLock { $0.forgetChain(of: block.chunk) } }
             guard let pause = retry.next(now: BootClock.now()) else { throw .timedOut }
             try deadline.pause(pause.jittered)
         }
