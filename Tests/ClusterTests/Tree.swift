@@ -167,6 +167,8 @@ struct TreeComparison {
             rightNames[two.st_ino] = second ?? path
             if first != nil { return }
         }
+        // Opening a FIFO would block.
+        guard one.st_mode & S_IFMT == S_IFREG else { return }
         if let offset = firstDifference(left + path, right + path) {
             differ(path, "content at \(offset) of \(one.st_size)")
         }
