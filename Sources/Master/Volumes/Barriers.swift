@@ -41,7 +41,7 @@ struct Barriers: Sendable {
         }
     }
     /// A recall that is still open is sent again after this time.
-    private static let repetition = Interval.milliseconds(500)
+    private static let repetition = Interval.milliseconds(150)
 
     /// In order of arrival.
     private var attempts: [Attempt] = []

@@ -108,7 +108,14 @@ extension MasterCore {
     mutating func trackVolumes(after action: Command.Action) {
         guard case .client(let session, let number, _, .volume(let change)) = action else { return }
         switch change {
-        case .release(let volume, _): lead?.barriers.noteRelease(of: volume, by: session)
+        case .release(let volume, _):
+            // A release does not cover a request that was in flight, so the recall may still stand.
+            let isHeld = metadata.tree.leases.lease(of: session, in: volume) != nil
+            if isHeld {
+                lead?.barriers.notify([session])
+            } else {
+                lead?.barriers.noteRelease(of: volume, by: session)
+            }
         // A pause may have begun while this grant was on its way.
         case .acquire(let volume, _, _)
         where lead?.barriers.withholds(volume, metadata.tree) == true:
