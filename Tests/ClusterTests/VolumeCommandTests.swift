@@ -73,7 +73,7 @@ extension Cell {
             try cell.makeTree()
             try cell.shell(
                 """
-                rm -rf mnt/v/*; sleep 2; m deleted list /v/gone | grep -q /v/gone/deep/f
+                rm -rf mnt/v/*; m deleted list /v/gone | grep -q /v/gone/deep/f
                 m deleted restore /v/gone/deep/f; m deleted restore /v --since 1h
                 cd mnt/v; find . -type d -exec touch -r .snapshots/one/{} {} ';'
                 """)

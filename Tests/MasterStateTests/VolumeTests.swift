@@ -283,3 +283,21 @@ func bypassLength() throws {
     #expect(volume.cell.metadata.cluster.set(number.set)?.number == number.number)
     #expect(volume.cell.change(.volume(.bypass(bypass))) == .refused(Refusal(.changedChain, 0)))
 }
+
+@Test("A clone is no change of its source, and a foreign orphan makes undelete wait")
+func clonesAndOrphans() throws {
+    var volume = VolumeCell()
+    let file = volume.cell.create("f", in: volume.root, set: volume.cell.sets[0])
+    volume.cell.extend(file, to: 100)
+    volume.snapshot("a")
+    let source = try #require(volume.find(".snapshots/a/f"))
+    volume.cell.succeeds(.volume(.clone([CloneItem(source, .create, .root, name: [1])])))
+    volume.snapshot("b")
+    let pair = SnapshotPair(old: BarrierNumber(rawValue: 1), new: BarrierNumber(rawValue: 2))
+    #expect(try SnapshotComparison(pair, of: volume.tree).inodes(from: nil).inodes == [])
+
+    let holder = volume.cell.open(nonce: 2)
+    _ = volume.cell.unlink("f", in: volume.root, holders: [holder])
+    let key = DeletedKey(volume: volume.id, number: 1)
+    volume.cell.fails(.inUse, .volume(.undelete(key, parent: volume.root, name: [1])))
+}

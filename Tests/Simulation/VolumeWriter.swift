@@ -39,9 +39,9 @@ final class VolumeWriter: @unchecked Sendable {
         try files.close(file, by: 0)
     }
 
-    private func call(_ change: (inout State) -> Void, _ body: () throws -> Void) rethrows {
+    private func call(_ changes: [Int: [UInt8]?], _ body: () throws -> Void) rethrows {
         var state = states[states.count - 1]
-        change(&state)
+        for (name, content) in changes { state[name] = content }
         states.append(state)
         program.world.say("writer \(number) begins: \(difference(of: state, from: calls.count))")
         calls.append((program.world.now, nil))
@@ -53,7 +53,7 @@ final class VolumeWriter: @unchecked Sendable {
     func step() throws {
         let (name, other) = (program.random.below(3), program.random.below(3))
         guard let old = states[states.count - 1][name] else {
-            return try call({ $0[name] = [] }) {
+            return try call([name: []]) {
                 handles[name] = try program.open(name, in: directory)
             }
         }
@@ -71,19 +71,19 @@ final class VolumeWriter: @unchecked Sendable {
         case 10, 11:
             let size = program.random.chance(1, of: 3) ? 0 : program.random.below(200_000)
             let resized = Array((old + [UInt8](repeating: 0, count: size)).prefix(size))
-            try call({ $0[name] = resized }) { try program.resize(file.inode, to: size) }
+            try call([name: resized]) { try program.resize(file.inode, to: size) }
         case 12: try files.sync(file)
         case 13: try close(name)
         case 14 where other != name:
             try close(other)
-            try call({ ($0[other], $0[name]) = (old, nil) }) {
+            try call([other: old, name: nil]) {
                 try files.rename(
                     directory, PromisesProgram.name(name), directory, PromisesProgram.name(other),
                     flags: [])
             }
             handles[other] = handles.removeValue(forKey: name)
         default:
-            try call({ $0[name] = nil }) { try files.unlink(directory, PromisesProgram.name(name)) }
+            try call([name: nil]) { try files.unlink(directory, PromisesProgram.name(name)) }
             try close(name)
         }
     }
@@ -93,7 +93,7 @@ final class VolumeWriter: @unchecked Sendable {
         var content = states[states.count - 1][name] ?? []
         content += [UInt8](repeating: 0, count: max(0, offset + bytes.count - content.count))
         content.replaceSubrange(offset..<offset + bytes.count, with: bytes)
-        try call({ $0[name] = content }) { try program.write(bytes, to: file, at: offset) }
+        try call([name: content]) { try program.write(bytes, to: file, at: offset) }
     }
 
     /// This writer's part of a volume or a snapshot, as another client reads it.

@@ -35,12 +35,24 @@ package struct SnapshotComparison: Sendable {
                     return (found, HistoryCursor(snapshot: owner, inode: row.key.subject))
                 }
                 (visited, last) = (visited + 1, row.key.subject)
-                if row.head.from < first, row.key.through < end, new.covers(row.head.volume) {
+                if row.head.from < first, row.key.through < end, new.covers(row.head.volume),
+                    !isUnchanged(row.version)
+                {
                     found.append(row.version.inode)
                 }
             }
         }
         return (found, nil)
+    }
+
+    /// A clone or a merge thaws a file, which saves a row although nothing has changed.
+    private func isUnchanged(_ file: InodeVersion) -> Bool {
+        guard file.record.kind == .file, let old, let was = old.version(file.inode),
+            let now = new.version(file.inode), was.record.changed == now.record.changed,
+            was.record.size == now.record.size
+        else { return false }
+        let chunks = chunks(of: file.inode, from: 0)
+        return chunks.indexes.isEmpty && chunks.next == nil
     }
 
     /// The entries of a directory that differ, after a cookie.

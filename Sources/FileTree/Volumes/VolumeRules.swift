@@ -110,7 +110,9 @@ extension FileTree {
         case .thaw(let file): return [file]
         case .clone(let items): return Set(items.map { $0.target }).sorted()
         case .undelete(let key, let parent, _):
+            // A held orphan is left out, so that the caller gets EBUSY and retries.
             let linked = deleted.rows[key].flatMap { try? slot($0.inode) }
+                .flatMap { inodes[$0].links > 0 ? $0 : nil }
             return [parent] + (linked.map { [inodes.id($0)] } ?? [])
         // The holder of the parent could otherwise remove the directory in its journal.
         case .create(let directory): return [directory, (try? parent(of: directory)) ?? directory]
