@@ -215,8 +215,13 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
         }
         for writer in writers { finish(writer.program) }
         perform(admin) { [self] program in
-            let sizes = try writers.map { try program.get(7, in: $0.directory)?.count ?? 0 }
-            expect(sizes.reduce(0, +) == 30 * piece, "quota", "\(sizes)")
+            let sizes = try writers.map {
+                try program.files.lookup($0.directory, Program.name(7)).size
+            }
+            // Orphans that were released meanwhile have made more room.
+            expect(sizes.reduce(0, +) >= 30 * piece, "quota", "only \(sizes) were written")
+            let used = try status()?.used.bytes ?? .max
+            expect(used <= settings.quota.bytes, "quota", "\(used) of \(settings.quota.bytes)")
             reached.insert("quota")
         }
     }
