@@ -262,10 +262,12 @@ extension FileTree {
                     inode, after: after, limit: limit, withAttributes: full)
                 guard page.atEnd == end, page.entries.count == told.count else { return false }
                 return zip(page.entries, told).allSatisfy { entry, told in
-                    // Only who has a directory for itself knows what it is like.
+                    // Only the holder of a delegation knows the attributes.
                     var entry = entry
-                    let isUnknown = told.kind == .directory && told.attributes == nil
-                    if isUnknown { entry.attributes = nil }
+                    let mayBeUnknown =
+                        told.kind == .directory
+                        || foreignDelegation(over: [told.inode], of: session) != nil
+                    if mayBeUnknown, told.attributes == nil { entry.attributes = nil }
                     return entry == told
                 }
             case (.extendedAttribute(let inode, let name), .bytes(let told)):
