@@ -11,8 +11,10 @@ package struct RestoredFile: Sendable {
     package var isSparse: Bool
     /// False for files of release 7078c47, which may have holes without being marked sparse.
     package var tracksHoles: Bool
-    /// The chunks that begin within the file; never empty.
+    /// The writable chunks that begin within the file.
     package var chunks: [LayoutChunk]
+    /// The frozen layers that had content in the dump.
+    package var layers: [ChunkLayer]
 }
 
 extension FileTree {
@@ -23,6 +25,9 @@ extension FileTree {
         for slot in 1...inodes.lastSlot {
             switch inodes[slot].kind {
             case .file:
+                // The cell may have merged or dropped the overlays since the dump.
+                let file = inodes.id(slot)
+                if layers.isLayered(file), chunks.cuts[file] == nil { freeze(slot) }
                 let (next, overflow) = inodes[slot].truncation.addingReportingOverflow(
                     Limits.loadedTruncations)
                 if overflow { return false }
@@ -31,7 +36,21 @@ extension FileTree {
             default: break
             }
         }
-        return true
+        return skipVolumeIdentifiers()
+    }
+
+    /// Also gives every snapshot a new identity, so that none is the base of a stream.
+    private mutating func skipVolumeIdentifiers() -> Bool {
+        guard hasVolumes else { return true }
+        let (barrier, skipped) = (volumes.counters.barrier.rawValue, UInt32(1 << 20))
+        guard barrier < .max - 2 * skipped else { return false }
+        volumes.counters.barrier = BarrierNumber(rawValue: barrier + skipped)
+        for entry in snapshots.entries {
+            snapshots.update(entry.key) {
+                $0.identity = ($0.identity ^ UInt64(barrier)) &* 0x9E37_79B9_7F4A_7C15 | 1
+            }
+        }
+        return layers.raiseTruncations(by: Limits.loadedTruncations)
     }
 
     /// Sets the lowest generation and truncation number of new inodes after `count` restores.
@@ -48,11 +67,13 @@ extension FileTree {
         let count = UInt32((record.size - 1) / UInt64(Limits.chunk) + 1)
         let bound = firstTruncation
         let chunks = layout(slot, first: 0, count: count).chunks.filter { $0.chunk.version < bound }
-        guard !chunks.isEmpty else { return nil }
+        let layers = layers.references(of: inodes.id(slot))
+            .flatMap { frozenLayers(from: $0.target) }.filter { $0.bounds.mustExist }
+        guard !chunks.isEmpty || !layers.isEmpty else { return nil }
         return RestoredFile(
             inode: inodes.id(slot), size: record.size, changed: record.changed,
             truncation: record.truncation, isSparse: record.flags.contains(.sparse),
-            tracksHoles: record.born != .zero, chunks: chunks)
+            tracksHoles: record.born != .zero, chunks: chunks, layers: layers)
     }
 
 }

@@ -87,7 +87,9 @@ struct HealthText {
             return "\(who): writes are blocked; set \(first?.id.description ?? ""): "
                 + service(of: first?.id)
         case .setUnderReplicated:
-            return "\(who): fewer than \(overview.status.goal) replicas; "
+            let isUniform = overview.followingSetCount == overview.setCount
+            let goal = isUniform ? "\(overview.status.goal) replicas" : "their goal of replicas"
+            return "\(who): fewer than \(goal); "
                 + Redundancy(overview.status, overview.operations).text
         case .copyIncomplete: return "a member of \(who) has a missing or outdated replica"
         case .copiesMisplaced:
@@ -186,6 +188,9 @@ struct HealthText {
             return "run martlet key rotate --finish if it has not been run, then copy the key file "
                 + "to these servers"
         case .keyExpiring: return "martlet key renew NAME --for TIME, or martlet key revoke NAME"
+        case .volumeNearlyFull:
+            return "remove files, or raise the quota: martlet volume set PATH --size or --files"
+        case .snapshotMissed: return "martlet snapshot create PATH NAME names the obstacle"
         }
     }
 

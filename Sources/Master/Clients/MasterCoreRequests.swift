@@ -291,6 +291,10 @@ extension MasterCore {
             if let inode = query.openedFile, metadata.tree.isForeignOrphan(inode, for: session) {
                 throw FileError.stale
             }
+            if case .volume(let query) = query { return try result(of: query, by: session) }
+            if case .openForWriting(let inode) = query, inode.isHistorical {
+                throw FileError.readOnly
+            }
             let result = try result(of: query, by: session)
             if case .openForWriting(let inode) = query { addWriter(session, to: inode) }
             noteLookup(query, by: session)
@@ -369,7 +373,7 @@ extension MasterCore {
         case .events(let last): return .events(metadata.events.page(after: last))
         case .cell(let query): return .cell(answer(query))
         case .order, .snapshot, .part, .awaitLock, .wanted, .obstacle, .unshare, .report, .writing,
-            .flushed, .close, .opened, .withdraw, .downgrade:
+            .flushed, .close, .opened, .withdraw, .downgrade, .volume:
             preconditionFailure("handled elsewhere")
         }
     }
@@ -469,6 +473,7 @@ extension MasterCore {
             return false
         }
         return !enqueueIfBlocking(queued) && !interceptsTruncation(queued)
+            && !interceptsVolumeChange(queued)
     }
 
     /// Adds to a change what only the leader can choose (M13); nil: it can't be done now.
@@ -480,7 +485,9 @@ extension MasterCore {
         switch change {
         case .openSession(let nonce, let label): return .openSession(nonce: nonce, label: label)
         case .create(var creation):
-            creation.set = creation.kind == .file ? chooseSet(avoiding: unreachable) : nil
+            let fixed = metadata.tree.goal(of: creation.parent)
+            creation.set =
+                creation.kind == .file ? chooseSet(fixed: fixed, avoiding: unreachable) : nil
             creation.isOpen = false
             change = .create(creation)
         case .unlink(let parent, let name, let own):
@@ -494,7 +501,10 @@ extension MasterCore {
                 flags: flags, holders: holders, whiteout: left)
         case .allocate(let inode, let first, let wanted):
             let count = min(wanted.count, Limits.chunksPerAllocation)
-            guard let sets = chooseSets(count, avoiding: unreachable) else { return nil }
+            let fixed = metadata.tree.goal(of: inode)
+            guard let sets = chooseSets(count, fixed: fixed, avoiding: unreachable) else {
+                return nil
+            }
             change = .allocate(inode, first: first, sets: sets)
         default: break
         }
@@ -546,6 +556,12 @@ extension Command.Action {
             return [NamePlace(parent: creation.parent, name: creation.name)]
         case .link(_, let parent, let name), .unlink(let parent, let name, _):
             return [NamePlace(parent: parent, name: name)]
+        case .volume(.undelete(_, let parent, let name)):
+            return [NamePlace(parent: parent, name: name)]
+        case .volume(.clone(let items)):
+            return items.filter { $0.action == .create }.map {
+                NamePlace(parent: $0.target, name: $0.name)
+            }
         case .rename(let parent, let name, let newParent, let newName, let flags, _, _):
             let new = NamePlace(parent: newParent, name: newName)
             return flags.contains(.exchange)

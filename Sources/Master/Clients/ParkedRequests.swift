@@ -29,6 +29,13 @@ enum Conflict: Hashable, Sendable, CustomStringConvertible {
     case kernelLease(until: Instant)
     /// The other writers of a file, which a session needs flushed (K20).
     case writers(InodeID, SessionID)
+    /// The preparation of the request's own barrier, and the pause of any barrier (V2).
+    case barrier(SessionID, RequestNumber)
+    case pause(VolumeID)
+    /// The allowances of the write leases in a volume (V8).
+    case allowances(VolumeID)
+    /// Removed files that count against a quota until their holders release them.
+    case orphans
 
     var description: String {
         switch self {
@@ -37,13 +44,18 @@ enum Conflict: Hashable, Sendable, CustomStringConvertible {
         case .leases(let directory, _): "the clients that cache directory \(directory)"
         case .kernelLease: "the kernel cache of another client"
         case .writers(let inode, _): "the clients that have buffered writes to inode \(inode)"
+        case .orphans: "the clients that still hold removed files of a full volume"
+        case .barrier: "the writers of a volume to flush and pause"
+        case .pause(let volume): "a snapshot or a new setting of volume \(volume)"
+        case .allowances(let volume): "the clients that have reserved the quota of volume \(volume)"
         }
     }
 
     fileprivate var end: Instant {
         switch self {
         case .leases(_, let until), .kernelLease(let until): until
-        case .delegation, .writers: Instant(nanoseconds: .max)
+        case .delegation, .writers, .barrier, .pause, .allowances, .orphans:
+            Instant(nanoseconds: .max)
         }
     }
 }
