@@ -102,7 +102,7 @@ package struct ChunkServerCore: NodeCore {
     var load = DiskLoad()
     var clientUse = ClientUse()
     var permits = PermitBook()
-    /// A leader has said that the cell has volumes. It says so before any orders.
+    /// The leader has sent a `VolumeNotice`, which precedes its orders in a cell with volumes.
     package internal(set) var hasVolumes = false
     /// Clients with keys of their own, and the numbers of these.
     var guests: [ConnectionID: UInt64] = [:]

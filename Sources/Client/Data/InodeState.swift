@@ -95,7 +95,7 @@ struct InodeState {
         guard let bounds = place.bounds else { return context(of: block) }
         return ChunkContextParts(truncation: bounds.truncation, cuts: [], heardAt: validity.heardAt)
     }
-    /// Changes whenever a read in progress may have used chunks that the file no longer has.
+    /// A read restarts if this number changes, because it may have used an outdated layout.
     var contentVersion: Int { validity.changes + Int(map.truncation) }
 
     /// The inherited bytes that the dirty bytes of a block would hide if they were sent now (V4).

@@ -151,12 +151,12 @@ package struct CellOverview {
         // The status is a later query, so it may include a new set that the summary does not.
         Int(summary.uncounted == 0 ? summary.setsByMembers.reduce(0, +) : status.sets.total)
     }
-    /// The number of sets whose number of members is in the range.
     /// The number of sets that follow the cell's goal.
     var followingSetCount: Int { setCount - setCount(members: 0...0) }
     /// The number of members that a set should have.
     func goal(of set: SetStatus) -> Int { set.configuration.goal(or: Int(status.goal)) }
-    /// Sets with a fixed goal count as having no members.
+    /// The number of sets whose number of members is in the range. A set with a fixed goal counts
+    /// as having no members.
     func setCount(members: ClosedRange<Int>) -> Int {
         let counts = summary.setsByMembers.enumerated().filter { members.contains($0.offset) }
         return min(setCount, counts.reduce(0) { $0 + Int($1.element) })

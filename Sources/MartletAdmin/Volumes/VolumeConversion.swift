@@ -41,7 +41,7 @@ package struct VolumeConversion {
         do throws(MartletError) {
             try service.perform(.create(root), path.text)
         } catch {
-            // A directory that somebody has begun to use stays.
+            // The removal fails if another client has already added entries.
             if let madeIn { try? service.fileSystem.removeDirectory(madeIn, path.name) }
             throw error
         }

@@ -50,7 +50,7 @@ package struct Mirror {
         volume.volume.mirror = state
     }
 
-    /// Takes over an existing mirror, and finishes a stream that lacked only its conclusion.
+    /// Becomes the receiver of a mirror. If the incoming snapshot exists, it becomes the base.
     mutating func claim() throws {
         try refresh()
         guard volume.volume.mirror != nil else { return }

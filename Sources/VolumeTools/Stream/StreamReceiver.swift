@@ -126,7 +126,7 @@ package struct StreamReceiver {
         if !wasMirror {
             try mirror.save()
             do {
-                // Others could write until now.
+                // Other clients may have written before the volume became a mirror.
                 try mirror.refresh()
                 (base, isRollback) = try admit(header)
             } catch {
