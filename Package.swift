@@ -127,8 +127,8 @@ let package = Package(
         module("DiskModel", "Base", "Store", path: "Tests/DiskModel"),
         module(
             "Simulation", "Base", "Platform", "Consensus", "FileTree", "MasterState", "Replication",
-            "Store", "Wire", "Transport", "Node", "Master", "ChunkServer", "Client", "DiskModel",
-            path: "Tests/Simulation", settings: withoutDebugInfo),
+            "Store", "Wire", "Transport", "Node", "Master", "ChunkServer", "Client", "MartletKit",
+            "VolumeTools", "DiskModel", path: "Tests/Simulation", settings: withoutDebugInfo),
         module(
             "Exploration", "Base", "Consensus", "MasterState", "Replication",
             path: "Tests/Exploration", settings: withoutDebugInfo),
@@ -150,8 +150,8 @@ let package = Package(
         tests("ConsensusTests", "Base", "Consensus", optimized: true),
         tests("ExplorationTests", "Base", "Exploration"),
         tests(
-            "MartletAdminTests", "Base", "Placement", "Wire", "Transport", "Master", "MartletKit",
-            "MartletAdmin"),
+            "MartletAdminTests", "Base", "Platform", "Placement", "Wire", "Transport", "Master",
+            "MartletKit", "MartletAdmin"),
         tests("MasterStateTests", "Base", "FileTree", "MasterState"),
         tests(
             "MasterTests", "Base", "Consensus", "FileTree", "MasterState", "Placement", "Store",

@@ -2,6 +2,7 @@
 
 import Base
 package import MartletKit
+import Platform
 import Synchronization
 
 package final class ToolProgress: Sendable {
@@ -84,6 +85,11 @@ extension Array {
 
     /// Groups the elements by a key, in ascending order of the keys.
     func grouped<Key: Hashable & Comparable>(by key: (Element) -> Key) -> [[Element]] {
-        Dictionary(grouping: self, by: key).sorted { $0.key < $1.key }.map(\.value)
+        Dictionary(grouping: self, by: key).ordered.map(\.value)
     }
+}
+
+extension Dictionary where Key: Comparable {
+    /// The entries by ascending key. Requests in this order make a simulated run repeatable.
+    var ordered: [Element] { sorted { $0.key < $1.key } }
 }

@@ -4,6 +4,7 @@ import Base
 import Glibc
 import MartletAdmin
 import MartletKit
+import Platform
 import Testing
 import Transport
 import Wire

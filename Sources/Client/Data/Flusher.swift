@@ -38,6 +38,9 @@ final class Flusher: Sendable {
     private static let turn = Interval.milliseconds(100)
     /// The longest time for which one file may delay the write-back of others.
     private static let perFile = Interval.seconds(2)
+    /// The layered files that are sent at once: if a caller waits for them, and while writers
+    /// continue, whose own requests would queue behind more.
+    private static let concurrency = (awaited: 16, background: 4)
 
     private let metadata: MetadataClient
     private let files: FileMetadata
@@ -96,22 +99,40 @@ final class Flusher: Sendable {
         }
     }
 
-    /// Settles several files, ordered by inode. Their data is sent concurrently, and their sizes
-    /// are committed in batches.
+    /// Settles several files, ordered by inode.
     func settle(_ nodes: [OpenInode], _ deadline: Deadline) throws(FileError) {
-        var sent: [(node: OpenInode, last: UInt64)] = []
-        for node in nodes {
-            let (last, blocks) = node.change { $0.demandAll() }
-            try writer.send(blocks, of: node, deadline)
-            sent.append((node, last))
+        try flush(nodes, threads: Self.concurrency.awaited, deadline)
+        // Some files may have changed meanwhile, or have failed.
+        for node in nodes { try settle(node, deadline) }
+    }
+
+    /// Makes one attempt to settle several files, ordered by inode. Their data is sent
+    /// concurrently, and their sizes are committed in batches.
+    func flush(_ nodes: [OpenInode], threads: Int = concurrency.background, _ deadline: Deadline)
+        throws(FileError)
+    {
+        let sent = sending(nodes, threads: threads) { [writer] node in
+            Result { () throws(FileError) in
+                let (last, blocks) = node.change { $0.demandAll() }
+                try writer.send(blocks, of: node, deadline)
+                return last
+            }
         }
         var arrived: [OpenInode] = []
-        for (node, last) in sent where try arrive(node, through: last, deadline) {
+        for (node, last) in zip(nodes, sent) where try arrive(node, through: last.get(), deadline) {
             arrived.append(node)
         }
         try extendTogether(arrived, deadline)
-        // Some files may have changed meanwhile, or have failed.
-        for node in nodes { try settle(node, deadline) }
+    }
+
+    /// Runs `send` for each file. A layered file needs several round trips for its overlay and its
+    /// fills, so such files get threads.
+    private func sending<Value: Sendable>(
+        _ nodes: [OpenInode], threads: Int, _ send: @escaping @Sendable (OpenInode) -> Value
+    ) -> [Value] {
+        let layered = nodes.count { $0.state.withLock { $0.map.isLayered } }
+        guard layered > 1 else { return nodes.map(send) }
+        return inParallel(nodes, threads: min(layered, threads), send)
     }
 
     /// Commits the sizes of several files, ordered by inode, for their acknowledged data. This
@@ -368,12 +389,10 @@ final class Flusher: Sendable {
     func run(clean: (OpenInode) -> Void) {
         while let nodes = flushList.next(atMost: Self.turn) {
             var oldest = BootClock.now()
-            var due: [OpenInode] = []
-            for node in nodes {
-                attempt { (deadline) throws(FileError) in
-                    if try writeOut(node, deadline) { due.append(node) }
-                }
-            }
+            let due = sending(nodes, threads: Self.concurrency.background) { [self] node in
+                let isDue = attempt { (deadline) throws(FileError) in try writeOut(node, deadline) }
+                return isDue == true ? node : nil
+            }.compactMap(\.self)
             attempt { (deadline) throws(FileError) in try extendTogether(due, deadline) }
             for node in due {
                 attempt { (deadline) throws(FileError) in _ = try extend(node, deadline) }
@@ -392,12 +411,14 @@ final class Flusher: Sendable {
         }
     }
 
-    private func attempt(_ body: (Deadline) throws(FileError) -> Void) {
+    @discardableResult
+    private func attempt<Value>(_ body: (Deadline) throws(FileError) -> Value) -> Value? {
         do throws(FileError) {
-            try body(Deadline(Self.perFile))
+            return try body(Deadline(Self.perFile))
         } catch {
             // The data stays buffered for the next round, or for a flush.
             clientLog.debug("write-back is delayed: \(error)")
+            return nil
         }
     }
 

@@ -334,6 +334,8 @@ extension FileSystem {
         if victim?.volume != VolumeID.none, let node = table.node(doomed),
             !node.state.withLock({ $0.buffer.isClean })
         {
+            // One batch also serves the next removals in a new tree.
+            try data.flusher.settleClosedFiles(before: nil, deadline)
             try data.flusher.settle(node, deadline)
         }
         let isRetained = references.retainRemoved(doomed)

@@ -4,6 +4,7 @@ import Base
 package import Client
 package import MartletKit
 import Placement
+import Platform
 import Transport
 import Wire
 

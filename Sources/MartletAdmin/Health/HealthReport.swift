@@ -4,6 +4,7 @@ import Base
 import Client
 package import MartletKit
 import Placement
+import Platform
 import Transport
 package import Wire
 

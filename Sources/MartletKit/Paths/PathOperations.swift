@@ -2,6 +2,7 @@
 
 import Base
 import Client
+import Platform
 
 extension CallerContext {
     func open(

@@ -1,7 +1,6 @@
-// Worker threads: a bounded job queue, and a parallel map.
+// Worker threads: a bounded job queue, and a group of threads.
 
 import Platform
-import Synchronization
 
 /// A queue between threads; adding waits while it is full, taking while it is empty.
 package final class JobQueue<Job: Sendable>: Sendable {
@@ -48,33 +47,4 @@ package struct ThreadGroup: ~Copyable {
     package consuming func join() { for thread in threads { thread.join() } }
     /// Lets the threads run on without a join.
     package consuming func detach() { for thread in threads { thread.detach() } }
-}
-
-/// The state that the threads of `inParallel` share.
-private final class Progression<Value: Sendable>: Sendable {
-    let next = Atomic<Int>(0)
-    let results: Mutex<[Value?]>
-    init(count: Int) { results = Mutex(Array(repeating: nil, count: count)) }
-}
-
-/// Runs `body` for each item on several threads. Results are in the order of the items. If the
-/// system refuses threads, fewer are used, or only the calling thread.
-package func inParallel<Item: Sendable, Value: Sendable>(
-    _ items: [Item], threads: Int, _ body: @escaping @Sendable (Item) -> Value
-) -> [Value] {
-    let progression = Progression<Value>(count: items.count)
-    @Sendable func work() {
-        while true {
-            let index = progression.next.wrappingAdd(1, ordering: .relaxed).oldValue
-            guard index < items.count else { return }
-            let value = body(items[index])
-            progression.results.withLock { $0[index] = value }
-        }
-    }
-    let workers = (0..<min(threads, items.count)).compactMap { _ in
-        try? NamedThread(starting: "worker", work)
-    }
-    if workers.isEmpty { work() }
-    for worker in workers { worker.join() }
-    return progression.results.withLock { $0.map { $0! } }
 }

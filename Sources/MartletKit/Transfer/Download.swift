@@ -3,6 +3,7 @@
 import Base
 import Client
 import Glibc
+import Platform
 
 /// The local destination of a download.
 package struct DownloadTarget {

@@ -3,6 +3,7 @@
 import Base
 import Client
 import Glibc
+import Platform
 
 /// A local object and its destination in the cell.
 struct UploadJob: Sendable {
