@@ -6,7 +6,6 @@ import Glibc
 import MartletAdmin
 import MartletKit
 import Platform
-import Synchronization
 
 /// The options of put and get.
 struct TransferFlags: ParsableArguments {
@@ -40,51 +39,32 @@ final class TransferDisplay: Sendable {
     private let isQuiet: Bool
     private let isJSON: Bool
     private let start = BootClock.now()
-    private let isFinished = Atomic<Bool>(false)
+    private let line: ProgressLine
 
-    /// From now on SIGINT or SIGTERM stops the transfer, and a second signal ends the process.
-    /// No thread may have been started yet, because threads inherit the signal mask.
+    /// From now on a signal stops the transfer; see `onInterruption`.
     init(_ flags: TransferFlags) {
         (isQuiet, isJSON) = (flags.quiet, flags.json)
-        var blocked = sigset_t()
-        sigemptyset(&blocked)
-        sigaddset(&blocked, SIGINT)
-        sigaddset(&blocked, SIGTERM)
-        pthread_sigmask(SIG_BLOCK, &blocked, nil)
-        let waiting = ThreadGroup(count: 1) { [progress, blocked] in
-            var signals = blocked
-            var number: Int32 = 0
-            sigwait(&signals, &number)
+        line = ProgressLine(isWanted: !flags.quiet && !flags.json)
+        onInterruption { [progress] in
             progress.stop(
                 MartletError(.interrupted, "interrupted; run the command again to copy the rest"))
-            sigwait(&signals, &number)
-            _exit(ExitStatus.interrupted.rawValue)
         }
-        waiting.detach()
     }
 
     /// Runs the transfer, with a progress bar on a terminal, and disconnects.
     func run(on cell: Cell, _ transfer: (Cell) throws -> Void) rethrows {
         defer { cell.disconnect() }
-        if !isQuiet, !isJSON, isatty(2) == 1 { ThreadGroup(count: 1) { self.showBar() }.detach() }
+        line.show(from: (time: start, bytes: 0 as UInt64, rate: 0.0)) { [progress] last in
+            let (state, now) = (progress.state, BootClock.now())
+            let current = Double(state.summary.bytes - last.bytes) / (now - last.time).seconds
+            let rate = last.rate == 0 ? current : 0.8 * last.rate + 0.2 * current
+            last = (now, state.summary.bytes, rate)
+            return Self.bar(state, rate)
+        }
         try transfer(cell)
     }
 
-    private func showBar() {
-        var last = (time: start, bytes: 0 as UInt64)
-        var rate = 0.0
-        while true {
-            usleep(200_000)
-            if isFinished.load(ordering: .relaxed) { return }
-            let (state, now) = (progress.state, BootClock.now())
-            let current = Double(state.summary.bytes - last.bytes) / (now - last.time).seconds
-            rate = rate == 0 ? current : 0.8 * rate + 0.2 * current
-            last = (now, state.summary.bytes)
-            Self.draw(state, rate)
-        }
-    }
-
-    private static func draw(_ state: TransferProgress.State, _ rate: Double) {
+    private static func bar(_ state: TransferProgress.State, _ rate: Double) -> String {
         let (done, total) = (state.summary.bytes + state.bytesSkipped, state.bytesFound)
         let share =
             Double(min(done, total)) / Double(max(1, total))
@@ -94,11 +74,9 @@ final class TransferDisplay: Sendable {
         let left =
             !state.isWalkComplete
             ? "counting" : rate < 1 ? "-" : duration(Int64((rest / rate).rounded(.up)))
-        let text =
+        return
             "[\(bar)] \(Amounts.human(done)) of \(Amounts.human(total))"
             + "  \(Amounts.human(UInt64(max(0, rate))))/s  \(left)  \(state.summary.files) files"
-        let line = Array(("\r\u{1B}[K" + text).utf8)
-        _ = line.withUnsafeBytes { Glibc.write(2, $0.baseAddress, $0.count) }
     }
 
     private static func duration(_ seconds: Int64) -> String {
@@ -109,10 +87,9 @@ final class TransferDisplay: Sendable {
     /// Prints the summary, and throws unless everything was copied.
     func finish(_ verb: String, toStandardError: Bool = false) throws(MartletError) {
         let show: (String) -> Void = toStandardError ? { write(error: $0) } : { print($0) }
-        isFinished.store(true, ordering: .relaxed)
+        line.finish()
         let state = progress.state
         let (summary, failures) = (state.summary, state.failures)
-        if !isQuiet, isatty(2) == 1 { Glibc.write(2, "\r\u{1B}[K", 4) }
         let seconds = (BootClock.now() - start).seconds
         if isJSON {
             show(json(state, seconds).encoded(indented: true))

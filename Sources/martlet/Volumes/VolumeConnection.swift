@@ -1,0 +1,36 @@
+// Connects a volume command to its cell, with progress and interruption if it runs for long.
+
+import Base
+import Client
+import MartletAdmin
+import MartletKit
+import VolumeTools
+
+extension CellOptions {
+    /// Connects, runs `body` and disconnects. With `forFiles`, a client key is sufficient.
+    func withVolumes<Value>(
+        _ label: String, forFiles: Bool = false, _ body: (VolumeService) throws -> Value
+    ) throws -> Value {
+        let admin = try admin(label, forFiles: forFiles)
+        defer { admin.close() }
+        return try body(VolumeService(admin.fileSystem))
+    }
+
+    /// The same for a command that reports progress and can be interrupted.
+    func runTool<Value>(
+        _ label: String, forFiles: Bool = false,
+        _ body: (VolumeService, ToolProgress) throws -> Value
+    ) throws -> Value {
+        let (progress, line) = (ToolProgress(), ProgressLine())
+        onInterruption { progress.interrupt() }
+        line.show(from: ()) { _ in
+            let state = progress.state
+            guard !state.phase.isEmpty else { return "" }
+            return "\(state.phase): \(state.objects) objects"
+                + (state.bytes > 0 ? ", \(Amounts.human(state.bytes))" : "")
+                + (state.isInterrupted ? " (stopping)" : "")
+        }
+        defer { line.finish() }
+        return try withVolumes(label, forFiles: forFiles) { try body($0, progress) }
+    }
+}
