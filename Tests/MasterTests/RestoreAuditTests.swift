@@ -64,6 +64,13 @@ private final class RestoredCell {
         return inode
     }
 
+    /// Makes the root a volume.
+    func convert() {
+        apply(.raise(format: CellFacts.volumeFormat))
+        change(.volume(.create(.root)))
+        for _ in 0..<4 { apply(.maintainVolumes(isShortOfSpace: false)) }
+    }
+
     func restore() throws {
         #expect(metadata.startOver() == nil)
         apply(.operate(.adopt(withoutMissing: false)))
@@ -151,5 +158,28 @@ struct RestoreAuditTests {
         cell.isSilent = false
         let result = try cell.run()
         #expect(result.names == (0..<1_500).map { "/\($0)" } && result.unchecked == 0)
+    }
+
+    @Test("Losses in snapshots are listed until their removal, and deleted files once restored")
+    func volumes() throws {
+        let (cell, volume) = (RestoredCell(), VolumeID(rawValue: 1))
+        cell.convert()
+        let emptied = try cell.add("emptied", .absent)
+        #expect(cell.change(.volume(.snapshot(volume, name: "s", .manual, identity: 1))) == .done)
+        cell.change(.truncate(emptied, size: 0))
+        let (deleted, name) = (try cell.add("deleted", .absent), Array("deleted".utf8))
+        cell.change(.unlink(parent: .root, name: name, holders: []))
+        try cell.restore()
+        #expect(try cell.run().names == ["/.snapshots/s/emptied"])
+        #expect(!cell.audit.hasLostData(try cell.metadata.tree.attributes(of: emptied)))
+        cell.change(.volume(.removeSnapshot(BarrierNumber(rawValue: 1))))
+        #expect(try cell.run() == RestoreLosses())
+        cell.change(
+            .volume(.undelete(DeletedKey(volume: volume, number: 1), parent: .root, name: name)))
+        #expect(
+            try cell.metadata.tree.chain(of: deleted, index: 0).frozen.map(\.bounds.mustExist) == [
+                true
+            ])
+        #expect(try cell.run().names == ["/deleted"])
     }
 }

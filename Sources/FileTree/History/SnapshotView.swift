@@ -142,6 +142,24 @@ package struct SnapshotView: Sendable {
         return inodes.map { places[$0] }
     }
 
+    /// The absolute paths of historical inodes. A path that exceeds the limit is empty.
+    func paths(of files: [InodeID], limit: Int) -> [[UInt8]] {
+        let slash = [UInt8(ascii: "/")]
+        let top =
+            tree.paths(of: [root], limit: limit)[0] + slash
+            + tree.volumes.snapshotDirectory(in: volume) + slash
+            + Array((tree.snapshots[id]?.name ?? "").utf8)
+        var inodes = files.map { version(slot: $0.liveSlot)?.inode ?? root }
+        var paths = files.map { _ in [UInt8]() }
+        while inodes.contains(where: { $0 != root }) {
+            for (index, place) in places(of: inodes).enumerated() {
+                if let place { paths[index] = slash + place.name + paths[index] }
+                inodes[index] = paths[index].count > limit ? root : place?.parent ?? root
+            }
+        }
+        return paths.map { top.count + $0.count > limit ? [] : top + $0 }
+    }
+
     // MARK: Content
 
     /// The layers of a chunk, newest first. A file that has not been thawed since the snapshot

@@ -2,7 +2,7 @@
 
 package import Base
 
-/// A file that still refers to chunks from before the last restore.
+/// An inode slot that still refers to chunks from before the last restore.
 package struct RestoredFile: Sendable {
     package var inode: InodeID
     package var size: UInt64
@@ -15,6 +15,10 @@ package struct RestoredFile: Sendable {
     package var chunks: [LayoutChunk]
     /// The frozen layers that had content in the dump.
     package var layers: [ChunkLayer]
+    /// The same for the layers that only snapshots see, each with a file in such a snapshot.
+    package var historical: [(layer: ChunkLayer, file: InodeID)]
+    /// The slot has a deleted file, whose chunks count only once it is restored.
+    package var isDeleted: Bool
 }
 
 extension FileTree {
@@ -25,9 +29,11 @@ extension FileTree {
         for slot in 1...inodes.lastSlot {
             switch inodes[slot].kind {
             case .file:
-                // The cell may have merged or dropped the overlays since the dump.
+                // The cell may have dropped overlays and deleted files since the dump.
                 let file = inodes.id(slot)
-                if layers.isLayered(file), chunks.cuts[file] == nil { freeze(slot) }
+                if layers.isLayered(file) || isHidden(slot), chunks.cuts[file] == nil {
+                    freeze(slot)
+                }
                 let (next, overflow) = inodes[slot].truncation.addingReportingOverflow(
                     Limits.loadedTruncations)
                 if overflow { return false }
@@ -62,18 +68,59 @@ extension FileTree {
     package var inodeSlots: Range<Int> { 1..<inodes.lastSlot + 1 }
 
     package func restoredFile(at slot: Int) -> RestoredFile? {
-        let record = inodes[slot]
-        guard record.kind == .file, record.links > 0, record.size > 0 else { return nil }
-        let count = UInt32((record.size - 1) / UInt64(Limits.chunk) + 1)
-        let bound = firstTruncation
-        let chunks = layout(slot, first: 0, count: count).chunks.filter { $0.chunk.version < bound }
-        let layers = layers.references(of: inodes.id(slot))
-            .flatMap { frozenLayers(from: $0.target) }.filter { $0.bounds.mustExist }
-        guard !chunks.isEmpty || !layers.isEmpty else { return nil }
-        return RestoredFile(
-            inode: inodes.id(slot), size: record.size, changed: record.changed,
+        let (record, inode) = (inodes[slot], inodes.id(slot))
+        var file = RestoredFile(
+            inode: inode, size: record.size, changed: record.changed,
             truncation: record.truncation, isSparse: record.flags.contains(.sparse),
-            tracksHoles: record.born != .zero, chunks: chunks, layers: layers)
+            tracksHoles: record.born != .zero, chunks: [], layers: [], historical: [],
+            isDeleted: record.kind == .file && record.links == 0 && deleted.row(of: inode) != nil)
+        if record.kind == .file, record.links > 0, record.size > 0 {
+            let count = UInt32((record.size - 1) / UInt64(Limits.chunk) + 1)
+            file.chunks = layout(slot, first: 0, count: count).chunks.filter {
+                $0.chunk.version < firstTruncation
+            }
+            file.layers = layers.references(of: inode).flatMap { frozenLayers(from: $0.target) }
+                .filter { $0.bounds.mustExist }
+        }
+        if history.count > 0 {
+            file.historical = historicalLayers(at: slot, besides: Set(file.layers.map { $0.chunk }))
+        }
+        let isEmpty = file.chunks.isEmpty && file.layers.isEmpty && file.historical.isEmpty
+        return isEmpty && !file.isDeleted ? nil : file
     }
 
+    private func historicalLayers(at slot: Int, besides live: Set<ChunkID>)
+        -> [(layer: ChunkLayer, file: InodeID)]
+    {
+        var (seen, found) = (live, [(layer: ChunkLayer, file: InodeID)]())
+        for row in history.contents(at: slot) {
+            let next = BarrierNumber(rawValue: row.owner.rawValue + 1)
+            let snapshot = snapshots.newest(covering: row.volume, before: next, volumes)
+            guard snapshot > row.from else { continue }
+            for reference in layers.references(of: row.key.subject, through: row.key.through) {
+                for (chunk, length) in layers.chain(from: reference.target) {
+                    guard seen.insert(chunk.key).inserted else { break }
+                    found.append(
+                        (layer(chunk, length: length), row.key.subject.inSnapshot(snapshot)))
+                }
+            }
+        }
+        return found.filter { $0.layer.bounds.mustExist }
+    }
+
+    /// As `paths`, but also for files in snapshots.
+    package func restoredPaths(of files: [InodeID], limit: Int) -> [[UInt8]] {
+        var result = paths(of: files, limit: limit)
+        for handle in Set(files.filter { $0.isHistorical }.map { $0.generation }).sorted() {
+            guard let view = try? SnapshotView(snapshots.id(withHandle: handle) ?? .none, of: self)
+            else { continue }
+            let own = files.indices.filter {
+                files[$0].isHistorical && files[$0].generation == handle
+            }
+            for (index, path) in zip(own, view.paths(of: own.map { files[$0] }, limit: limit)) {
+                result[index] = path
+            }
+        }
+        return result
+    }
 }

@@ -62,6 +62,8 @@ package struct RestoreDamage {
     var next: String {
         "martlet fsck lists the files; remove them, or replace them from a backup "
             + "(martlet put --force)"
+            + (lost.contains(where: \.inode.isHistorical)
+                ? "; remove the snapshots that have such files (martlet snapshot remove)" : "")
     }
 
     var progress: String? {

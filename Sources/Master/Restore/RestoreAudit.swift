@@ -16,14 +16,15 @@ package import Node
 package import Wire
 
 package struct RestoreAudit: Sendable {
-    private enum Verdict { case unchecked, intact, suspect, lost }
+    private enum Verdict { case unchecked, intact, suspect, lost, deleted }
     private struct Finding {
         var slot: Int
         var verdict = Verdict.unchecked
         /// The file's ctime when it was probed.
         var changed = Timestamp.zero
-        /// The index of the first affected chunk.
-        var chunk: UInt32 = 0
+        /// The first affected chunk, and whether only snapshots see it.
+        var chunk: ChunkID?
+        var isHistorical = false
     }
     /// Inode slots or findings that one step looks at.
     private static let stride = 4_096
@@ -116,12 +117,16 @@ package struct RestoreAudit: Sendable {
         while work < Self.stride, recheckCursor < findings.count {
             let finding = findings[recheckCursor]
             let file = metadata.tree.restoredFile(at: finding.slot)
-            if let file, finding.verdict == .unchecked || file.changed != finding.changed {
+            if let file,
+                finding.verdict == .unchecked || file.changed != finding.changed
+                    || finding.chunk != nil && file.loss(of: finding.chunk) == nil
+                    || finding.verdict == .deleted && !file.isDeleted
+            {
                 add(file, finding: recheckCursor, metadata)
             } else if file == nil {
                 record(Finding(slot: finding.slot, verdict: .intact), at: recheckCursor)
             }
-            work += file.map { $0.chunks.count + $0.layers.count } ?? 1
+            work += 1 + (file.map { $0.chunks.count + $0.allLayers.count } ?? 0)
             recheckCursor += 1
         }
     }
@@ -136,7 +141,7 @@ package struct RestoreAudit: Sendable {
                 set: place.set, chunk: place.chunk, length: file.length(of: place.chunk),
                 lostTruncations: min(known, end - 1) + 1..<end)
         }
-        unsent += file.layers.map { layer in
+        unsent += file.allLayers.map { layer in
             let known = layer.bounds.truncation &- Limits.loadedTruncations
             return ChunkProbe(
                 set: layer.set, chunk: layer.chunk, length: layer.bounds.length,
@@ -153,12 +158,14 @@ package struct RestoreAudit: Sendable {
             // A truncation or a merge may have overtaken the probes.
             let now =
                 finding.verdict == .intact ? file : metadata.tree.restoredFile(at: finding.slot)
-            if now?.truncation != file.truncation || now?.layers != file.layers {
+            if now?.truncation != file.truncation || now?.allLayers != file.allLayers {
                 finding.verdict = .unchecked
             }
             if let index {
                 if finding.verdict == .unchecked { continue }
-                if finding.verdict == .suspect, findings[index].verdict == .lost {
+                if finding.verdict == .suspect, findings[index].verdict == .lost,
+                    !findings[index].isHistorical
+                {
                     finding.verdict = .lost
                 }
                 record(finding, at: index)
@@ -178,13 +185,29 @@ package struct RestoreAudit: Sendable {
         findings[index] = finding
     }
 
+    /// A loss in the live file takes precedence over one in its snapshots.
     private func judge(_ file: RestoredFile) -> Finding {
+        var finding = judgeLive(file)
+        guard finding.verdict != .lost, finding.verdict != .unchecked else { return finding }
+        let found = file.historical.map { results[$0.layer.chunk] ?? .unknown }
+        if let index = found.firstIndex(where: { $0 == .destroyed || $0 == .absent }) {
+            (finding.verdict, finding.isHistorical) = (.lost, true)
+            finding.chunk = file.historical[index].layer.chunk
+        } else if found.contains(.unknown) {
+            finding.verdict = .unchecked
+        }
+        return finding
+    }
+
+    private func judgeLive(_ file: RestoredFile) -> Finding {
         let found = file.chunks.map { results[$0.chunk] ?? .unknown }
+        let chunks = file.chunks.map(\.chunk) + file.layers.map(\.chunk)
         func finding(_ verdict: Verdict, at index: Int = 0) -> Finding {
             Finding(
                 slot: Int(file.inode.slot), verdict: verdict, changed: file.changed,
-                chunk: file.places[index].chunk.index)
+                chunk: chunks.dropFirst(index).first)
         }
+        if chunks.isEmpty { return finding(file.isDeleted ? .deleted : .intact) }
         // A layer may lack blocks, but not all of them.
         let layers = file.layers.map { results[$0.chunk] ?? .unknown }
         if let index = layers.firstIndex(where: { $0 == .destroyed || $0 == .absent }) {
@@ -229,7 +252,7 @@ package struct RestoreAudit: Sendable {
             return false
         }
         return finding.slot == file.inode.slot && finding.verdict == .lost
-            && finding.changed == file.changed
+            && !finding.isHistorical && finding.changed == file.changed
     }
 
     /// One page of affected files. The first page has the cursor 0.
@@ -242,16 +265,13 @@ package struct RestoreAudit: Sendable {
             let finding = findings[index]
             page.next = index + 1 < findings.count ? UInt64(finding.slot) : nil
             guard finding.verdict == .lost || finding.verdict == .suspect,
-                let file = metadata.tree.restoredFile(at: finding.slot),
-                let place = file.places.first(where: { $0.chunk.index == finding.chunk })
+                var loss = metadata.tree.restoredFile(at: finding.slot)?.loss(of: finding.chunk)
             else { continue }
-            page.files.append(
-                RestoreLoss(
-                    inode: file.inode, path: [], set: place.set,
-                    offset: UInt64(finding.chunk) * UInt64(Limits.chunk),
-                    length: file.length(of: place.chunk), isCertain: finding.verdict == .lost))
+            loss.isCertain = finding.verdict == .lost
+            page.files.append(loss)
         }
-        let paths = metadata.tree.paths(of: page.files.map(\.inode), limit: RestoreLoss.pathLimit)
+        let paths = metadata.tree.restoredPaths(
+            of: page.files.map(\.inode), limit: RestoreLoss.pathLimit)
         for (index, path) in paths.enumerated() { page.files[index].path = path }
         return page
     }
@@ -261,8 +281,22 @@ extension RestoredFile {
     /// Every byte of the file was written.
     fileprivate var isDense: Bool { tracksHoles && !isSparse }
 
-    fileprivate var places: [LayoutChunk] {
-        chunks + layers.map { LayoutChunk(chunk: $0.chunk, set: $0.set) }
+    fileprivate var allLayers: [ChunkLayer] { layers + historical.map(\.layer) }
+
+    /// The range that the chunk supplies; nil if neither the file nor a snapshot has the chunk.
+    fileprivate func loss(of chunk: ChunkID?) -> RestoreLoss? {
+        guard let chunk else { return nil }
+        func loss(_ file: InodeID, _ set: SetID, _ length: UInt32) -> RestoreLoss {
+            RestoreLoss(
+                inode: file, path: [], set: set, offset: UInt64(chunk.index) * UInt64(Limits.chunk),
+                length: length, isCertain: true)
+        }
+        let live =
+            chunks.first { $0.chunk == chunk }?.set ?? layers.first { $0.chunk == chunk }?.set
+        return live.map { loss(inode, $0, length(of: chunk)) }
+            ?? historical.first { $0.layer.chunk == chunk }.map {
+                loss($0.file, $0.layer.set, $0.layer.bounds.length)
+            }
     }
 
     fileprivate func length(of chunk: ChunkID) -> UInt32 {
