@@ -86,6 +86,8 @@ package struct ChunkServerCore: NodeCore {
     var backlog = WriteBacklog()
     var backfills = BackfillScheduler()
     var fences = Fences()
+    /// The leader that waits for a receipt, and the last one that it was sent.
+    var receiptRequest: (master: MasterID, sent: VolumeReceipt?)?
     var scrub = ReplicaScrub()
     var reporter: Reporter
 
@@ -200,17 +202,8 @@ package struct ChunkServerCore: NodeCore {
         case (.auditRequest, .master) where phase == .serving: answerAudit(frame, from: peer)
         case (.permits, .master):
             if let secret = try? PermitSecret(frame) { permits.learn(secret, now: now) }
-        case (.volumeNotice, .master): takeNotice(frame, from: peer)
+        case (.volumeNotice, .master(let master)): takeNotice(frame, from: master)
         default: break
-        }
-    }
-
-    private mutating func takeNotice(_ frame: Frame, from master: Peer) {
-        do throws(DecodeError) {
-            permits.learn(barrier: try VolumeNotice(frame).lastBarrier)
-            hasVolumes = true
-        } catch {
-            alarm("invalid volume notice from \(master): \(error)")
         }
     }
 

@@ -91,4 +91,39 @@ import Wire
         #expect(got == .fenced)
         #expect(cell.servers[cell.primary].set?.epoch == cell.configuration?.epoch)
     }
+
+    @Test("A receipt for a list waits for a stalled write, however long that takes")
+    func receipt() {
+        var cell = TestCell()
+        cell.deaf = cell.server((cell.primary + 1) % 3)
+        #expect(status(&cell, 1, session) == nil)
+        let barrier = Timestamp.zero + .seconds(1)
+        cell.announceVolumes(lastBarrier: barrier)
+        cell.fences = FenceList(version: 1, sessions: [session])
+        cell.run(.seconds(2))
+        #expect(cell.servers[cell.primary].receipt == VolumeReceipt())
+        cell.run(Limits.evictionGrace)
+        #expect(cell.servers[cell.primary].fences == 1)
+        #expect(cell.servers[cell.primary].receipt == VolumeReceipt(lastBarrier: barrier))
+        cell.deaf = nil
+        cell.run(.seconds(5))
+        #expect(cell.servers[cell.primary].receipt.fences == 1)
+    }
+
+    @Test("A backup that has missed the commit of an ended session's write answers no read")
+    func lastWrite() {
+        var cell = TestCell()
+        let (backup, other) = ((cell.primary + 1) % 3, (cell.primary + 2) % 3)
+        cell.deaf = cell.server(other)
+        #expect(status(&cell, 1, session) == nil)
+        #expect(cell.read(backup, allowsBackup: true)?.status == .done)
+        cell.fences = FenceList(version: 1, sessions: [session])
+        cell.run(.seconds(2))
+        cell.deaf = cell.server(backup)
+        cell.run(.seconds(5))
+        #expect(cell.read(backup, allowsBackup: true)?.status == .notServing)
+        cell.deaf = nil
+        cell.run(.seconds(5))
+        #expect(cell.read(other, allowsBackup: true)?.content(size: data.count) == data)
+    }
 }

@@ -37,7 +37,7 @@ extension TestCell {
         return reply.stored.indices.filter { reply.stored[$0] > 0 }
     }
     mutating func announceVolumes(lastBarrier: Timestamp = .zero) {
-        let notice = VolumeNotice(lastBarrier: lastBarrier).frame()
+        let notice = VolumeNotice(lastBarrier: lastBarrier, wantsReceipt: true).frame()
         for index in servers.indices {
             servers[index].inbox.append(.frame(from: .master(Self.leader), notice))
         }
@@ -107,6 +107,21 @@ extension TestCell {
         for second in [cell.extent(old, start: 2_000), cell.extent(old, chunk: 1, block: 1)] {
             #expect(cell.status(of: cell.fill([cell.extent(old), second])) == .invalid)
         }
+    }
+
+    @Test("A fill does not use the reserve of a disk that is too full for a write")
+    func reserve() {
+        var cell = TestCell(count: 1, capacity: 12 << 20)
+        let bytes = [UInt8](repeating: 1, count: Limits.block)
+        func status(of request: UInt64) -> ChunkStatus? {
+            for _ in 0..<300 where cell.writeReply(request) == nil { cell.run(.milliseconds(100)) }
+            return cell.writeReply(request)?.status
+        }
+        let refusal = (1..<UInt16(200)).lazy.map {
+            status(of: cell.write(cell.primary, UInt64($0), [cell.extent(bytes, block: $0)]))
+        }.first { $0 != .done }
+        #expect(refusal == .noSpace)
+        #expect(status(of: cell.fill([cell.extent(bytes)])) == .noSpace)
     }
 
     @Test("A lost block is copied as lost, and the block map lists it")

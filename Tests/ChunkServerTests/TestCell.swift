@@ -127,6 +127,7 @@ struct TestCell {
         var report: DiskReport?
         /// The list of expired sessions that it says it keeps to.
         var fences: UInt64 = 0
+        var receipt = VolumeReceipt()
         var set: SetReport?
     }
     var servers: [Server]
@@ -146,6 +147,8 @@ struct TestCell {
     /// The masters have removed it.
     var removed: Int?
     var alarms: [String] = []
+    /// This server receives nothing from other servers.
+    var deaf: ServerID?
     /// Reports to the leader are lost, and the followers refer to it.
     var isLeaderUnreachable = false
     var contactedFollowers: Set<MasterID> = []
@@ -223,7 +226,7 @@ struct TestCell {
                 servers[index].inbox.append(.disk(effect.operation, result))
             case .send(.master(let master), let frame): tell(master, frame, from: index)
             case .send(.server(let other), let frame):
-                if servers[self.index(other)].core != nil {
+                if servers[self.index(other)].core != nil, other != deaf {
                     servers[self.index(other)].inbox.append(
                         .frame(from: .server(server(index)), frame))
                 }
@@ -258,6 +261,10 @@ extension TestCell {
     }
 
     private mutating func tell(_ master: MasterID, _ frame: Frame, from index: Int) {
+        if let receipt = try? VolumeReceipt(frame) {
+            servers[index].receipt = receipt
+            return
+        }
         if isLeaderUnreachable {
             guard master != Self.leader else { return }
             contactedFollowers.insert(master)

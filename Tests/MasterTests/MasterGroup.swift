@@ -34,6 +34,7 @@ struct FakeServer {
     var connections = ConnectionCounts()
     /// The list of expired sessions that it keeps to.
     var fences = FenceList()
+    var sendsReceipts = true
     var used: UInt64 = 1 << 30
 
     /// How many disks it had before this one.
@@ -309,6 +310,13 @@ final class MasterGroup {
             }
         case .send(.client, let frame): replies[frame.request] = try? MetadataReply(frame)
         case .send(.server(let server), let frame):
+            if let notice = try? VolumeNotice(frame), notice.wantsReceipt,
+                let own = servers.first(where: { $0.id == server && $0.isUp && $0.sendsReceipts })
+            {
+                let receipt = VolumeReceipt(
+                    lastBarrier: notice.lastBarrier, fences: own.fences.version)
+                post(from: .server(server), to: index, receipt.frame())
+            }
             guard let orders = try? ServerOrders(frame) else { return }
             observeOrders(server, orders)
             guard let place = servers.firstIndex(where: { $0.id == server }), servers[place].isUp

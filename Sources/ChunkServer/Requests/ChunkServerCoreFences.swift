@@ -8,9 +8,11 @@
 //
 // The masters release the session's locks and delegations when this disk reports the list. It does
 // so only after all records numbered without the list are committed, so that no write of the
-// session can follow.
+// session can follow. A write lease also waits for the end records (V1). With an end record, a
+// backup can tell that it has a last write whose commit it has missed.
 
 import Base
+import Node
 import Replication
 import Store
 import Wire
@@ -45,6 +47,29 @@ extension ChunkServerCore {
             if sets[index].isServing { endFencedSessions(index) }
         }
         if fences.settle(sets, now: now) { reporter.expedite() }
+        guard let (master, sent) = receiptRequest, sent != fences.receipt else { return }
+        receiptRequest = (master, fences.receipt)
+        effects.append(.send(.master(master), fences.receipt.frame()))
+    }
+
+    mutating func takeNotice(_ frame: Frame, from master: MasterID) {
+        do throws(DecodeError) {
+            let notice = try VolumeNotice(frame)
+            hasVolumes = true
+            permits.learn(barrier: notice.lastBarrier)
+            fences.install(barrier: notice.lastBarrier, sets, now: now)
+            receiptRequest = notice.wantsReceipt ? (master, nil) : nil
+        } catch {
+            alarm("invalid volume notice from master \(master): \(error)")
+        }
+    }
+
+    /// Whether this member has an uncommitted write of an ended session. The primary may have
+    /// committed it, and the session cannot announce that any more (C13).
+    func mayLackLastWrite(_ index: Int) -> Bool {
+        let replica = sets[index].replica
+        guard !replica.isServing, replica.prepared > replica.committed else { return false }
+        return store.uncommittedWriters(of: replica.set).contains { hasEnded($0, replica.set) }
     }
 
     private mutating func endFencedSessions(_ index: Int) {
@@ -57,6 +82,7 @@ extension ChunkServerCore {
                     session: session, sequence: Self.end, firstUnacked: Self.end, truncation: 0,
                     body: .nothing)
                 step(index, .write(tag: newTag(.fence), [draft]))
+                fences.noteEnd(sets[index].replica.prepared, of: index)
             } else {
                 fences.block(index)
             }

@@ -78,7 +78,7 @@ extension ChunkServerCore {
     func mayServeReads(_ index: Int, from number: RecordNumber) -> Bool {
         let replica = sets[index].replica
         return replica.mayServeReads(from: number) && !store.wasRebuilt
-            && !store.hasHoles(replica.set)
+            && !store.hasHoles(replica.set) && !mayLackLastWrite(index)
     }
 
     /// Decides who answers: this member as the primary, as another member, or not.

@@ -1,5 +1,5 @@
-// The list of fenced sessions (C16), and the work that a new list causes. An index from sessions to
-// sets limits that work to the sets that the newly fenced sessions have written to.
+// The list of fenced sessions (C16), and the work that a new list or a barrier (V10) causes. An
+// index from sessions to sets limits that work to the sets that newly fenced sessions wrote to.
 //
 // Invariant: if a serving primary remembers a session that has not ended, then the set is due or
 // blocked, or the index has the pair, or the session is not above `unindexed`.
@@ -13,7 +13,8 @@ struct Fences: Sendable {
     /// The most pairs of session and set in the index.
     private static let indexLimit = 1 << 17
 
-    /// The records of one set that were numbered before the last list arrived.
+    /// The records of one set that were numbered before the last list or barrier arrived, and
+    /// its end records.
     private struct OpenWrites: Sendable {
         var set: Int
         var last: RecordNumber
@@ -25,6 +26,8 @@ struct Fences: Sendable {
     private(set) var version: UInt64 = 0
     /// The last version under which all earlier writes have been committed.
     private(set) var settled: UInt64 = 0
+    private(set) var receipt = VolumeReceipt()
+    private var lastBarrier = Timestamp.zero
     private var sessions: Set<SessionID> = []
     private var open: [OpenWrites] = []
     private var writtenSets: [SessionID: Set<Int>] = [:]
@@ -52,25 +55,40 @@ struct Fences: Sendable {
         if added.contains(where: { $0 <= unindexed }) {
             for set in sets.indices where sets[set].isServing { due.add(set) }
         }
-        let deadlines = Dictionary(uniqueKeysWithValues: open.map { ($0.set, $0.deadline) })
+        awaitOpenWrites(sets, now: now)
+        return true
+    }
+    /// Notes a barrier whose write permits are already refused.
+    mutating func install(barrier: Timestamp, _ sets: borrowing ReplicaTable, now: Instant) {
+        guard barrier != lastBarrier else { return }
+        lastBarrier = barrier
+        awaitOpenWrites(sets, now: now)
+    }
+    private mutating func awaitOpenWrites(_ sets: borrowing ReplicaTable, now: Instant) {
+        let running = open.filter { now < $0.deadline }
+        let deadlines = Dictionary(uniqueKeysWithValues: running.map { ($0.set, $0.deadline) })
         open = sets.openWrites.map { set, last in
             OpenWrites(set: set, last: last, deadline: deadlines[set] ?? now + Limits.evictionGrace)
         }
-        return true
+    }
+    /// Only the receipt waits for an end record.
+    mutating func noteEnd(_ record: RecordNumber, of set: Int) {
+        open.append(OpenWrites(set: set, last: record, deadline: .zero))
     }
 
-    /// Advances `settled` if possible, and returns true if it changed. A set that does not serve,
-    /// or has too few members to commit, is not waited for.
+    /// Advances `settled` and the receipt if possible, and returns true if `settled` changed. A set
+    /// that does not serve is not waited for. One that is slow, or has too few members to commit,
+    /// delays only the receipt for fences.
     mutating func settle(_ sets: borrowing ReplicaTable, now: Instant) -> Bool {
-        guard settled != version else { return false }
-        open.removeAll { writes in
-            now >= writes.deadline || !sets[writes.set].isServing
-                || !sets[writes.set].replica.hasEnoughMembers
-                || sets[writes.set].replica.committed >= writes.last
+        guard receipt.fences != version || receipt.lastBarrier != lastBarrier else { return false }
+        open.removeAll { !sets[$0.set].isServing || sets[$0.set].replica.committed >= $0.last }
+        if open.isEmpty, due.isEmpty, !blocked.contains(where: { sets[$0].isServing }) {
+            receipt.fences = version
         }
-        guard open.isEmpty else { return false }
-        settled = version
-        return true
+        guard open.allSatisfy({ now >= $0.deadline || !sets[$0.set].replica.hasEnoughMembers })
+        else { return false }
+        receipt.lastBarrier = lastBarrier
+        return exchange(&settled, with: version) != version
     }
 
     // MARK: the index

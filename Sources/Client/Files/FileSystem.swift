@@ -237,21 +237,21 @@ package final class FileSystem: Sendable {
     }
 
     /// The capacity and usage as seen from an inode: in a volume, its quotas limit them.
-    package func statistics(
+    package func space(
         at inode: InodeID, _ cancellation: Cancellation? = nil
-    ) throws(FileError) -> CellStatistics {
+    ) throws(FileError) -> VolumeSpace {
         let volume = cachedVolume(of: inode)
-        if volume == VolumeID.none { return try statistics(cancellation) }
+        if volume == VolumeID.none { return VolumeSpace(try statistics(cancellation)) }
         do throws(FileError) {
             // The usage includes this client's removals, and the masters know a new inode.
             if volume != nil { try delegations.confirm(deadline(cancellation)) }
             let reply = try metadata.query(.volume(.space(inode)), deadline(cancellation))
-            guard case .statistics(let statistics) = reply else { throw .io }
-            return statistics
+            guard case .volume(.space(let space)) = reply else { throw .io }
+            return space
         } catch {
             // The inode may be removed, or the leader may run an older release.
-            if error == .interrupted || error == .timedOut { throw error }
-            return try statistics(cancellation)
+            guard error == .stale || error == .notSupported else { throw error }
+            return VolumeSpace(try statistics(cancellation))
         }
     }
 }

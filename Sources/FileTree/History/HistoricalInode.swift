@@ -144,6 +144,12 @@ extension FileTree {
         return HistoricalInode.list(self, slot: slot).attributes
     }
 
+    /// When the snapshot of a historical inode was taken; nil for any other inode.
+    package func snapshotTime(of inode: InodeID) -> Timestamp? {
+        guard inode.isHistorical, !inode.isSnapshotList else { return nil }
+        return snapshots.id(withHandle: inode.generation).flatMap { snapshots[$0]?.time }
+    }
+
     func frozenLayers(from link: LayerReference?) -> [ChunkLayer] {
         layers.chain(from: link).map { layer($0.chunk, length: $0.length) }
     }

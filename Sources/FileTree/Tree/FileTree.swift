@@ -21,6 +21,8 @@ package struct ChangeContext: Sendable {
     package let isReplay: Bool
     /// The log format of the cell; 0 in a partial tree.
     package let format: UInt16
+    /// The session whose allowance covers the growth that the change causes (V8).
+    var spender = SessionID.none
 
     package init(time: Timestamp, isReplay: Bool = false, format: UInt16 = 0) {
         self.time = time
@@ -54,9 +56,8 @@ package struct FileTree: Sendable {
     /// The truncation number of a new file. Lower truncation numbers and chunk versions predate
     /// the last metadata restore; 0 if there was none.
     package internal(set) var firstTruncation: UInt32 = 0
-    /// The context of the change in progress, and the session whose allowance it uses.
+    /// The context of the change in progress.
     var context = ChangeContext(time: .zero)
-    var spender = SessionID.none
 
     init(isPartial: Bool, lastOrder: UInt64 = 0) {
         inodes = InodeTable(isPartial: isPartial)
@@ -89,8 +90,7 @@ package struct FileTree: Sendable {
         _ change: Change, by session: SessionID, _ context: ChangeContext
     ) throws(FileError) -> Outcome {
         self.context = context
-        spender = session
-        defer { spender = .none }
+        if case .volume = change {} else { self.context.spender = session }
         switch change {
         case .create(let creation): return try create(creation, by: session)
         case .link(let inode, let parent, let name):
@@ -125,9 +125,7 @@ package struct FileTree: Sendable {
         case .unlock(let ranges): return try unlock(ranges, by: session)
         case .delegate(let directories, _): return try delegate(directories, to: session)
         case .reserve(let count): return reserve(count, for: session)
-        case .volume(let change):
-            spender = .none
-            return try perform(change, by: session)
+        case .volume(let change): return try perform(change, by: session)
         case .openSession, .renewSession, .closeSession, .operate, .journal: throw .invalid
         }
     }

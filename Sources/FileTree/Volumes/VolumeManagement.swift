@@ -10,8 +10,8 @@ package struct VolumeEvent: Sendable {
 }
 
 extension FileTree {
-    /// The most inodes, rows or deleted names that one step of background work visits.
-    private static let step = 512
+    /// The most inodes that one step of background work relabels, and the most rows that it frees.
+    private static let step = (inodes: 2_048, rows: 256)
 
     // MARK: Barriers
 
@@ -233,9 +233,9 @@ extension FileTree {
         at time: Timestamp, isShortOfSpace: Bool, _ sessions: () -> SessionCensus
     ) {
         context = ChangeContext(time: time)
-        convert(limit: Self.step, sessions)
-        passRows(limit: Self.step)
-        expireDeleted(at: time, isShortOfSpace: isShortOfSpace, limit: Self.step)
+        convert(limit: Self.step.inodes, sessions)
+        passRows(limit: Self.step.rows)
+        expireDeleted(at: time, isShortOfSpace: isShortOfSpace, limit: Self.step.rows)
         if let unused = unusedVolume { volumes.forget(unused) }
     }
     /// Deleted files are kept for their full time after a forward jump of the clock.

@@ -165,7 +165,7 @@ extension FileTree {
         let (volume, new) = (inodes[slot].volume, inodes[slot].usage)
         guard volume != .none, hasVolumes else { return }
         volumes.count(used: new.combined(with: old, &-), in: volume, &+)
-        if isAllowed { leases.spend(new - old, in: volume, by: spender, &volumes) }
+        if isAllowed { leases.spend(new - old, in: volume, by: context.spender, &volumes) }
     }
 
     // MARK: Sessions

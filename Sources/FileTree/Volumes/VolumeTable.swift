@@ -190,14 +190,7 @@ extension FileTree {
         hasVolumes ? volumes.goal(of: volume(of: inode)) : 0
     }
 
-    /// A partial tree recognizes a root by a label that differs from the parent's.
-    package func isVolumeRoot(_ inode: InodeID) -> Bool {
-        guard inodes.isPartial else { return volumes.volume(rootedAt: inode) != nil }
-        guard let slot = inodes.find(inode), inodes[slot].kind == .directory,
-            let parent = inodes.find(InodeID(rawValue: inodes[slot].place))
-        else { return false }
-        return inodes[slot].volume != inodes[parent].volume
-    }
+    package func isVolumeRoot(_ inode: InodeID) -> Bool { volumes.volume(rootedAt: inode) != nil }
     /// Tells a partial tree the barrier of a write lease, with which it stamps new files.
     package mutating func learn(barrier: BarrierNumber) {
         volumes.counters.barrier = max(volumes.counters.barrier, barrier)

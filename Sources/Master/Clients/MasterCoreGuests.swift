@@ -293,10 +293,12 @@ extension MasterCore {
         _ rights: Rights, on layer: ChunkLayer, _ key: ClientKey, _ session: SessionID,
         _ secret: PermitSecret
     ) -> Permit {
-        Permit(
+        // A barrier that is proposed but not yet applied must also void the permit (V10).
+        let applied = max(metadata.time, metadata.tree.lastBarrierTime + Interval(nanoseconds: 1))
+        return Permit(
             rights, on: layer.chunk, truncation: layer.bounds.truncation,
             for: .init(grant: key.id, session: session, set: layer.set),
-            until: logTime + Limits.permitTime, by: secret)
+            until: (metadata.tree.hasVolumes ? applied : logTime) + Limits.permitTime, by: secret)
     }
 
     private func permitSecret(keys: [UInt64]) -> PermitSecret {

@@ -115,29 +115,27 @@ extension MasterCore {
 
     /// Others may have what expired sessions had, once no write of theirs can arrive any more.
     mutating func freeOwedLocks() {
-        let (locks, leases) = (metadata.owedFence, metadata.owedLeaseFence)
-        guard !proposals.isPending(.fence), locks != nil || leases != nil,
-            let version = fencedVersion
+        guard !proposals.isPending(.fence), let owed = metadata.owedFence,
+            let version = enforced(upTo: metadata.sessions.fenceVersion, \.fences), owed <= version
         else { return }
-        if let locks, locks <= version { submit(.confirmFences(version), for: .fence) }
-        // A write that is prepared in a waiting set could commit after a snapshot (V1).
-        if let leases, leases <= version, sets.counts.waiting == 0 {
-            submit(.freeLeases(version), for: .fence)
-        }
+        submit(.confirmFences(version), for: .fence)
     }
 
-    /// The version of the list of expired sessions that the primary of every set keeps to. A set of
-    /// which no member is heard can't be read either, and hears of the list before anything else.
-    private var fencedVersion: UInt64? {
+    /// The lowest value that a server with a primary has confirmed; nil if that is unknown. A set
+    /// of which no member is heard cannot be read either, and learns the value before it serves.
+    func enforced<Value: Comparable>(upTo newest: Value, _ confirmed: (ServerState) -> Value)
+        -> Value?
+    {
         guard hasLoadedSets, !reviews.isCatchingUp, sets.counts.blockingFences == 0 else {
             return nil
         }
-        var version = metadata.sessions.fenceVersion
+        var lowest = newest
         for disk in metadata.cluster.diskRecords
         where disks.isUp(disk.id) && sets.on(disk.id).primaryCount > 0 {
-            version = min(version, servers.read(disk.server) { $0.fences } ?? 0)
+            guard let value = servers.read(disk.server, confirmed) else { return nil }
+            lowest = min(lowest, value)
         }
-        return version
+        return lowest
     }
 }
 

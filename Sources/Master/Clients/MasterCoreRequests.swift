@@ -245,7 +245,9 @@ extension MasterCore {
             reply(answer, to: address)
         } else if case .wanted(let backlog, _) = query.query {
             holdPoll(session, backlog, address)
-        } else if let conflict = recallConflict(to: query.query, for: session) {
+        } else if let conflict = recallConflict(to: query.query, for: session)
+            ?? permitConflict(reading: query.query.subjects)
+        {
             if let entry = delegatedEntry(query) { return reply(.delegated(entry), to: address) }
             close(query.query.openedFile, by: session)
             park(query.request, behind: conflict)

@@ -86,6 +86,7 @@ extension MasterCore {
             case .barrier(let session, let number):
                 lead?.barriers.delays(.request(session, number)) == true
             case .pause(let volume): lead?.barriers.withholds(volume, metadata.tree) == true
+            case .permits(let time): hasWritePermits(before: time)
             case .allowances, .orphans: false
             }
         }

@@ -36,6 +36,8 @@ enum Conflict: Hashable, Sendable, CustomStringConvertible {
     case allowances(VolumeID)
     /// Removed files that count against a quota until their holders release them.
     case orphans
+    /// Write permits that could change a snapshot of this time (V10).
+    case permits(before: Timestamp)
 
     var description: String {
         switch self {
@@ -45,6 +47,7 @@ enum Conflict: Hashable, Sendable, CustomStringConvertible {
         case .kernelLease: "the kernel cache of another client"
         case .writers(let inode, _): "the clients that have buffered writes to inode \(inode)"
         case .orphans: "the clients that still hold removed files of a full volume"
+        case .permits: "the chunk servers to refuse write permits from before a snapshot"
         case .barrier: "the writers of a volume to flush and pause"
         case .pause(let volume): "a snapshot or a new setting of volume \(volume)"
         case .allowances(let volume): "the clients that have reserved the quota of volume \(volume)"
@@ -54,7 +57,7 @@ enum Conflict: Hashable, Sendable, CustomStringConvertible {
     fileprivate var end: Instant {
         switch self {
         case .leases(_, let until), .kernelLease(let until): until
-        case .delegation, .writers, .barrier, .pause, .allowances, .orphans:
+        case .delegation, .writers, .barrier, .pause, .allowances, .orphans, .permits:
             Instant(nanoseconds: .max)
         }
     }

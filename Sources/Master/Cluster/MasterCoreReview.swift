@@ -105,6 +105,7 @@ extension MasterCore {
         case nil where isDue:
             beginRound()
             freeOwedLocks()
+            applyReceipts()
             lead?.roundStep = .disks(isPeriodic: isPeriodic)
         case nil:
             drainBacklog()

@@ -338,6 +338,7 @@ package struct MasterCore: NodeCore, Sendable {
         case (.report, .server(let server)): receiveReport(frame, from: server)
         case (.linkProbe, .server(let server)): receiveProbe(frame, from: server)
         case (.linkProbe, .master(let master)): receiveCutOffNotice(frame, from: master)
+        case (.volumeReceipt, .server(let server)): receiveReceipt(frame, from: server)
         case (.auditReply, .server(let server)): receiveAuditReply(frame, from: server)
         default: report("unexpected frame \(frame.kind) from \(peer)")
         }

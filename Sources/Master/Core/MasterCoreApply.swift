@@ -76,8 +76,8 @@ extension MasterCore {
         case .confirm:
             lead?.confirmingDrops = [:]
             lead?.confirmingCuts = [:]
-        case .client, .tick, .event, .createSet, .snapshot, .operate, .fence, .seed, .volumeStep,
-            .schedule:
+        case .volumeStep: finishStep()
+        case .client, .tick, .event, .createSet, .snapshot, .operate, .fence, .seed, .schedule:
             break
         }
     }
@@ -127,8 +127,7 @@ extension MasterCore {
             forgetEndedSessions()
             oweFences()
         // After a conflict the next regular round tries again.
-        case .seed, .event: return
-        case .volumeStep: return finishStep()
+        case .seed, .event, .volumeStep: return
         case .schedule(let volume): return finishSchedule(of: volume, outcome)
         case .createSet, .changeEpoch, .fillSet, .confirm, .snapshot, .operate, .fence: break
         }

@@ -157,7 +157,8 @@ struct Leadership: Sendable {
 
     // Volumes
     @Indirect var barriers = Barriers()
-    @Indirect var volumeTimers = VolumeTimers()
+    var schedules = ScheduleTimer()
+    var steps = StepTimer()
     @Indirect var jobs = LayerJobs()
 
     // Chunk servers
@@ -206,7 +207,7 @@ struct Leadership: Sendable {
     var wakeTime: Instant {
         var wake = min(nextRound, audit.wakeTime ?? nextRound)
         wake = min(wake, locks.wakeTime, parked.wakeTime, recalls.wakeTime)
-        wake = min(wake, barriers.wakeTime, volumeTimers.nextStep ?? wake)
+        wake = min(wake, barriers.wakeTime, steps.wakeTime ?? wake)
         if isDirty { wake = min(wake, earliestRound + .milliseconds(1)) }
         return early.isEmpty ? wake : min(wake, shared.silentUntil)
     }

@@ -95,7 +95,7 @@ extension MasterCore {
             hasUnreported: isKnown ? hasUnreported : nil)
         // A chunk server must know of volumes before it serves any set.
         if metadata.tree.hasVolumes, versions[.server(server), default: 0] >= Hello.withVolumes {
-            send(.server(server), VolumeNotice(lastBarrier: metadata.tree.lastBarrierTime).frame())
+            sendNotice(to: server)
         }
         if isSmallCell || orders.admitSecret(to: server, keys: keys, now: time.now) {
             tellSecret(to: server, keys: keys)

@@ -83,6 +83,7 @@ struct ServerState: Sendable {
     var spared: UInt64 = 0
     /// The version of the fence list that it enforces (C16).
     var fences: UInt64 = 0
+    var receipt = VolumeReceipt()
     var inventory = Inventory()
 
     init(id: ServerID) { self.id = id }

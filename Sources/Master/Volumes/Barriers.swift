@@ -50,8 +50,12 @@ struct Barriers: Sendable {
     private var sent: [SessionID: Instant] = [:]
     /// Sessions with a new recall, for the leader to wake.
     private var unnotified: [SessionID] = []
+    /// The last conversion whose sessions have been notified.
+    private var conversion: UInt32?
     /// The number of times that a barrier has let requests proceed.
     private(set) var releases: UInt64 = 0
+    /// The time of the last barrier whose older write permits every set refuses (V10).
+    private(set) var voidPermits = Timestamp.zero
 
     var wakeTime: Instant { attempts.map(\.deadline).min() ?? Instant(nanoseconds: .max) }
     var isIdle: Bool { attempts.isEmpty && unnotified.isEmpty }
@@ -85,6 +89,11 @@ struct Barriers: Sendable {
     mutating func finish(_ owner: Owner) {
         guard let index = attempts.firstIndex(where: { $0.owner == owner }) else { return }
         attempts.remove(at: index)
+        releases += 1
+    }
+    mutating func noteVoidPermits(through time: Timestamp) {
+        guard time > voidPermits else { return }
+        voidPermits = time
         releases += 1
     }
     mutating func confirmFlush(of volume: VolumeID, by session: SessionID) {
@@ -135,6 +144,12 @@ struct Barriers: Sendable {
                 notify([lease.session])
             }
         }
+    }
+    /// Asks the sessions once to look up the volumes of their open files again (V9).
+    mutating func recallLabels(for conversion: Conversion) {
+        guard !conversion.awaited.isEmpty, self.conversion != conversion.number else { return }
+        self.conversion = conversion.number
+        notify(conversion.awaited)
     }
     mutating func noteRelease(of volume: VolumeID, by session: SessionID) {
         wanted[session]?.remove(volume)

@@ -7,24 +7,6 @@ import MasterState
 import Node
 import Wire
 
-/// The leader's timers for volumes.
-struct VolumeTimers: Sendable {
-    /// The pause between two steps of background work, which leaves room for clients' changes.
-    static let stepPause = Interval.milliseconds(2)
-    static let checkInterval = Interval.seconds(1)
-    /// The scheduled barriers that run at once, and the failures after which one counts as missed.
-    static let schedules = 4
-    static let attempts = 3
-
-    var nextCheck = Instant.zero
-    /// Nil while there is no background work.
-    var nextStep: Instant?
-    /// The consecutive failures of each schedule, and the time of its next attempt.
-    var failures: [VolumeID: (count: Int, retry: Instant)] = [:]
-    /// The last conversion whose sessions have been notified.
-    var refreshed: UInt32?
-}
-
 extension MasterCore {
     // MARK: Requests
 
@@ -54,6 +36,10 @@ extension MasterCore {
             lead?.barriers.withholds(volume, metadata.tree) == true
         {
             park(queued.request, behind: .pause(volume))
+        } else if case .clone(let items) = change,
+            let conflict = permitConflict(reading: items.map(\.source))
+        {
+            park(queued.request, behind: conflict)
         } else {
             return awaitsQuota(queued)
         }
@@ -122,55 +108,39 @@ extension MasterCore {
             lead?.barriers.notify([session])
         case .snapshot, .configure, .mirror, .create:
             lead?.barriers.finish(.request(session, number))
-            lead?.volumeTimers.nextCheck = time.now
+            lead?.schedules.expedite()
             announceBarrier()
         default: break
         }
     }
 
-    /// Chunk servers learn with their orders that older write permits are void (V10).
-    private mutating func announceBarrier() {
-        guard !metadata.keys.all.isEmpty else { return }
-        for server in servers.states where server.isUp { orders.owe(server.id) }
-    }
-
     // MARK: Every turn
 
     mutating func superviseVolumes() {
-        guard metadata.tree.hasVolumes, let nextCheck = lead?.volumeTimers.nextCheck else { return }
-        if time.now >= nextCheck {
-            lead?.volumeTimers.nextCheck = time.now + VolumeTimers.checkInterval
+        guard metadata.tree.hasVolumes, lead != nil else { return }
+        var hasSteps = metadata.tree.hasSteps
+        if lead?.schedules.takeCheck(now: time.now) == true {
             beginSchedules()
-            if metadata.tree.hasExpired(at: logTime, isShortOfSpace: isNearlyFull) {
-                lead?.volumeTimers.nextStep = time.now
-            }
+            hasSteps =
+                hasSteps || metadata.tree.hasExpired(at: logTime, isShortOfSpace: isNearlyFull)
         }
         if let conversion = metadata.tree.conversion {
             recall(metadata.tree.conversionObstacle)
-            if !conversion.awaited.isEmpty, lead?.volumeTimers.refreshed != conversion.number {
-                lead?.volumeTimers.refreshed = conversion.number
-                lead?.barriers.notify(conversion.awaited)
-            }
+            lead?.barriers.recallLabels(for: conversion)
         }
-        takeStep()
+        if hasSteps { lead?.steps.request(now: time.now) }
+        if lead?.steps.begin(now: time.now) == true {
+            submit(.maintainVolumes(isShortOfSpace: isNearlyFull), for: .volumeStep)
+        }
         advanceBarriers()
     }
 
-    private mutating func takeStep() {
-        guard !proposals.isPending(.volumeStep) else { return }
-        guard let due = lead?.volumeTimers.nextStep ?? (metadata.tree.hasSteps ? time.now : nil),
-            time.now >= due
-        else { return }
-        lead?.volumeTimers.nextStep = nil
-        submit(.maintainVolumes(isShortOfSpace: isNearlyFull), for: .volumeStep)
-    }
     /// A lack of space frees only one step's worth each second, because disks report it late.
     mutating func finishStep() {
-        guard
+        let hasMore =
             metadata.tree.hasSteps
-                || metadata.tree.hasExpired(at: metadata.time, isShortOfSpace: false)
-        else { return }
-        lead?.volumeTimers.nextStep = time.now + VolumeTimers.stepPause
+            || metadata.tree.hasExpired(at: metadata.time, isShortOfSpace: false)
+        lead?.steps.end(hasMore: hasMore, now: time.now)
     }
     private var isNearlyFull: Bool {
         guard knowsSpace, metadata.tree.deleted.count > 0 else { return false }
@@ -204,25 +174,20 @@ extension MasterCore {
             return
         }
         for volume in metadata.tree.volumes.all where volume.dueSnapshot(at: logTime) != nil {
-            guard lead?.barriers.schedules.count ?? 0 < VolumeTimers.schedules else { break }
-            guard lead?.volumeTimers.failures[volume.id]?.retry ?? .zero <= time.now else {
-                continue
-            }
+            guard lead?.barriers.schedules.count ?? 0 < ScheduleTimer.concurrency else { break }
+            guard lead?.schedules.mayTry(volume.id, now: time.now) == true else { continue }
             lead?.barriers.begin(.schedule(volume.id), in: volume.id, metadata.tree, now: time.now)
         }
     }
 
     mutating func finishSchedule(of volume: VolumeID, _ outcome: Outcome) {
         lead?.barriers.finish(.schedule(volume))
-        lead?.volumeTimers.nextCheck = time.now + VolumeTimers.stepPause
+        lead?.schedules.expedite()
         guard case .refused(let refusal) = outcome else {
-            lead?.volumeTimers.failures[volume] = nil
+            lead?.schedules.succeed(volume)
             return announceBarrier()
         }
-        let count = (lead?.volumeTimers.failures[volume]?.count ?? 0) + 1
-        let pause = Limits.barrierRetry * (count < VolumeTimers.attempts ? 1 : 30)
-        lead?.volumeTimers.failures[volume] = (count, time.now + pause)
-        guard count == VolumeTimers.attempts,
+        guard lead?.schedules.fail(volume, now: time.now) == true,
             let due = metadata.tree.volumes[volume]?.dueSnapshot(at: logTime)
         else { return }
         let name =

@@ -30,7 +30,7 @@ extension MasterCore {
             return .bytes(metadata.tree.volumes.snapshotDirectory(in: volume))
         case .space(let inode):
             let volume = (try? metadata.tree.attributes(of: inode))?.volume ?? .none
-            return knowsSpace ? .statistics(space(in: volume)) : .outcome(.retry)
+            return knowsSpace ? .volume(.space(space(in: volume))) : .outcome(.retry)
         default: return .volume(try page(query, by: session))
         }
     }
@@ -75,20 +75,24 @@ extension MasterCore {
     }
 
     /// The space at the volume's goal, limited by the tightest quota.
-    private func space(in volume: VolumeID) -> CellStatistics {
-        var space = statistics
+    private func space(in volume: VolumeID) -> VolumeSpace {
+        var cell = statistics
         let (own, quota) = (
             metadata.tree.volumes.goal(of: volume), metadata.tree.volumes.tightestQuota(of: volume)
         )
         if own != 0 {
-            space.capacity = space.capacity / UInt64(own) * UInt64(goal)
-            space.free = space.free / UInt64(own) * UInt64(goal)
+            cell.capacity = cell.capacity / UInt64(own) * UInt64(goal)
+            cell.free = cell.free / UInt64(own) * UInt64(goal)
         }
+        if volume != .none { cell.files = metadata.tree.volumes.used(in: volume).files }
+        var space = VolumeSpace(cell)
         if quota.size.bytes != .max {
-            space.free = min(space.free, quota.free.bytes)
-            space.capacity = quota.size.bytes - quota.free.bytes + space.free
+            space.free.bytes = min(space.free.bytes, quota.free.bytes)
+            space.total.bytes = quota.size.bytes - quota.free.bytes + space.free.bytes
         }
-        if volume != .none { space.files = metadata.tree.volumes.used(in: volume).files }
+        if quota.size.files != .max {
+            (space.total.files, space.free.files) = (quota.size.files, quota.free.files)
+        }
         return space
     }
 

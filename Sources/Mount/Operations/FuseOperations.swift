@@ -270,21 +270,20 @@ final class FuseOperations: Sendable {
 
     func statfs(_ request: FuseRequest, _ number: fuse_ino_t) {
         let found = request.attempt { (cancellation) throws(FileError) in
-            try fileSystem.statistics(at: inode(number), cancellation)
+            try fileSystem.space(at: inode(number), cancellation)
         }
         guard let found else { return }
         let page = UInt(Limits.page)
-        let free = UInt(found.free) / page
+        let free = UInt(found.free.bytes) / page
         var answer = statvfs()
         answer.f_bsize = page
         answer.f_frsize = page
-        answer.f_blocks = UInt(found.capacity) / page
+        answer.f_blocks = UInt(found.total.bytes) / page
         answer.f_bfree = free
         answer.f_bavail = free
-        // Only memory limits the number of inodes, so report one free inode per free page.
-        answer.f_files = UInt(found.files) + free
-        answer.f_ffree = free
-        answer.f_favail = free
+        answer.f_files = UInt(found.total.files)
+        answer.f_ffree = UInt(found.free.files)
+        answer.f_favail = UInt(found.free.files)
         answer.f_namemax = UInt(Limits.nameLength)
         fuse_reply_statfs(request.raw, &answer)
     }

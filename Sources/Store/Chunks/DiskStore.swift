@@ -124,6 +124,11 @@ package struct DiskStore: Sendable {
     package func sessions(of set: SetID) -> [SessionID] {
         ledgerIndex(set).map { ledgers[$0].windows.map(\.session) } ?? []
     }
+    /// The session of each uncommitted record that changes a chunk.
+    package func uncommittedWriters(of set: SetID) -> [SessionID] {
+        ledger(set)?.prepared.compactMap { $0.record.body == .nothing ? nil : $0.record.session }
+            ?? []
+    }
     /// What the set knows of a client's request (C15).
     package func duplicate(
         _ set: SetID, _ session: SessionID, _ sequence: RequestNumber

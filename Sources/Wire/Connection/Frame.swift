@@ -41,6 +41,7 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case linkProbe = 83
     case keyReport = 84
     case volumeNotice = 85
+    case volumeReceipt = 86
     case auditRequest = 88
     case auditReply = 89
     case measures = 96

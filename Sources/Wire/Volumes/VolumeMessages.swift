@@ -101,6 +101,7 @@ package enum VolumeReply: Hashable, Coded {
     case jobs([LayerJob], isSweeping: Bool)
     /// Answers the poll `MetadataQuery.wanted`.
     case recalls([VolumeRecall])
+    case space(VolumeSpace)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -116,6 +117,7 @@ package enum VolumeReply: Hashable, Coded {
         case .places(let places): writer.put(tag: 9, places)
         case .jobs(let jobs, let isSweeping): writer.put(tag: 10, jobs, isSweeping)
         case .recalls(let recalls): writer.put(tag: 11, recalls)
+        case .space(let space): writer.put(tag: 12, space)
         }
     }
 
@@ -134,8 +136,26 @@ package enum VolumeReply: Hashable, Coded {
         case 9: self = try .places(reader.get())
         case 10: self = try .jobs(reader.get(), isSweeping: reader.get())
         case 11: self = try .recalls(reader.get())
+        case 12: self = try .space(reader.get())
         case let tag: throw .invalid(field: "volume reply", value: UInt64(tag))
         }
+    }
+}
+
+/// What `df` shows for a directory.
+package struct VolumeSpace: Hashable, Coded {
+    package var total: VolumeUsage
+    package var free: VolumeUsage
+
+    /// Only memory limits the number of inodes, so each free page counts as a free inode.
+    package init(_ cell: CellStatistics) {
+        free = VolumeUsage(bytes: cell.free, files: cell.free / UInt64(Limits.page))
+        total = VolumeUsage(bytes: cell.capacity, files: cell.files + free.files)
+    }
+
+    package func encode(into writer: inout ByteWriter) { writer.put(total, free) }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        (total, free) = try (reader.get(), reader.get())
     }
 }
 
@@ -202,12 +222,35 @@ package struct VolumeNotice: Message {
     package static let kind = FrameKind.volumeNotice
     /// Permits that were issued before this log time no longer allow writes (V10).
     package var lastBarrier: Timestamp
+    /// The leader's last receipt from this server is outdated.
+    package var wantsReceipt: Bool
 
-    package init(lastBarrier: Timestamp) { self.lastBarrier = lastBarrier }
+    package init(lastBarrier: Timestamp, wantsReceipt: Bool) {
+        (self.lastBarrier, self.wantsReceipt) = (lastBarrier, wantsReceipt)
+    }
 
-    package func encode(into writer: inout ByteWriter) { writer.write(lastBarrier) }
+    package func encode(into writer: inout ByteWriter) { writer.put(lastBarrier, wantsReceipt) }
     package init(from reader: inout ByteReader, payload: inout ByteReader) throws(DecodeError) {
-        lastBarrier = try reader.readTimestamp()
+        try self.init(lastBarrier: reader.get(), wantsReceipt: reader.get())
+    }
+}
+
+/// Tells the leader which writes can no longer reach a chunk server's sets.
+package struct VolumeReceipt: Message {
+    package static let kind = FrameKind.volumeReceipt
+    /// Write permits from before this barrier are refused (V10).
+    package var lastBarrier: Timestamp
+    /// The sessions up to this version of the fence list have ended on all members of every set
+    /// that the server serves (V1). Unlike a report, a receipt makes no exception for a slow set.
+    package var fences: UInt64
+
+    package init(lastBarrier: Timestamp = .zero, fences: UInt64 = 0) {
+        (self.lastBarrier, self.fences) = (lastBarrier, fences)
+    }
+
+    package func encode(into writer: inout ByteWriter) { writer.put(lastBarrier, fences) }
+    package init(from reader: inout ByteReader, payload: inout ByteReader) throws(DecodeError) {
+        try self.init(lastBarrier: reader.get(), fences: reader.get())
     }
 }
 

@@ -1,0 +1,57 @@
+// The leader's timers for scheduled snapshots and for background steps. They are not replicated.
+
+import Base
+
+/// When schedules are checked, and when a failed snapshot is tried again.
+struct ScheduleTimer: Sendable {
+    /// The most scheduled barriers that run at once.
+    static let concurrency = 4
+    private static let checkInterval = Interval.seconds(1)
+    /// After this many failures a snapshot counts as missed, and is tried less often.
+    private static let attempts = 3
+
+    private var nextCheck = Instant.zero
+    private var failures: [VolumeID: (count: Int, retry: Instant)] = [:]
+
+    mutating func takeCheck(now: Instant) -> Bool {
+        guard now >= nextCheck else { return false }
+        nextCheck = now + Self.checkInterval
+        return true
+    }
+    mutating func expedite() { nextCheck = .zero }
+    func mayTry(_ volume: VolumeID, now: Instant) -> Bool {
+        failures[volume]?.retry ?? .zero <= now
+    }
+
+    mutating func succeed(_ volume: VolumeID) { failures[volume] = nil }
+    /// Returns true for the failure with which the snapshot counts as missed.
+    mutating func fail(_ volume: VolumeID, now: Instant) -> Bool {
+        let count = (failures[volume]?.count ?? 0) + 1
+        failures[volume] = (count, now + Limits.barrierRetry * (count < Self.attempts ? 1 : 30))
+        return count == Self.attempts
+    }
+}
+
+/// Paces the steps of background work. Each pause is as long as several steps, so the masters have
+/// most of their time for clients however fast they are.
+struct StepTimer: Sendable {
+    private static let pauseFactor: Int64 = 3
+    private static let longestPause = Interval.milliseconds(50)
+
+    /// Nil while there is no work, or a step is running.
+    private(set) var wakeTime: Instant?
+    private var began: Instant?
+
+    mutating func request(now: Instant) { if began == nil, wakeTime == nil { wakeTime = now } }
+    /// Returns true if a step must be proposed now.
+    mutating func begin(now: Instant) -> Bool {
+        guard let due = wakeTime, now >= due else { return false }
+        (wakeTime, began) = (nil, now)
+        return true
+    }
+    /// Ends a step that was applied or dropped.
+    mutating func end(hasMore: Bool, now: Instant) {
+        guard let start = exchange(&began, with: nil), hasMore else { return }
+        wakeTime = now + min((now - start) * Self.pauseFactor, Self.longestPause)
+    }
+}
