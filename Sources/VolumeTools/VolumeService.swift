@@ -139,7 +139,7 @@ package struct VolumeService: Sendable {
 
     @discardableResult package func takeSnapshot(
         _ name: String, of volume: VolumeStatus, kind: VolumeSnapshot.Kind = .manual,
-        identity: UInt64 = .random(in: 1 ... .max)
+        identity: UInt64 = Host.random()
     ) throws(MartletError) -> VolumeSnapshot {
         let what = "snapshot '\(name)' of \(volume.path.name)"
         try perform(.snapshot(volume.volume.id, name: name, kind, identity: identity), what)
@@ -170,7 +170,7 @@ package struct VolumeService: Sendable {
     func withTemporarySnapshot<Value>(
         of volume: VolumeStatus, _ body: (BarrierNumber) throws -> Value
     ) throws -> Value {
-        let name = "temporary-" + String(UInt64.random(in: 0 ... .max), radix: 16)
+        let name = "temporary-" + String(Host.random(), radix: 16)
         let snapshot = try takeSnapshot(name, of: volume, kind: .temporary)
         // If the removal fails, the end of the session removes it.
         defer { try? perform(.removeSnapshot(snapshot.id), name) }

@@ -20,7 +20,10 @@ class StoryScenario: WorldObserver, @unchecked Sendable {
     var chaos: Chaos?
     var reached: Set<String> = []
 
-    init(title: String, isFull: Bool = false, clients: Int = 2, random: inout SeededRandom) {
+    init(
+        title: String, isFull: Bool = false, clients: Int = 2, observerKey: UInt64? = nil,
+        random: inout SeededRandom
+    ) {
         self.title = title
         masters = random.chance(1, of: 2) ? 1 : 3
         var sizes = ReplicasScenario.Sizes(isFull: false, random: &random)
@@ -37,14 +40,14 @@ class StoryScenario: WorldObserver, @unchecked Sendable {
         }
         world = World(nodes: nodes, clients: clients, random: &random)
         writer = Self.program(0, in: world, masters: masters, &random)
-        observer = Self.program(1, in: world, masters: masters, &random)
+        observer = Self.program(1, in: world, masters: masters, key: observerKey, &random)
         self.random = random.fork()
         world.observer = self
         world.describeFrame = ReplicasScenario.describe
     }
 
     static func program(
-        _ number: Int, in world: World, masters: Int, usesJournal: Bool = true,
+        _ number: Int, in world: World, masters: Int, usesJournal: Bool = true, key: UInt64? = nil,
         _ random: inout SeededRandom
     ) -> Program {
         let options = ClientOptions(
@@ -52,8 +55,7 @@ class StoryScenario: WorldObserver, @unchecked Sendable {
             usesJournal: usesJournal)
         let process = SimProcess(
             number: number, world: world, masters: ReplicasScenario.addresses(masters),
-            options: options,
-            random: &random)
+            options: options, grant: key, random: &random)
         return Program(process, random: &random)
     }
 

@@ -1,11 +1,13 @@
 // Scenario "volumes": two real clients write in a volume under faults, while an operator takes and
-// removes snapshots and a layer worker merges.
+// removes snapshots and a layer worker merges. One of the clients may be a guest.
 //
 //  check        what holds
 //  snapshot     a snapshot has every call that returned before its command began (V1, V2)
 //  order        a snapshot that has a call also has all that returned before that call began
 //  frozen       a snapshot never changes, whatever is written, merged, cloned or moved (V3 to V7)
 //  live         the live files and the clones have what was written to them
+//  deleted      a file that is removed with buffered writes can be restored with them (V11)
+//  copy         a received or restored snapshot equals its source; a wrong base is refused (V13)
 //  pause        without faults, no call waits for longer than a barrier may pause it (V2)
 //  quota        racing writers fill a quota and do not exceed it (V8)
 //  goal         after a change of goal, all data reaches the new goal (V12)
@@ -13,10 +15,13 @@
 
 import Base
 import Client
+import MartletKit
+import VolumeTools
 import Wire
 
 final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
     private struct Snapshot {
+        let name: String
         let id: BarrierNumber
         let states: [VolumeWriter.State]
     }
@@ -27,9 +32,12 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
     private var snapshots: [Snapshot] = []
     private var admin: Program!
     private var worker: Program!
+    private let key: UInt64?
+    private var service: VolumeService { VolumeService(admin.files) }
 
     init(random: inout SeededRandom) {
-        super.init(title: "volumes", clients: 4, random: &random)
+        key = random.chance(1, of: 3) ? 1 : nil
+        super.init(title: "volumes", clients: 4, observerKey: key, random: &random)
         admin = Self.program(2, in: world, masters: masters, usesJournal: false, &self.random)
         worker = Self.program(3, in: world, masters: masters, usesJournal: false, &self.random)
         writers = [VolumeWriter(writer, number: 0), VolumeWriter(observer, number: 1)]
@@ -40,15 +48,20 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
             end()
             for program in [admin, worker] { program?.process.end() }
         }
+        start(admin) { [self] program in
+            program.connect()
+            guard let key else { return }
+            let guest = ClientKey(id: key, name: "guest", squashesRoot: false)
+            _ = try program.files.admin.operate(.allow(guest))
+            reached.insert("guest")
+        }
         begin(connectingAfter: .seconds(2))
+        finish(admin)
         start(worker) { program in
             program.connect()
             LayerWorker(program.files).run()
         }
-        perform(admin) { [self] program in
-            program.connect()
-            root = try program.makeDirectory(0, in: .root)
-        }
+        perform(admin) { [self] program in root = try program.makeDirectory(0, in: .root) }
         let convertsLate = random.chance(1, of: 2)
         if !convertsLate { perform(admin) { [self] _ in try createVolume() } }
         for writer in writers {
@@ -57,8 +70,13 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
         takeSnapshots(converting: convertsLate)
         perform(admin) { [self] _ in try checkAll() }
         perform(admin) { [self] _ in try writeToClone() }
+        if random.chance(1, of: 4) { undelete() }
+        if random.chance(1, of: 6) { withFaults { [self] in try sendSnapshots() } }
         if !writer.process.isDead, random.chance(1, of: 3) { raceForQuota() }
         perform(admin) { [self] _ in try thinSnapshots() }
+        if !reached.contains("quota"), random.chance(1, of: 4) {
+            withFaults { [self] in try restoreSnapshot() }
+        }
         perform(admin) { [self] _ in try removeEverything() }
     }
 
@@ -80,6 +98,15 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
     private func createVolume() throws {
         try submit(.create(root))
         while try status()?.volume.state != .active { admin.pause(20_000) }
+    }
+
+    private func withFaults(_ body: @escaping @Sendable () throws -> Void) {
+        guard world.failure == nil else { return }
+        chaos?.begin(until: world.now + .seconds(1))
+        start(admin) { _ in try body() }
+        wait(.seconds(1))
+        chaos?.calm()
+        finish(admin)
     }
 
     private func takeSnapshots(converting: Bool) {
@@ -132,14 +159,14 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
 
     private func takeSnapshot(_ name: String) throws {
         let least = writers.map(\.completed)
-        try submit(.snapshot(volume, name: name, .manual, identity: 1))
+        try submit(.snapshot(volume, name: name, .manual, identity: admin.random.next() | 1))
         let most = writers.map(\.calls.count)
         guard case .snapshots(let all) = try admin.files.ask(.snapshots(volume)),
             let id = all.last?.id
         else { throw FileError.io }
         let wasDead = writers.map(\.program.process.isDead)
         let states = try writers.map { try $0.read(below: root.inSnapshot(id), by: admin) }
-        snapshots.append(Snapshot(id: id, states: states))
+        snapshots.append(Snapshot(name: name, id: id, states: states))
         // The first call that each writer's part may lack, and the last one that it must contain.
         var (lacking, contained) = ([Instant](), [Instant]())
         for (index, writer) in writers.enumerated() where !wasDead[index] {
@@ -192,6 +219,83 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
         content.replaceSubrange(offset..<min(offset + 3, content.count), with: [1, 2, 3])
         expect(try admin.get(5, in: .root) == content, "live", "the clone differs")
         reached.insert("clone")
+        // A server-side copy would see only the top layer.
+        let copy = try admin.open(6, in: .root)
+        defer { admin.files.release(copy) }
+        var done: UInt64 = 0
+        while done < content.count {
+            done += try admin.files.copy(file, from: done, to: copy, at: done, count: 1 << 20)
+        }
+        try admin.files.close(copy, by: 0)
+        expect(try admin.get(6, in: .root) == content, "live", "a copy of the clone differs")
+        try admin.files.unlink(.root, Program.name(6))
+    }
+
+    private func undelete() {
+        let (directory, content) = (writers[1].directory, Program.content(8))
+        perform(observer) { program in
+            try program.put(8, content, in: directory)
+            try program.files.unlink(directory, Program.name(8))
+            try program.files.syncAll()
+        }
+        perform(admin) { [self] program in
+            let deleted = try DeletedFiles(service, at: RemotePath("/file-0/file-1/file-8"))
+            let result = try deleted.restore(to: nil, ToolProgress())
+            expect(try program.get(8, in: directory) == content, "deleted", "\(result)")
+            reached.insert("undelete")
+        }
+    }
+
+    private func expectCopy(of snapshot: Snapshot, below root: InodeID) throws {
+        let states = try writers.map { try $0.read(below: root, by: admin) }
+        expect(states == snapshot.states, "copy", "a copy of \(snapshot.name) differs")
+    }
+
+    /// Sends the first three snapshots to a second volume, and removes that volume's content.
+    private func sendSnapshots() throws {
+        let (path, target) = (try RemotePath("/file-1"), try admin.makeDirectory(1, in: .root))
+        try submit(.create(target))
+        while try service.volume(at: path).volume.state != .active { admin.pause(20_000) }
+        let source = try service.volume(at: RemotePath("/file-0"))
+        let all = try service.snapshots(of: source)
+        func send(_ index: Int, from base: Int?) throws(MartletError) -> VolumeSnapshot {
+            var stream = ArraySlice<UInt8>()
+            _ = try StreamSender(
+                all[index], from: base.map { all[$0] }, of: source, service, ToolProgress()
+            ).send(from: .start, holding: nil) { stream += $0 }
+            var receiver = try StreamReceiver(at: path, isForced: false, service, ToolProgress()) {
+                count in
+                defer { stream = stream.dropFirst(count) }
+                return Array(stream.prefix(count))
+            }
+            return try receiver.receive().snapshot
+        }
+        for (index, snapshot) in snapshots.prefix(3).enumerated() {
+            if index == 2 {
+                expect((try? send(2, from: 0)) == nil, "copy", "a wrong base was accepted")
+            }
+            let received = try send(index, from: index > 0 ? index - 1 : nil)
+            try expectCopy(of: snapshot, below: target.inSnapshot(received.id))
+            reached.insert("send-\(index)")
+        }
+        let mirror = try service.volume(at: path)
+        for received in try service.snapshots(of: mirror) {
+            for tag in received.holds { try service.setHold(tag, on: received, false) }
+            try submit(.removeSnapshot(received.id))
+        }
+        try submit(.mirror(mirror.volume.id, nil))
+        try admin.removeContent(of: target)
+        try DeletedFiles(service, at: path).purge(ToolProgress())
+    }
+
+    private func restoreSnapshot() throws {
+        guard let snapshot = snapshots.first else { return }
+        let status = try service.volume(at: RemotePath("/file-0"))
+        let safety = try TreeRestore(status, service, ToolProgress())
+            .restore(service.snapshot(snapshot.name, of: status))
+        try expectCopy(of: snapshot, below: root)
+        try submit(.removeSnapshot(safety.id))
+        reached.insert("restore")
     }
 
     private func raceForQuota() {

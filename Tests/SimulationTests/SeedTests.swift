@@ -173,7 +173,10 @@ private func expectNoFailure(
     @Test("Snapshots are consistent and never change, and quotas hold, under faults")
     func volumes() async throws {
         try await expectNoFailure(
-            "volumes", from: 0, count: 40, probes: ["clone", "goal", "quota", "writer-died"])
+            "volumes", from: 0, count: 40,
+            probes: [
+                "clone", "goal", "guest", "quota", "restore", "send-2", "undelete", "writer-died",
+            ])
     }
 
     @Test("Wrong usage is told and ends with 2")

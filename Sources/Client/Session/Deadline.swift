@@ -2,7 +2,7 @@
 
 import Base
 import Caching
-import Platform
+package import Platform
 
 /// The deadline and the cancellation of one call.
 struct Deadline {
@@ -59,7 +59,7 @@ extension Interval {
 
 extension Host {
     /// A random number. In a simulation, it follows from the seed.
-    static func random() -> UInt64 { current?.unique() ?? .random(in: 1 ... .max) }
+    package static func random() -> UInt64 { current?.unique() ?? .random(in: 1 ... .max) }
 }
 
 extension Monitor {

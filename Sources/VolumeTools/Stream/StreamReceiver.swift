@@ -173,7 +173,7 @@ package struct StreamReceiver {
                 return try fileSystem.find(place.name, in: place.parent)
             }
         }
-        for level in Array(catalog.locations).grouped(by: \.value.depth) {
+        for level in catalog.locations.ordered.grouped(by: \.value.depth) {
             for ((id, location), found) in zip(level, try find(level.map(\.value.place))) {
                 guard let found, found.volume == volume.id, taken.insert(found.inode).inserted,
                     catalog.images[id].map({ $0.attributes.kind == found.kind }) ?? true
@@ -266,7 +266,7 @@ package struct StreamReceiver {
         let (fileSystem, progress, volume) = (service.fileSystem, progress, mirror.volume.volume)
         var editor = TreeEditor(difference, service, progress)
         var contents: [CloneItem] = []
-        for (id, inode) in staging.objects {
+        for (id, inode) in staging.objects.ordered {
             guard let entry = difference.entries[id] else { continue }
             if let old = entry.old {
                 contents.append(CloneItem(inode.inSnapshot(staged), .copyContent, old.inode))
@@ -282,7 +282,7 @@ package struct StreamReceiver {
         try service.clone(contents, progress)
         try fileSystem.removeEntries(of: staging.directory)
         try fileSystem.removeDirectory(volume.root, StreamCatalog.stagingName)
-        let images = try difference.entries.compactMap { id, entry in
+        let images = try difference.entries.ordered.compactMap { id, entry in
             try entry.new.map { ($0, try editor.object(id).inode, entry.old == nil) }
         }
         try concurrently(images, threads: 32) { image, inode, isFresh in

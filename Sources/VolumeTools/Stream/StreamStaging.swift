@@ -45,9 +45,8 @@ struct StreamStaging {
     mutating func populate(_ difference: TreeDifference, in volume: VolumeStatus) throws {
         progress.begin("creating objects")
         let (fileSystem, directory, progress) = (service.fileSystem, directory, progress)
-        let missing = difference.entries.filter { objects[$0.key] == nil }
-        let images = missing.values.filter { $0.old == nil }.compactMap(\.new)
-            .sorted { $0.attributes.inode < $1.attributes.inode }
+        let missing = difference.entries.ordered.filter { objects[$0.key] == nil }
+        let images = missing.filter { $0.value.old == nil }.compactMap(\.value.new)
         let made = try concurrently(images, threads: 32) { image in
             try progress.check()
             defer { progress.add(objects: 1) }

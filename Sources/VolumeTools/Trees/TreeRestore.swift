@@ -123,7 +123,7 @@ package struct TreeRestore {
         guard let target = plan.target else { return }
         progress.begin("restoring content and attributes")
         var items: [(volume: VolumeID, item: CloneItem)] = []
-        for (id, entry) in plan.difference.entries {
+        for (id, entry) in plan.difference.entries.ordered {
             // A fresh clone lacks only its flags, and a directory's mtime has changed since.
             guard let new = entry.new?.attributes,
                 entry.old != nil || new.kind == .directory || new.isFlagged
