@@ -205,6 +205,14 @@ package struct HistoryTable: Sendable {
         return listings.elements(from: Listing(owner: owner, row: first))
     }
 
+    /// The last rows of a snapshot, in descending order. Removing rows from the end of a table
+    /// moves the least memory.
+    func lastRows(of owner: BarrierNumber, limit: Int) -> [RowKey] {
+        let end = RowKey(InodeID(rawValue: .max), .max, owner)
+        return listings.elements(below: Listing(owner: owner, row: end), limit: limit)
+            .prefix { $0.owner == owner }.map { $0.row }
+    }
+
     // MARK: Changes
 
     mutating func insert(_ row: InodeRow) {

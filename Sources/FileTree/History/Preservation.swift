@@ -92,8 +92,7 @@ extension FileTree {
     /// Passes at most `limit` rows of a hidden snapshot to its predecessor, or frees them.
     mutating func passRows(limit: Int) {
         guard let hidden = snapshots.removed.first else { return }
-        let keys = history.listings(of: hidden).prefix(limit).prefix { $0.owner == hidden }
-            .map { $0.row }
+        let keys = history.lastRows(of: hidden, limit: limit)
         for key in keys {
             guard let row = history.head(key) else { preconditionFailure("a listed row exists") }
             let previous = snapshots.newest(covering: row.volume, before: hidden, volumes)

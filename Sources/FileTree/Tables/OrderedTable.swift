@@ -188,6 +188,17 @@
             ? TableCursor(leaf: leaf, index: index) : TableCursor(leaf: leaf + 1)
     }
 
+    /// At most `limit` of the elements below a key, in descending order.
+    @inlinable package func elements(below key: Element.Key, limit: Int) -> [Element] {
+        guard !leaves.isEmpty else { return [] }
+        var found: [Element] = []
+        for leaf in leaves[...leafIndex(key)].reversed() {
+            found += leaf.elements[..<leaf.lowerBound(key)].suffix(limit - found.count).reversed()
+            if found.count == limit { break }
+        }
+        return found
+    }
+
     @inlinable package func makeIterator() -> Elements {
         Elements(table: self, cursor: TableCursor())
     }
