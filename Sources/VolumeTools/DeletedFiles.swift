@@ -19,8 +19,10 @@ package struct DeletedFiles: Sendable {
         case failed(FileError)
     }
     private typealias Names = [[UInt8]]
-    /// A mount holds a removed file until it is flushed and the kernel has forgotten it.
-    private static let holdPatience = Interval.seconds(15)
+    /// A mount holds a removed file for a few seconds, and a lost client until its session expires.
+    private static let holdPatience = Limits.sessionTerm + Limits.sessionRenewal * 3
+    private static let retryPause = Interval.milliseconds(250)
+    private static let silentWait = Interval.seconds(3)
 
     private let service: VolumeService
     private let path: RemotePath
@@ -93,13 +95,13 @@ package struct DeletedFiles: Sendable {
         }
         var directories = [top: topInode]
         var summary = Restoration()
-        let patienceEnd = BootClock.now() + Self.holdPatience
+        var waited = Interval.zero
         for batch in Array(wanted).grouped(by: \.count).flatMap({ $0.batches(of: 4_096) }) {
             try progress.check()
             let work = batch.map { (names: $0, parent: directories[$0.dropLast()], row: rows[$0]) }
-            let results = inParallel(work, threads: 16) { item -> Result in
+            let results = try retryingHeld(work, waited: &waited, progress) { item in
                 guard let parent = item.parent else { return .exists(nil) }
-                return restore(item.row, item.names[item.names.count - 1], parent, patienceEnd)
+                return restore(item.row, item.names[item.names.count - 1], parent)
             }
             for (item, result) in zip(work, results) {
                 let here = RemotePath(names: item.names).bytes
@@ -122,6 +124,30 @@ package struct DeletedFiles: Sendable {
         }
         summary.skipped.sort { $0.lexicographicallyPrecedes($1) }
         return summary
+    }
+
+    /// Restores items in parallel, and repeats those that a client still holds. `waited` is the
+    /// time that the command has spent on this.
+    private func retryingHeld<Item: Sendable>(
+        _ items: [Item], waited: inout Interval, _ progress: ToolProgress,
+        _ restore: @escaping @Sendable (Item) -> Result
+    ) throws(MartletError) -> [Result] {
+        var results = [Result](repeating: .failed(.inUse), count: items.count)
+        var open = Array(items.indices)
+        while true {
+            let found = inParallel(open, threads: 16) { restore(items[$0]) }
+            for (index, result) in zip(open, found) { results[index] = result }
+            open = open.filter { if case .failed(.inUse) = results[$0] { true } else { false } }
+            if open.isEmpty || waited >= Self.holdPatience { return results }
+            if waited == Self.silentWait {
+                Warnings.report(
+                    "waiting up to \(Self.holdPatience.wholeSeconds) s for clients that may still "
+                        + "have \(open.count) of the files open")
+            }
+            try progress.check()
+            BootClock.sleep(Self.retryPause)
+            waited = waited + Self.retryPause
+        }
     }
 
     /// The innermost directory above `path` that exists.
@@ -178,37 +204,30 @@ package struct DeletedFiles: Sendable {
     }
 
     /// Without a row, makes a directory with the owner and the mode of its parent.
-    private func restore(
-        _ row: DeletedFile?, _ name: [UInt8], _ parent: InodeID, _ patienceEnd: Instant
-    ) -> Result {
+    private func restore(_ row: DeletedFile?, _ name: [UInt8], _ parent: InodeID) -> Result {
         let fileSystem = service.fileSystem
-        while true {
-            do throws(FileError) {
-                guard let row else {
-                    if let existing = try fileSystem.find(name, in: parent) {
-                        return .exists(existing)
-                    }
-                    let model = try fileSystem.attributes(parent)
-                    return .restored(
-                        try fileSystem.makeNode(
-                            parent, name, kind: .directory, mode: model.mode, user: model.user,
-                            group: model.group, device: 0))
-                }
-                let change = VolumeChange.undelete(row.key, parent: parent, name: name)
-                guard case .entry(let object) = try fileSystem.submit(change) else {
-                    return .failed(.io)
-                }
-                return .restored(object)
-            } catch .exists {
-                do throws(FileError) {
-                    return .exists(try fileSystem.find(name, in: parent))
-                } catch {
-                    return .failed(error)
-                }
-            } catch {
-                guard error == .inUse, BootClock.now() < patienceEnd else { return .failed(error) }
-                BootClock.sleep(.milliseconds(100))
+        do throws(FileError) {
+            guard let row else {
+                if let existing = try fileSystem.find(name, in: parent) { return .exists(existing) }
+                let model = try fileSystem.attributes(parent)
+                return .restored(
+                    try fileSystem.makeNode(
+                        parent, name, kind: .directory, mode: model.mode, user: model.user,
+                        group: model.group, device: 0))
             }
+            let change = VolumeChange.undelete(row.key, parent: parent, name: name)
+            guard case .entry(let object) = try fileSystem.submit(change) else {
+                return .failed(.io)
+            }
+            return .restored(object)
+        } catch .exists {
+            do throws(FileError) {
+                return .exists(try fileSystem.find(name, in: parent))
+            } catch {
+                return .failed(error)
+            }
+        } catch {
+            return .failed(error)
         }
     }
 }
