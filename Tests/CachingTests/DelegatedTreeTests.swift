@@ -60,6 +60,25 @@ extension DelegatedTree {
         #expect(told == [inner.inode])
     }
 
+    @Test("A truncation that would thaw a file is left to the masters (V3)")
+    func thaw() throws {
+        var core = DelegatedTree.started(directory)
+        var home = Attributes(inode: InodeID(rawValue: 10), kind: .directory, mode: 0o755)
+        home.volume = VolumeID(rawValue: 1)
+        core.granted(home, now: .zero)
+        func make(_ change: Change, after barrier: UInt32) -> Outcome? {
+            let terms = LeaseTerms(barrier: BarrierNumber(rawValue: barrier), sets: nil)
+            let made = core.make(change, at: .zero, now: .zero, terms: terms)
+            return if case .done(let outcome) = made { outcome } else { nil }
+        }
+        let creation = Creation(parent: home.inode, name: name, kind: .file, mode: 0o644)
+        guard case .created(let file, _)? = make(.create(creation), after: 1) else {
+            throw FileError.io
+        }
+        #expect(make(.truncate(file.inode, size: 0), after: 1) != nil)
+        #expect(make(.truncate(file.inode, size: 0), after: 2) == nil)
+    }
+
     @Test("What the masters say of an inode has what was done here and not told")
     func amended() throws {
         var core = DelegatedTree.started(directory)

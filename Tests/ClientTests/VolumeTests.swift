@@ -88,6 +88,21 @@ private final class Writer {
         #expect(writer.violations == 0)
     }
 
+    @Test("A call that waits for the lease does not hold up its return")
+    func waitingCall() throws {
+        let writer = try Writer()
+        // The client starts to poll for recalls only after a while.
+        try writer.recall(.flush) { $0.volume.recalls.isEmpty }
+        writer.cell.setFaults { $0.diskLatency = .milliseconds(500) }
+        try writer.write(1, at: 0, count: 100)
+        try writer.recall(.release) { $0.volume.recalls.isEmpty }
+        usleep(100_000)
+        try writer.write(2, at: 0, count: 100)
+        try writer.recall(.flush) { state in
+            state.changes.contains { if case .volume(.release) = $0 { true } else { false } }
+        }
+    }
+
     @Test("A partial write keeps the inherited bytes of its block, up to the visible length")
     func fill() throws {
         let writer = try Writer()

@@ -32,6 +32,7 @@ import Wire
         cell.group.run(milliseconds: 500)
         cell.setReceipts(false)
         #expect(cell.snapshot("new") == .done)
+        cell.group.run(milliseconds: 500)
         let all = cell.snapshots
         #expect(all.map(isReadable) == [true, false])
         let item = CloneItem(file.inSnapshot(all[1].id), .create, .root, name: [1])

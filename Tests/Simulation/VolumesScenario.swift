@@ -232,15 +232,18 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
     }
 
     private func undelete() {
-        let (directory, content) = (writers[1].directory, Program.content(8))
-        perform(observer) { program in
+        let content = Program.content(8)
+        perform(observer) { [self] program in
+            // A close in a new directory does not flush.
+            let directory = try program.makeDirectory(8, in: root)
             try program.put(8, content, in: directory)
             try program.files.unlink(directory, Program.name(8))
             try program.files.syncAll()
         }
         perform(admin) { [self] program in
-            let deleted = try DeletedFiles(service, at: RemotePath("/file-0/file-1/file-8"))
+            let deleted = try DeletedFiles(service, at: RemotePath("/file-0/file-8/file-8"))
             let result = try deleted.restore(to: nil, ToolProgress())
+            let directory = try program.files.lookup(root, Program.name(8)).inode
             expect(try program.get(8, in: directory) == content, "deleted", "\(result)")
             reached.insert("undelete")
         }
