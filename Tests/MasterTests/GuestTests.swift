@@ -52,7 +52,7 @@ private struct Visit {
             .lookup(parent: .root, name: [3]), .attributes(file), .open(file), .readLink(file),
             .layout(file, first: 0, count: 1), .extendedAttributes(file), .obstacle(to: lock),
             .awaitLock(lock, atMost: .zero), .content(.root, after: 0),
-            .share(.root, number: 1, leader: 0),
+            .share(.root, number: 1, leader: 0), .volume(.space(file)),
         ]
         for query in ofFiles { #expect(visit.ask(query) == .outcome(.failed(.stale)), "\(query)") }
         let mark = FileEnd(inode: file, end: 0, truncation: 0, modified: .zero)
