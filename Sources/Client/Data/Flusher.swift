@@ -38,8 +38,8 @@ final class Flusher: Sendable {
     private static let turn = Interval.milliseconds(100)
     /// The longest time for which one file may delay the write-back of others.
     private static let perFile = Interval.seconds(2)
-    /// The layered files that are sent at once: if a caller waits for them, and while writers
-    /// continue, whose own requests would queue behind more.
+    /// The number of layered files that are sent in parallel. Background flushes use fewer threads,
+    /// because the requests of writers queue behind theirs.
     private static let concurrency = (awaited: 16, background: 4)
 
     private let metadata: MetadataClient

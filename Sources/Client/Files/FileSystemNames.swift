@@ -334,7 +334,7 @@ extension FileSystem {
         if victim?.volume != VolumeID.none, let node = table.node(doomed),
             !node.state.withLock({ $0.buffer.isClean })
         {
-            // One batch also serves the next removals in a new tree.
+            // Flushing all closed files in one batch saves later removals their own flush.
             try data.flusher.settleClosedFiles(before: nil, deadline)
             try data.flusher.settle(node, deadline)
         }

@@ -1,5 +1,5 @@
-// What waits until no old write can reach a chunk server: the lease of an ended session (V1), and
-// the content of a new snapshot, for which a guest may still have a write permit (V10).
+// The leader's handling of volume receipts. It frees the lease of an ended session (V1), and allows
+// reads of a new snapshot (V10), only after the chunk servers have confirmed that old writes fail.
 
 import Base
 import FileTree

@@ -32,8 +32,8 @@ struct ScheduleTimer: Sendable {
     }
 }
 
-/// Paces the steps of background work. Each pause is as long as several steps, so the masters have
-/// most of their time for clients however fast they are.
+/// Throttles background steps. The pause after a step is a multiple of its duration, which leaves
+/// most of the masters' time to clients.
 struct StepTimer: Sendable {
     private static let pauseFactor: Int64 = 3
     private static let longestPause = Interval.milliseconds(50)

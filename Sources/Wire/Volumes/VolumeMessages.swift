@@ -235,7 +235,7 @@ package struct VolumeNotice: Message {
     }
 }
 
-/// Tells the leader which writes can no longer reach a chunk server's sets.
+/// A chunk server's acknowledgement of the barrier and the fence list that it enforces.
 package struct VolumeReceipt: Message {
     package static let kind = FrameKind.volumeReceipt
     /// Write permits from before this barrier are refused (V10).
