@@ -19,6 +19,8 @@ struct FakeVolume {
     var afterChain: (@Sendable (inout FakeState) -> Void)?
     /// Writes that arrived without a lease, or for a frozen chunk.
     var violations = 0
+    var confirmedFlushes = 0
+    var fills = 0
 
     mutating func advance() { barrier = BarrierNumber(rawValue: barrier.rawValue + 1) }
 }
@@ -79,6 +81,7 @@ extension FakeCell {
     }
 
     func answer(_ query: VolumeQuery, _ state: inout FakeState) -> MetadataReply {
+        if case .flushed = query { state.volume.confirmedFlushes += 1 }
         guard case .chain(let inode, let index) = query else { return .outcome(.done) }
         defer { exchange(&state.volume.afterChain, with: nil)?(&state) }
         let frozen = index == 0 ? state.volume.frozen[inode] ?? [] : []
@@ -87,6 +90,7 @@ extension FakeCell {
 
     func fill(_ request: WriteRequest, _ state: inout FakeState) -> ChunkStatus {
         state.check(request)
+        state.volume.fills += 1
         for extent in request.extents {
             let key = FakeState.Block(chunk: extent.chunk, block: extent.block)
             let stored = FakeState.Stored(extent: extent, visible: extent.length)

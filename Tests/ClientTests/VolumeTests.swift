@@ -126,6 +126,20 @@ private final class Writer {
         #expect(writer.violations == 0)
     }
 
+    @Test("A write between the flush and the drain leaves no fill to the drain")
+    func earlyFill() throws {
+        let writer = try Writer()
+        try writer.write(1, at: 0, count: block)
+        try writer.snapshot()
+        try writer.write(2, at: block, count: block)
+        try writer.recall(.flush) { $0.volume.confirmedFlushes == 1 }
+        try writer.write(3, at: 10, count: 10)
+        #expect(writer.cell.state.withLock { $0.volume.fills } == 1)
+        try writer.snapshot()
+        #expect(try writer.isIntact())
+        #expect(writer.violations == 0)
+    }
+
     @Test("A reader follows merges that delete the layers that it knows")
     func merges() throws {
         let writer = try Writer()

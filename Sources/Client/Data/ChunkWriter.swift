@@ -29,11 +29,12 @@ final class ChunkWriter: Sendable {
         self.flushList = flushList
     }
 
-    /// Buffers bytes, and waits only for buffer space. The caller has called `beginWrite`. Returns
-    /// the number of bytes accepted; an error is thrown only if there are none.
+    /// Buffers bytes. The caller has called `beginWrite`. Without `defersFills`, a block that needs
+    /// a fill is sent at once. Returns the number of bytes accepted; an error is thrown only if
+    /// there are none.
     func write(
         _ bytes: UnsafeRawBufferPointer, to node: OpenInode, at offset: UInt64, _ now: Timestamp,
-        _ deadline: Deadline
+        defersFills: Bool, _ deadline: Deadline
     ) throws(FileError) -> Int {
         var waits: [(SetID, WriteJob)] = []
         defer { enqueue(waits) }
@@ -58,7 +59,7 @@ final class ChunkWriter: Sendable {
                     waits.append(job)
                     taken += part.count
                 } else {
-                    let isDue = buffer(part, span, of: node, modified)
+                    let isDue = buffer(part, span, of: node, modified, defersFills: defersFills)
                     taken += part.count
                     if isDue { waits += try seal([span.block], of: node, deadline) }
                 }
@@ -80,13 +81,14 @@ final class ChunkWriter: Sendable {
     /// Buffers bytes of one block. Returns whether the block should be sealed now.
     private func buffer(
         _ bytes: UnsafeRawBufferPointer, _ span: BlockSpan, of node: OpenInode,
-        _ modified: Timestamp
+        _ modified: Timestamp, defersFills: Bool
     ) -> Bool {
         let isDue = node.change { state in
             state.reads.poison(span.block)
-            return state.buffer.write(
+            let isFull = state.buffer.write(
                 bytes, to: span.block, at: span.range.lowerBound, now: BootClock.now(),
                 modified: modified)
+            return isFull || !defersFills && state.hiddenContent(of: span.block) != .nothing
         }
         forget(span.block, of: node)
         return isDue

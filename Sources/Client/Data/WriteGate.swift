@@ -27,6 +27,8 @@ final class WriteGate: Sendable {
         fileprivate let node: OpenInode
         fileprivate let pass: WriteLeases.Pass
         fileprivate let size: UInt64
+
+        var precedesDrain: Bool { pass.precedesDrain }
     }
 
     private let metadata: MetadataClient

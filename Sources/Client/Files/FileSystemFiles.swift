@@ -230,7 +230,10 @@ extension FileSystem {
             throw .tooLarge
         }
         if !appends { try prepareWrite(through: file, at: start, deadline) }
-        return (try data.writer.write(bytes, to: node, at: start, modified, deadline), start)
+        // Fills take several round trips, which would prolong the pause of all writers.
+        let written = try data.writer.write(
+            bytes, to: node, at: start, modified, defersFills: !turn.precedesDrain, deadline)
+        return (written, start)
     }
 
     /// Prepares a write that leaves a gap or overwrites stored content. The caller has called

@@ -66,7 +66,9 @@ final class VolumeReleaser: Sendable {
         do throws(FileError) {
             switch recall.kind {
             case .flush:
-                try settle(recall.volume, deadline)
+                leases.expectDrain(of: recall.volume)
+                try data.flusher.flush(busyFiles(in: recall.volume), deadline)
+                try delegations.confirm(deadline)
                 forget()
                 _ = try metadata.query(.volume(.flushed(recall.volume)), session: session, deadline)
             case .release:
@@ -76,10 +78,10 @@ final class VolumeReleaser: Sendable {
                 try send(.release(recall.volume, through: number), session)
             case .refresh:
                 // Most of the data is sent while the writers continue.
-                try settle(nil, Deadline(RecallListener.releaseTimeout, ending))
+                try settleAll(Deadline(RecallListener.releaseTimeout, ending))
                 let pause = Deadline(Limits.barrierPause, ending)
                 try leases.refresh(pause) { () throws(FileError) in
-                    try settle(nil, pause)
+                    try settleAll(pause)
                     try files.release(metadata.fileDelegations.inodes, pause)
                 }
                 forget()
@@ -130,9 +132,9 @@ final class VolumeReleaser: Sendable {
         return leases.surrender(volume)
     }
 
-    /// Commits the writes so far to a volume, or to all files, and the journal.
-    private func settle(_ volume: VolumeID?, _ deadline: Deadline) throws(FileError) {
-        try data.flusher.settle(busyFiles(in: volume), deadline)
+    /// Commits all writes so far, and the journal.
+    private func settleAll(_ deadline: Deadline) throws(FileError) {
+        try data.flusher.settle(busyFiles(in: nil), deadline)
         try delegations.confirm(deadline)
     }
 

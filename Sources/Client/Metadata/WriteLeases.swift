@@ -33,10 +33,12 @@ final class WriteLeases: Sendable {
         let barrier: BarrierNumber
         /// The allowance that was taken for the call.
         let bytes: UInt64
+        /// The leader has announced that it will recall the lease.
+        let precedesDrain: Bool
         fileprivate let session: SessionID
 
         fileprivate static let outside = Pass(
-            volume: .none, barrier: .none, bytes: 0, session: .none)
+            volume: .none, barrier: .none, bytes: 0, precedesDrain: false, session: .none)
     }
     enum Phase {
         case open, draining, closed
@@ -60,6 +62,8 @@ final class WriteLeases: Sendable {
         var calls = 0
         /// The number of the request in flight.
         var request: UInt64?
+        /// A recall of the lease is expected until this time.
+        var drainExpectedUntil = Instant.zero
 
         var lease: Lease? { granted.flatMap { $0.session.isDead ? nil : $0 } }
         var isUnused: Bool { lease == nil && phase == .open && calls == 0 && request == nil }
@@ -124,15 +128,16 @@ final class WriteLeases: Sendable {
             var gate = state[volume]
             guard gate.phase == .open else { return .wait }
             guard let lease = gate.lease, lease.covers(need) else { return .request }
+            let now = BootClock.now()
             gate.granted?.allowance = lease.allowance - VolumeUsage(bytes: need.bytes)
-            gate.granted?.usedAt = BootClock.now()
+            gate.granted?.usedAt = now
             gate.calls += 1
             state.calls += 1
             state[volume] = gate
             return .done(
                 Pass(
                     volume: volume, barrier: lease.terms.barrier, bytes: need.bytes,
-                    session: lease.session.id))
+                    precedesDrain: now < gate.drainExpectedUntil, session: lease.session.id))
         }
     }
 
@@ -262,6 +267,11 @@ final class WriteLeases: Sendable {
         }
     }
 
+    /// Notes that the leader is preparing a barrier.
+    func expectDrain(of volume: VolumeID) {
+        state.withLock { $0[volume].drainExpectedUntil = BootClock.now() + Limits.barrierFlush }
+    }
+
     /// Makes new calls wait until `set(.open)`. If there is no lease to drain, it closes the gate
     /// and returns the result of `surrender`.
     func beginDrain(_ volume: VolumeID) -> UInt64? {
@@ -283,6 +293,7 @@ final class WriteLeases: Sendable {
     /// Drops the lease. Returns the last request that its release must cover.
     func surrender(_ volume: VolumeID) -> UInt64 { state.withLock { Self.surrender(volume, &$0) } }
     private static func surrender(_ volume: VolumeID, _ state: inout State) -> UInt64 {
+        state[volume].drainExpectedUntil = .zero
         state[volume].granted = nil
         return state[volume].request.map { $0 - 1 } ?? state.lastRequest
     }
