@@ -39,8 +39,8 @@ final class Flusher: Sendable {
     /// The longest time for which one file may delay the write-back of others.
     private static let perFile = Interval.seconds(2)
     /// The number of layered files that are sent in parallel. Background flushes use fewer threads,
-    /// because the requests of writers queue behind theirs.
-    private static let concurrency = (awaited: 16, background: 4)
+    /// because the requests of writers queue behind theirs, unless their backlog is long.
+    private static let concurrency = (awaited: 16, background: 4, backlogPerThread: 32)
 
     private let metadata: MetadataClient
     private let files: FileMetadata
@@ -132,7 +132,8 @@ final class Flusher: Sendable {
     ) -> [Value] {
         let layered = nodes.count { $0.state.withLock { $0.map.isLayered } }
         guard layered > 1 else { return nodes.map(send) }
-        return inParallel(nodes, threads: min(layered, threads), send)
+        let forBacklog = min(layered / Self.concurrency.backlogPerThread, Self.concurrency.awaited)
+        return inParallel(nodes, threads: min(layered, max(threads, forBacklog)), send)
     }
 
     /// Commits the sizes of several files, ordered by inode, for their acknowledged data. This
