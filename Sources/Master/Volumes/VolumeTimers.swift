@@ -1,6 +1,6 @@
 // The leader's timers for scheduled snapshots and for background steps. They are not replicated.
 
-import Base
+package import Base
 
 /// When schedules are checked, and when a failed snapshot is tried again.
 struct ScheduleTimer: Sendable {
@@ -34,24 +34,46 @@ struct ScheduleTimer: Sendable {
 
 /// Throttles background steps. The pause after a step is a multiple of its duration, which leaves
 /// most of the masters' time to clients.
-struct StepTimer: Sendable {
-    private static let pauseFactor: Int64 = 3
+package struct StepTimer: Sendable {
+    private enum Phase: Sendable {
+        case idle
+        case running(since: Instant)
+        /// A turn reads the clock only once, so a later turn must measure the time of the apply.
+        case applied(began: Instant, turn: Instant)
+        case paused(until: Instant)
+    }
+    private static let pauseFactor: Int64 = 7
     private static let longestPause = Interval.milliseconds(50)
 
-    /// Nil while there is no work, or a step is running.
-    private(set) var wakeTime: Instant?
-    private var began: Instant?
+    private var phase = Phase.idle
 
-    mutating func request(now: Instant) { if began == nil, wakeTime == nil { wakeTime = now } }
+    package init() {}
+
+    /// Nil while there is no work, or a step is running.
+    package var wakeTime: Instant? {
+        switch phase {
+        case .idle, .running: nil
+        case .applied(_, let turn): turn + Interval(nanoseconds: 1)
+        case .paused(let end): end
+        }
+    }
+
+    package mutating func request(now: Instant) {
+        if case .idle = phase { phase = .paused(until: now) }
+    }
     /// Returns true if a step must be proposed now.
-    mutating func begin(now: Instant) -> Bool {
+    package mutating func begin(now: Instant) -> Bool {
         guard let due = wakeTime, now >= due else { return false }
-        (wakeTime, began) = (nil, now)
+        if case .applied(let start, _) = phase {
+            phase = .paused(until: now + min((now - start) * Self.pauseFactor, Self.longestPause))
+            return false
+        }
+        phase = .running(since: now)
         return true
     }
     /// Ends a step that was applied or dropped.
-    mutating func end(hasMore: Bool, now: Instant) {
-        guard let start = exchange(&began, with: nil), hasMore else { return }
-        wakeTime = now + min((now - start) * Self.pauseFactor, Self.longestPause)
+    package mutating func end(hasMore: Bool, now: Instant) {
+        guard case .running(let start) = phase else { return }
+        phase = hasMore ? .applied(began: start, turn: now) : .idle
     }
 }
