@@ -86,8 +86,6 @@ package struct ChunkServerCore: NodeCore {
     var backlog = WriteBacklog()
     var backfills = BackfillScheduler()
     var fences = Fences()
-    /// The leader that waits for a receipt, and the last receipt sent to it.
-    var receiptRequest: (master: MasterID, sent: VolumeReceipt?)?
     var scrub = ReplicaScrub()
     var reporter: Reporter
 

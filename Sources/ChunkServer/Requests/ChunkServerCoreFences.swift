@@ -47,9 +47,9 @@ extension ChunkServerCore {
             if sets[index].isServing { endFencedSessions(index) }
         }
         if fences.settle(sets, now: now) { reporter.expedite() }
-        guard let (master, sent) = receiptRequest, sent != fences.receipt else { return }
-        receiptRequest = (master, fences.receipt)
-        effects.append(.send(.master(master), fences.receipt.frame()))
+        if let (master, receipt) = fences.takeReceipt() {
+            effects.append(.send(.master(master), receipt.frame()))
+        }
     }
 
     mutating func takeNotice(_ frame: Frame, from master: MasterID) {
@@ -58,7 +58,7 @@ extension ChunkServerCore {
             hasVolumes = true
             permits.learn(barrier: notice.lastBarrier)
             fences.install(barrier: notice.lastBarrier, sets, now: now)
-            receiptRequest = notice.wantsReceipt ? (master, nil) : nil
+            fences.sendReceipts(to: notice.wantsReceipt ? master : nil)
         } catch {
             alarm("invalid volume notice from master \(master): \(error)")
         }

@@ -26,7 +26,9 @@ struct Fences: Sendable {
     private(set) var version: UInt64 = 0
     /// The last version under which all earlier writes have been committed.
     private(set) var settled: UInt64 = 0
-    private(set) var receipt = VolumeReceipt()
+    private var receipt = VolumeReceipt()
+    /// The leader that waits for a receipt, and the last receipt sent to it.
+    private var recipient: (master: MasterID, sent: VolumeReceipt?)?
     private var lastBarrier = Timestamp.zero
     private var sessions: Set<SessionID> = []
     private var open: [OpenWrites] = []
@@ -89,6 +91,14 @@ struct Fences: Sendable {
         else { return false }
         receipt.lastBarrier = lastBarrier
         return exchange(&settled, with: version) != version
+    }
+
+    mutating func sendReceipts(to master: MasterID?) { recipient = master.map { ($0, nil) } }
+    /// Returns the receipt if the leader waits for one and has not received this one.
+    mutating func takeReceipt() -> (MasterID, VolumeReceipt)? {
+        guard let (master, sent) = recipient, sent != receipt else { return nil }
+        recipient = (master, receipt)
+        return (master, receipt)
     }
 
     // MARK: the index
