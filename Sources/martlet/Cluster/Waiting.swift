@@ -30,15 +30,16 @@ enum Waiting {
         _ options: WaitOptions, _ what: String, shownBy command: String,
         _ step: () throws(MartletError) -> TaskProgress
     ) throws(MartletError) {
-        let isTerminal = isatty(2) == 1
+        let line = ProgressLine()
+        defer { line.finish() }
         var last: TaskProgress?
         var moved = BootClock.now()
         while true {
             let now = try step()
-            if isTerminal { draw(now) }
+            let isDrawn = line.replace(with: bar(now))
             if now.isDone { return }
             if now.done != last?.done || now.mark != last?.mark { moved = BootClock.now() }
-            if now.blocker?.isEmpty == false, now.blocker != last?.blocker, !isTerminal {
+            if now.blocker?.isEmpty == false, now.blocker != last?.blocker, !isDrawn {
                 write(error: "martlet: \(now.text)")
             }
             last = now
@@ -52,16 +53,14 @@ enum Waiting {
         }
     }
 
-    private static func draw(_ step: TaskProgress) {
+    private static func bar(_ step: TaskProgress) -> String {
         let width = 30
         let filled = step.total == 0 ? width : step.done * width / step.total
         let bar =
             String(repeating: "#", count: filled) + String(repeating: ".", count: width - filled)
-        var line = "\r[\(bar)] \(step.done) of \(step.total) \(step.unit)"
+        var line = "[\(bar)] \(step.done) of \(step.total) \(step.unit)"
         if let left = step.left, !step.isDone { line += ", about \(left) s left" }
         if let blocker = step.blocker { line += ", waiting for \(blocker.prefix(60))" }
-        line += "\u{1B}[K" + (step.isDone ? "\n" : "")
-        let bytes = Array(line.utf8)
-        _ = bytes.withUnsafeBytes { Glibc.write(2, $0.baseAddress, $0.count) }
+        return line
     }
 }

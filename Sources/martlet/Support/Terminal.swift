@@ -36,13 +36,15 @@ final class ProgressLine: Sendable {
         guard isShowing.withLock({ $0 }) else { return }
         ThreadGroup(count: 1) { [self] in
             var state = first
-            repeat { usleep(200_000) } while replace(with: text(&state), isLast: false)
+            repeat { usleep(200_000) } while replace(with: text(&state))
         }.detach()
     }
-    func finish() { _ = replace(with: "", isLast: true) }
+    func finish() { _ = draw("", isLast: true) }
 
-    /// Returns false once the line is finished.
-    private func replace(with text: String, isLast: Bool) -> Bool {
+    /// Returns false if the line is not shown, or is finished.
+    func replace(with text: String) -> Bool { draw(text, isLast: false) }
+
+    private func draw(_ text: String, isLast: Bool) -> Bool {
         isShowing.withLock { isShowing in
             guard isShowing else { return false }
             let line = Array(("\r\u{1B}[K" + text).utf8)
