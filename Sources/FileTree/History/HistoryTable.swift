@@ -199,8 +199,7 @@ package struct HistoryTable: Sendable {
         }
     }
     /// The rows of a snapshot from an inode row on, followed by those of later snapshots.
-    func listings(of owner: BarrierNumber, from slot: UInt64 = 0) -> OrderedTable<Listing>.Elements
-    {
+    func listings(of owner: BarrierNumber, from slot: UInt64) -> OrderedTable<Listing>.Elements {
         let first = RowKey(InodeID(rawValue: slot), RowKey.inode, .none)
         return listings.elements(from: Listing(owner: owner, row: first))
     }

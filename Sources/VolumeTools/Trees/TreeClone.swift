@@ -6,6 +6,7 @@
 import Base
 import Client
 package import MartletKit
+import Platform
 import Wire
 
 package struct TreeClone {
@@ -91,7 +92,7 @@ package struct TreeClone {
             try service.clone(flagged, progress)
             return summary
         }
-        let name = Array(".martlet-clone-\(String(UInt64.random(in: 0 ... .max), radix: 16))".utf8)
+        let name = Array(".martlet-clone-\(String(Host.random(), radix: 16))".utf8)
         try create([(top, NamePlace(parent: place.parent, name: name))])
         do {
             while !waiting.isEmpty { try cloneRound() }
