@@ -79,6 +79,37 @@ private struct ModelFile {
         }
     }
 
+    @Test("A merge copies a block whose loss was accepted as lost, and keeps the other blocks")
+    func lostBlock() throws {
+        try Cell.with(["--chunkservers", "3"]) { cell in
+            try cell.martlet("volume", "create", "/v", "--yes", "--keep-deleted", "0")
+            var file = try ModelFile(cell.mount + "/v/file", size: size)
+            try cell.martlet("snapshot", "create", "/v", "old")
+            try file.overwrite(0..<size / 2)
+            let lost = size - Limits.block
+            for server in 1...3 {
+                try #require(
+                    cell.damage("chunkserver-\(server)", file.bytes[lost...].prefix(32)) > 0)
+            }
+            #expect(try cell.attempt(["verify", "/v/file"]).status == 4)
+            var set: Substring?
+            try eventually("health names the set") {
+                let words = try cell.attempt(["health"]).output.split(
+                    whereSeparator: \.isWhitespace)
+                set = words.drop { $0 != "accept-loss" }.dropFirst().first
+                return set != nil
+            }
+            try cell.martlet("set", "accept-loss", String(set ?? ""), "--yes")
+            try cell.martlet("snapshot", "remove", "/v", "old")
+            try eventually("the old layer is gone", limit: 120) {
+                try cell.logicalBytes() <= 3 * size
+            }
+            #expect(try cell.attempt(["get", "/v/file", cell.folder + "/copy"]).status == 1)
+            try file.overwrite(lost..<size)
+            #expect(try cell.content(of: "/v/file") == file.bytes)
+        }
+    }
+
     @Test("A deep chain is flattened, and every snapshot keeps its content")
     func deepChain() throws {
         try Cell.with { cell in

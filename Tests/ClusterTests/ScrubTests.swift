@@ -6,7 +6,7 @@ import Testing
 
 extension Cell {
     /// Flips a bit of these bytes in every segment of a chunk server that has them; in how many.
-    fileprivate func damage(_ server: String, _ bytes: ArraySlice<UInt8>) -> Int {
+    func damage(_ server: String, _ bytes: ArraySlice<UInt8>) -> Int {
         let folder = "\(path)/\(server)/disk/segments"
         return names(in: folder).count { name in
             guard let found = readBytes("\(folder)/\(name)").firstRange(of: bytes) else {
