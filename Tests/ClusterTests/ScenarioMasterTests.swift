@@ -38,17 +38,22 @@ import Testing
     }
 
     @Test(
-        "A16: kill -9 of two of three masters: changes wait, and go on when one is back",
+        "A16: kill -9 of two of three masters: an fsync waits, and succeeds when they are back",
         .enabled(if: Scenario.isChosen("A16")))
     func majority() throws {
         try Scenario.run("A16", servers: 3, pause: 1_000, isStorm: true) { scenario in
             let leader = try scenario.cell.leader()
             let other = leader == "master-1" ? "master-2" : "master-1"
             try scenario.cell.kill(leader, other)
+            // The storm may continue, because unsynced changes in delegated directories are local.
+            let synced = try Running([
+                "dd", "if=/dev/zero", "of=\(scenario.writing)/synced", "count=1", "conv=fsync",
+            ])
             sleep(5)
-            #expect(try scenario.workload.stalls().write > 4)
+            #expect(synced.isRunning)
             try scenario.cell.up()
             let back = now()
+            #expect(try synced.wait(limit: 10 * Scenario.slowness).status == 0)
             try scenario.workload.progress(limit: 10 * Scenario.slowness)
             print("    A16: changes went on \(seconds(now() - back)) after the masters were up")
         }
