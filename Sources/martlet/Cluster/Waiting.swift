@@ -55,7 +55,7 @@ enum Waiting {
 
     private static func bar(_ step: TaskProgress) -> String {
         let width = 30
-        let filled = step.total == 0 ? width : step.done * width / step.total
+        let filled = step.isDone ? width : step.done * width / step.total
         let bar =
             String(repeating: "#", count: filled) + String(repeating: ".", count: width - filled)
         var line = "[\(bar)] \(step.done) of \(step.total) \(step.unit)"
