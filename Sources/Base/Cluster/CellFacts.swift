@@ -90,13 +90,15 @@ package struct CellFacts: Hashable, Listed {
         self.time = time
     }
     /// What this release writes.
-    package static let newestFormat: UInt16 = 3
+    package static let newestFormat: UInt16 = 4
     /// The format that introduced `CellPolicy`.
     package static let policyFormat: UInt16 = 3
     /// The format with batches of delegations, and with delegations of files.
     package static let grantFormat: UInt16 = 3
     /// The format with volumes.
     package static let volumeFormat: UInt16 = 3
+    /// The format with the metadata archive, and with the origins of deleted files.
+    package static let recoveryFormat: UInt16 = 4
     /// Servers in maintenance, and codes that are muted.
     package static let bound = 4_096
 

@@ -58,7 +58,8 @@ package struct Hello: Message {
     ///   4   what operators set, events, measures
     ///   5   TLS, keys of clients; a hello says which keys the caller has
     ///   6   the cell policy, diagnostics of networks, keys and clients, volumes
-    package static let versions: ClosedRange<UInt16> = 3...6
+    ///   7   the metadata archive, origins of deleted files, replication of volumes
+    package static let versions: ClosedRange<UInt16> = 3...7
     /// The one with what operators set, events and measures.
     package static let withFacts: UInt16 = 4
     /// The one with TLS and keys of clients.
@@ -67,9 +68,11 @@ package struct Hello: Message {
     package static let withDiagnostics: UInt16 = 6
     /// The lowest version that a cell with volumes accepts.
     package static let withVolumes: UInt16 = 6
+    /// The version that introduced `CellFacts.recoveryFormat`.
+    package static let withRecovery: UInt16 = 7
     /// The one with which a format of the masters' log came.
     package static func version(ofFormat format: UInt16) -> UInt16 {
-        [versions.lowerBound, withFacts, withKeys, withDiagnostics][Int(format)]
+        [versions.lowerBound, withFacts, withKeys, withDiagnostics, withRecovery][Int(format)]
     }
     /// Keys of one process: the new and the old one, while the cell's key changes.
     package static let mostKeys = 2
