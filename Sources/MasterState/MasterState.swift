@@ -115,7 +115,8 @@ package struct MasterState: Sendable {
         case .maintainVolumes(let isShort): maintainVolumes(isShortOfSpace: isShort)
         case .freeLeases(let version): freeLeases(through: version)
         case .scheduledSnapshot(let volume, let identity):
-            return tree.takeScheduledSnapshot(of: volume, identity: identity, at: time)
+            return tree.takeScheduledSnapshot(
+                of: volume, identity: identity, at: time, format: format)
         }
         return .done
     }

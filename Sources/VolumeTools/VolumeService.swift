@@ -39,17 +39,30 @@ package struct VolumeService: Sendable {
         }
     }
 
+    /// Sends `older` to a leader that does not know `query`.
+    private func ask(_ query: VolumeQuery, or older: VolumeQuery, _ what: String)
+        throws(MartletError) -> VolumeReply
+    {
+        do throws(FileError) {
+            return try fileSystem.ask(query, cancellation)
+        } catch {
+            guard error == .notSupported else { throw MartletError(file: error, what) }
+            return try ask(older, what)
+        }
+    }
+
     /// The volumes with IDs from `first` on; with `isOnePage`, at least the first of them.
     private func list(from first: UInt32, isOnePage: Bool) throws(MartletError) -> Listing {
         var listing = Listing()
         var cursor: VolumeID? = VolumeID(rawValue: first - 1)
         while let last = cursor, listing.volumes.isEmpty || !isOnePage {
-            guard
-                case .volumes(let page, let next, let isEnabled, let conflict) = try ask(
-                    .volumes(after: last), "volume list")
-            else { throw MartletError(file: .io, "volume list") }
-            listing.volumes += page.filter { $0.volume.state != .removed }
-            (cursor, listing.isEnabled, listing.conflict) = (next, isEnabled, conflict)
+            switch try ask(.volumeDetails(after: last), or: .volumes(after: last), "volume list") {
+            case .volumes(let page, let next, let isEnabled, let conflict),
+                .volumeDetails(let page, let next, let isEnabled, let conflict):
+                listing.volumes += page.filter { $0.volume.state != .removed }
+                (cursor, listing.isEnabled, listing.conflict) = (next, isEnabled, conflict)
+            default: throw MartletError(file: .io, "volume list")
+            }
         }
         return listing
     }
@@ -86,9 +99,11 @@ package struct VolumeService: Sendable {
     }
 
     private func allSnapshots(of volume: VolumeStatus) throws(MartletError) -> [VolumeSnapshot] {
-        guard case .snapshots(let all) = try ask(.snapshots(volume.volume.id), volume.path.name)
-        else { throw MartletError(file: .io, volume.path.name) }
-        return all.filter { $0.volume == volume.volume.id }.sorted { $0.id < $1.id }
+        let id = volume.volume.id
+        switch try ask(.snapshotDetails(id), or: .snapshots(id), volume.path.name) {
+        case .snapshots(let all), .snapshotDetails(let all): return all
+        default: throw MartletError(file: .io, volume.path.name)
+        }
     }
 
     /// The snapshots of a volume without the temporary ones, oldest first.

@@ -384,7 +384,7 @@ package struct Refusal: Error, Hashable, Sendable, CustomStringConvertible {
         /// The subject of these three is a session.
         case leaseHeld = 42
         case olderClient = 43
-        case otherReceiver = 44
+        case claimed = 44
         /// The subject is a set.
         case truncationPending = 45
         /// The subject is a chunk server.
@@ -466,9 +466,9 @@ package struct Refusal: Error, Hashable, Sendable, CustomStringConvertible {
                 + "list, and the replica sets with martlet health"
         case .olderClient:
             "client \(subject) runs an older release: upgrade or unmount it (martlet client list)"
-        case .otherReceiver:
-            "client \(subject) is receiving into this volume: wait for it. The session of a "
-                + "killed command ends after 30 s"
+        case .claimed:
+            "client \(subject) is receiving into this volume, restoring it or cloning into it: "
+                + "wait for it. The session of a killed command ends after 30 s"
         case .truncationPending:
             "set \(subject) has not confirmed a truncation: check it with martlet health"
         case .olderServer: "chunk server \(subject) runs an older release: upgrade it first"

@@ -86,10 +86,6 @@ package struct VolumeSettings: Hashable, Coded {
 
     package init() {}
 
-    package func kept(_ kind: VolumeSnapshot.Kind) -> Int {
-        Int(kind == .hourly ? hourly : kind == .daily ? daily : 0)
-    }
-
     package func encode(into writer: inout ByteWriter) {
         writer.put(quota, goal, keepDeletedSeconds, snapshotDirectory, hourly, daily)
     }
@@ -158,23 +154,13 @@ package struct Volume: Hashable, Coded {
     /// The last barrier that changed the goal.
     package var goalBarrier = BarrierNumber.none
     /// The times from which the next hourly and the next daily snapshot are due.
-    package var nextHourly = Timestamp.zero
-    package var nextDaily = Timestamp.zero
+    var nextHourly = Timestamp.zero
+    var nextDaily = Timestamp.zero
     package var mirror: MirrorState?
+    package var supplement = Supplement()
 
     package init(id: VolumeID, root: InodeID, parent: VolumeID) {
         (self.id, self.root, self.parent) = (id, root, parent)
-    }
-
-    /// The scheduled snapshot that has been due the longest at `time`, if any is.
-    package func dueSnapshot(at time: Timestamp) -> (kind: VolumeSnapshot.Kind, since: Timestamp)? {
-        // An incomplete stream is no state to keep.
-        guard state == .active, mirror?.incoming ?? 0 == 0 else { return nil }
-        let times: [(kind: VolumeSnapshot.Kind, since: Timestamp)] = [
-            (.hourly, nextHourly), (.daily, nextDaily),
-        ]
-        return times.filter { settings.kept($0.kind) > 0 && $0.since <= time }
-            .min { $0.since < $1.since }
     }
 
     package func encode(into writer: inout ByteWriter) {
@@ -190,22 +176,43 @@ package struct Volume: Hashable, Coded {
 }
 
 /// A read-only image of a volume and the volumes in it.
-package struct VolumeSnapshot: Hashable, Coded {
+package struct VolumeSnapshot: Supplemented {
     package enum Kind: UInt8, CaseIterable, Coded {
         case manual = 1
         case hourly, daily
         /// It is not listed, and is removed when its session ends.
         case temporary
+        case weekly, monthly
+    }
+    /// How a snapshot came about. Log format 4 added it.
+    package struct Origin: Hashable, Coded {
+        package var kind: Kind
+        /// When the original of a received snapshot was taken, if its stream said so.
+        package var time: Timestamp?
 
-        /// The interval of a scheduled kind.
-        package var period: Interval { .seconds(self == .daily ? 86_400 : 3_600) }
+        package init(_ kind: Kind, time: Timestamp? = nil) { (self.kind, self.time) = (kind, time) }
+
+        /// The part that a snapshot's own encoding contains.
+        package var withoutSupplement: Origin {
+            Origin(kind == .weekly || kind == .monthly ? .manual : kind)
+        }
+        /// Whether a listed snapshot can have this origin.
+        package var isValid: Bool {
+            kind != .temporary && (0...Int64.max / 2).contains(time?.nanoseconds ?? 0)
+        }
+
+        package func encode(into writer: inout ByteWriter) { writer.put(kind, time) }
+        package init(from reader: inout ByteReader) throws(DecodeError) {
+            self.init(try reader.get(), time: try reader.get())
+        }
     }
     package let id: BarrierNumber
     package let volume: VolumeID
-    package let name: String
-    package let kind: Kind
+    package var name: String
+    package var supplement: Origin
     /// A random number that copies of the snapshot in other cells share. It is never 0.
     package var identity: UInt64
+    /// The log time of its barrier.
     package var time = Timestamp.zero
     /// The session of a temporary snapshot.
     package var session = SessionID.none
@@ -216,8 +223,12 @@ package struct VolumeSnapshot: Hashable, Coded {
 
     package init(id: BarrierNumber, volume: VolumeID, name: String, kind: Kind, identity: UInt64) {
         (self.id, self.volume, self.name) = (id, volume, name)
-        (self.kind, self.identity) = (kind, identity)
+        (supplement, self.identity) = (Origin(kind), identity)
     }
+
+    package var kind: Kind { supplement.kind }
+    /// The time of the state that it shows.
+    package var taken: Timestamp { supplement.time ?? time }
 
     /// Whether a text can be the name of a snapshot or the tag of a hold.
     package static func isName(_ text: String) -> Bool {
@@ -225,24 +236,9 @@ package struct VolumeSnapshot: Hashable, Coded {
             && !text.utf8.contains { $0 == UInt8(ascii: "/") || $0 < 0x20 || $0 == 0x7F }
     }
 
-    /// `hourly-2026-03-01T14` or `daily-2026-03-01`, in UTC.
-    package static func name(of kind: Kind, at time: Timestamp) -> String {
-        let hours = time.nanoseconds / Kind.hourly.period.nanoseconds
-        var (year, month, day) = (1_970, 1, Int(hours / 24))
-        while true {
-            let isLeap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)
-            let length = month == 2 ? (isLeap ? 29 : 28) : [4, 6, 9, 11].contains(month) ? 30 : 31
-            guard day >= length else { break }
-            day -= length
-            (year, month) = month == 12 ? (year + 1, 1) : (year, month + 1)
-        }
-        func two(_ value: Int) -> String { value < 10 ? "0\(value)" : "\(value)" }
-        let date = "\(year)-\(two(month))-\(two(day + 1))"
-        return kind == .daily ? "daily-\(date)" : "hourly-\(date)T\(two(Int(hours % 24)))"
-    }
-
     package func encode(into writer: inout ByteWriter) {
-        writer.put(id, volume, name, kind, identity, time, session, usage, holds)
+        writer.put(id, volume, name, supplement.withoutSupplement.kind, identity, time, session)
+        writer.put(usage, holds)
     }
     package init(from reader: inout ByteReader) throws(DecodeError) {
         try self.init(

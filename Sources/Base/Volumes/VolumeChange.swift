@@ -1,6 +1,6 @@
 // The changes that concern volumes, write leases, snapshots, clones and deleted files.
 
-/// Each comment ends with the outcome of a success. All changes require log format 3.
+/// Each comment ends with the outcome of a success.
 package enum VolumeChange: Hashable, Coded {
     /// Requests the write lease, or more allowance (V1, V8). `number` rises with each request of a
     /// session. -> leased
@@ -16,6 +16,8 @@ package enum VolumeChange: Hashable, Coded {
     case clone([CloneItem])
     /// Gives a deleted file or directory a name again. -> entry
     case undelete(DeletedKey, parent: InodeID, name: [UInt8])
+    /// Sets, replaces or ends the session's claim (V20). -> done or refused
+    case claim(VolumeClaim?)
 
     // The remaining changes require the cell key.
 
@@ -38,10 +40,25 @@ package enum VolumeChange: Hashable, Coded {
     /// Makes the session the receiver of a volume. Nil makes the volume writable. -> done or
     /// refused
     case mirror(VolumeID, MirrorState?)
+    /// Turns a temporary snapshot of the session into a listed one. -> done or refused
+    case keepSnapshot(BarrierNumber, name: String, VolumeSnapshot.Origin, identity: UInt64)
+    /// -> done or refused
+    case schedule(VolumeID, VolumeSchedule)
+
+    /// The log format that introduced the change.
+    package var format: UInt16 {
+        switch self {
+        case .claim, .keepSnapshot, .schedule, .snapshot(_, _, .weekly, _),
+            .snapshot(_, _, .monthly, _):
+            CellFacts.recoveryFormat
+        default: CellFacts.volumeFormat
+        }
+    }
 
     package var needsCellKey: Bool {
         switch self {
         case .acquire, .release, .refreshed, .thaw, .clone, .undelete: false
+        case .claim(nil), .claim(.clone?): false
         default: true
         }
     }
@@ -64,6 +81,10 @@ package enum VolumeChange: Hashable, Coded {
         case .hold(let snapshot, let tag, let isHeld): writer.put(tag: 13, snapshot, tag, isHeld)
         case .purge(let keys): writer.put(tag: 14, keys)
         case .mirror(let volume, let state): writer.put(tag: 15, volume, state)
+        case .claim(let claim): writer.put(tag: 24, claim)
+        case .keepSnapshot(let snapshot, let name, let origin, let identity):
+            writer.put(tag: 25, snapshot, name, origin, identity)
+        case .schedule(let volume, let schedule): writer.put(tag: 26, volume, schedule)
         }
     }
 
@@ -86,6 +107,11 @@ package enum VolumeChange: Hashable, Coded {
         case 13: self = try .hold(reader.get(), tag: reader.get(), isHeld: reader.get())
         case 14: self = try .purge(reader.get())
         case 15: self = try .mirror(reader.get(), reader.get())
+        case 24: self = try .claim(reader.get())
+        case 25:
+            self = try .keepSnapshot(
+                reader.get(), name: reader.get(), reader.get(), identity: reader.get())
+        case 26: self = try .schedule(reader.get(), reader.get())
         case let tag: throw .invalid(field: "volume change", value: UInt64(tag))
         }
     }

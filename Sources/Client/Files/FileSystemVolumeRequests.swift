@@ -16,6 +16,14 @@ extension FileSystem {
         }
     }
 
+    /// Runs `body` in a single session. If the session ends, all further changes fail with io.
+    package func inOneSession<Value>(_ body: () throws -> Value) throws -> Value {
+        _ = try masters.session(deadline(nil))
+        masters.pin(true)
+        defer { masters.pin(false) }
+        return try body()
+    }
+
     /// Applies a change exactly once (M12). The client must not use a journal.
     package func submit(_ change: VolumeChange, _ cancellation: Cancellation? = nil)
         throws(FileError) -> Outcome

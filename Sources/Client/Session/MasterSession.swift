@@ -24,6 +24,7 @@ final class MasterSession: Sendable {
         var session: ClientSession?
         /// A thread is opening a session.
         var isOpening = false
+        var isPinned = false
         /// The number of possible leader changes.
         var leaderChanges = 0
         /// The leader's time, and when this client requested and received it.
@@ -170,6 +171,7 @@ final class MasterSession: Sendable {
         }
         if let known { return known }
         defer { state.update { $0.isOpening = false } }
+        guard !state.withLock({ $0.isPinned }) else { throw .io }
         let change = Change.openSession(nonce: Host.random(), label: label)
         let request = MetadataRequest(
             session: .none, number: RequestNumber(rawValue: 1),
@@ -186,6 +188,9 @@ final class MasterSession: Sendable {
         }
         return session
     }
+
+    /// While the session is pinned, no new one replaces it after its end.
+    func pin(_ isPinned: Bool) { state.withLock { $0.isPinned = isPinned } }
 
     /// Renews the session. Returns the orphans that the leader lists as open in it.
     func renew(_ session: ClientSession, _ deadline: Deadline) throws(FileError) -> [InodeID] {

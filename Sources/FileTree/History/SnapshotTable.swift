@@ -75,6 +75,7 @@ package struct SnapshotTable: Sendable {
     }
     mutating func update(_ id: BarrierNumber, _ change: (inout VolumeSnapshot) -> Void) {
         entries.update(id) { change(&$0.snapshot) }
+        if self[id]?.kind != .temporary { temporary.removeAll { $0 == id } }
     }
 
     mutating func hide(_ id: BarrierNumber) {

@@ -12,6 +12,7 @@ package enum SnapshotItem: UInt8, Comparable {
     case facts, event, key, restrictedSession, policy, expiredKey, planThreshold
     case volumeCounters, volume, label, lease, conversion, pendingDirectory, volumeSnapshot
     case inodeRow, nameRow, contentRow, frozenChunk, reference, deletedName
+    case volumeSupplement, snapshotOrigin, claim
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 }
@@ -56,6 +57,16 @@ package struct SnapshotWriter: Sendable {
         guard let stage else { return }
         guard let element = table.next(&cursor) else { return leave(stage) }
         write(stage) { encode(&$0, element) }
+    }
+
+    /// The same, but it writes nothing for an element that `isWanted` rejects.
+    mutating func walk<Element>(
+        _ table: OrderedTable<Element>, where isWanted: (Element) -> Bool,
+        _ encode: (inout ByteWriter, Element) -> Void
+    ) {
+        guard let stage else { return }
+        guard let element = table.next(&cursor) else { return leave(stage) }
+        if isWanted(element) { write(stage) { encode(&$0, element) } }
     }
 
     /// Writes the next element of an array, or moves on if there is none.

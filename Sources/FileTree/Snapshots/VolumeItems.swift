@@ -36,6 +36,16 @@ struct VolumeItemEncoder: Sendable {
         case .frozenChunk: writer.walk(tree.layers.frozen) { $0.put($1) }
         case .reference: writer.walk(tree.layers.references) { $0.put($1) }
         case .deletedName: writer.walk(tree.deleted.rows) { $0.put($1) }
+        case .volumeSupplement:
+            writer.walk(
+                tree.volumes.entries, where: { $0.volume.supplement != .init() },
+                { $0.put($1.key, $1.volume.supplement) })
+        case .snapshotOrigin:
+            writer.walk(
+                tree.snapshots.entries,
+                where: { $0.snapshot.supplement != $0.snapshot.supplement.withoutSupplement },
+                { $0.put($1.key, $1.snapshot.supplement) })
+        case .claim: writer.walk(tree.volumes.claims.entries) { $0.put($1) }
         default: preconditionFailure("not an item of volumes")
         }
     }
@@ -87,6 +97,16 @@ extension FileTree {
             deleted.insert(row)
             return row.key.number <= counters.deleted && kind != .directory
                 && row.directory.map { $0.record.kind } == (kind == nil ? [.directory] : [])
+        case .volumeSupplement:
+            let (id, supplement): (VolumeID, Volume.Supplement) = try (reader.get(), reader.get())
+            volumes.update(id) { $0.supplement = supplement }
+            return volumes[id]?.schedule.isWithinLimit == true
+        case .snapshotOrigin:
+            let id: BarrierNumber = try reader.get()
+            let origin: VolumeSnapshot.Origin = try reader.get()
+            snapshots.update(id) { $0.supplement = origin }
+            return snapshots.entries.contains(id) && origin.isValid
+        case .claim: volumes.claims.insert(try reader.get())
         default: preconditionFailure("not an item of volumes")
         }
         return true

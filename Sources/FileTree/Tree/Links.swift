@@ -213,7 +213,7 @@ extension FileTree {
     /// disposed of, or becomes an orphan of `holders`.
     mutating func dropLink(_ entry: Dentry, from parent: Int, _ holders: [SessionID]) {
         let slot = known(entry)
-        noteDeletion(of: entry, in: parent)
+        if !hasVolumes || !isDiscarded(slot) { noteDeletion(of: entry, in: parent) }
         guard inodes[slot].kind != .directory else {
             inodes[parent].links -= 1
             return dispose(of: entry.inode)

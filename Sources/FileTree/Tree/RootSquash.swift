@@ -33,6 +33,8 @@ extension FileTree {
             return .rename(
                 parent: from, name: name, newParent: to, newName: newName, flags: flags,
                 holders: holders, whiteout: left)
+        case .volume(.claim(.clone(let place, let need, _)?)):
+            return .volume(.claim(.clone(place, need: need, isSquashed: true)))
         default: return change
         }
     }

@@ -40,6 +40,10 @@ extension FileTree {
                 else { throw .exists }
             } else {
                 guard target.kind == source.version.record.kind else { throw .invalid }
+                guard
+                    target.flags.isDisjoint(with: .settable)
+                        || context.format < CellFacts.recoveryFormat
+                else { throw .notPermitted }
                 guard target.truncation < .max - UInt32(2 * items.count) else { throw .tooLarge }
             }
             return source

@@ -82,7 +82,7 @@ package struct LeaseTable: Sendable {
         _ volumes: inout VolumeTable
     ) -> VolumeUsage {
         var lease = lease(of: session, in: volume) ?? HeldLease(session: session, volume: volume)
-        let room = volumes.room(in: volume)
+        let room = volumes.rewriter(of: volume) == session ? .unlimited : volumes.room(in: volume)
         func amount(_ part: (VolumeUsage) -> UInt64) -> UInt64 {
             if part(room) == .max { return .max }
             if part(need) == 0, part(lease.allowance) > 0 { return 0 }

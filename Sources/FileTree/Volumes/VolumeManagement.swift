@@ -39,19 +39,35 @@ extension FileTree {
     }
     /// The reason for which the change fails even without writers.
     package func refusal(of change: VolumeChange, by session: SessionID) -> Refusal? {
+        if let other = claimant(against: change, by: session), other != session {
+            return Refusal(.claimed, other.rawValue)
+        }
         do throws(Refusal) {
             switch change {
             case .snapshot(let id, let name, _, _):
                 _ = try active(id)
-                if snapshots.count(of: id) >= Limits.snapshots {
+                let extra = volumes.rewriter(of: id) == session ? ClaimTable.extraSnapshots : 0
+                if snapshots.count(of: id) >= Limits.snapshots + extra {
                     throw Refusal(.tooManySnapshots, 0)
                 }
-                if snapshots.all(of: id).contains(where: { $0.name.utf8.elementsEqual(name.utf8) })
-                {
-                    throw Refusal(.snapshotExists, 0)
+                try checkFree(name, in: id)
+            case .keepSnapshot(let id, let name, _, _):
+                guard let old = snapshots[id], old.session == session else {
+                    throw Refusal(.unknownSnapshot, 0)
                 }
+                try checkFree(name, in: old.volume)
+            case .claim(.clone?) where !hasVolumes: throw Refusal(.unknownVolume, 0)
+            case .claim(.rewrite(let id, _, let source)?):
+                _ = try active(id)
+                if let conversion, volumes.covers(id, conversion.volume) {
+                    throw Refusal(.conversionOpen, 0)
+                }
+                if source != .none, snapshots[source] == nil { throw Refusal(.unknownSnapshot, 0) }
             case .configure(let id, let new):
-                let (old, used) = (try active(id).settings.quota, volumes.used(in: id))
+                var changed = try active(id)
+                let old = exchange(&changed.settings, with: new).quota
+                guard changed.schedule.isWithinLimit else { throw Refusal(.tooManySnapshots, 0) }
+                let used = volumes.entries[id].map(volumes.committed) ?? .zero
                 if new.quota.bytes < min(old.bytes, used.bytes) {
                     throw Refusal(.bytesAboveQuota, used.bytes)
                 }
@@ -61,13 +77,34 @@ extension FileTree {
             case .mirror(let id, _):
                 let receiver = try active(id).mirror?.receiver ?? .none
                 if receiver != .none, receiver != session {
-                    throw Refusal(.otherReceiver, receiver.rawValue)
+                    throw Refusal(.claimed, receiver.rawValue)
                 }
             default: break
             }
             return nil
         } catch {
             return error
+        }
+    }
+    /// A session whose claim forbids the change for all other sessions (V20).
+    private func claimant(against change: VolumeChange, by session: SessionID) -> SessionID? {
+        switch change {
+        case .claim(let claim?): volumes.rival(of: claim, in: volume(of: claim), by: session)
+        case .mirror(let id, _), .remove(let id):
+            volumes.rival(of: .rewrite(id), in: id, by: session)
+        case .create(let directory): volumes.rewriter(of: volume(of: directory))
+        case .removeSnapshot(let id) where id != .none: volumes.claims.reader(of: id)
+        // The rewrite has checked the quotas of nested volumes, but reserved nothing in them.
+        case .configure(let id, let new):
+            volumes[id].flatMap {
+                new.quota.covers($0.settings.quota) ? nil : volumes.rewriter(of: $0.parent)
+            }
+        default: nil
+        }
+    }
+    private func checkFree(_ name: String, in volume: VolumeID) throws(Refusal) {
+        if snapshots.all(of: volume).contains(where: { $0.name.utf8.elementsEqual(name.utf8) }) {
+            throw Refusal(.snapshotExists, 0)
         }
     }
     private func active(_ id: VolumeID) throws(Refusal) -> Volume {
@@ -121,7 +158,28 @@ extension FileTree {
         case .mirror(let id, var state):
             if state == nil, volumes[id]?.mirror != nil { note(.volumePromoted, of: id) }
             state?.receiver = session
+            if context.format >= CellFacts.recoveryFormat {
+                let since = state.map { _ in volumes[id]?.supplement.mirrorSince ?? context.time }
+                volumes.update(id) { $0.supplement.mirrorSince = since }
+            }
             volumes.update(id) { $0.mirror = state }
+            expireMirror(id)
+        case .claim(nil): volumes.claims.remove(session)
+        case .claim(let claim?):
+            let entry = ClaimTable.Entry(
+                claim, of: session, in: volume(of: claim), since: context.time)
+            volumes.claims.insert(entry)
+        case .keepSnapshot(let id, let name, let origin, let identity):
+            snapshots.update(id) {
+                ($0.name, $0.supplement, $0.identity, $0.session) = (name, origin, identity, .none)
+            }
+            if origin.kind == .manual, let volume = snapshots[id]?.volume {
+                note(.snapshotCreated, of: volume, name + "/")
+            }
+        case .schedule(let id, let schedule):
+            guard try active(id).schedule != schedule else { return }
+            reschedule(id) { $0.schedule = schedule }
+            note(.volumeChanged, of: id)
         default: preconditionFailure("not an operator's change")
         }
     }
@@ -146,62 +204,21 @@ extension FileTree {
         guard deleted.usage(in: id).files == 0 else { throw Refusal(.hasDeletedFiles, 0) }
         guard volume.settings.goal == nil else { throw Refusal(.hasOwnGoal, 0) }
         volumes.counters.conflict = nil
-        volumes.update(id) { ($0.settings, $0.mirror) = (VolumeSettings(), nil) }
+        volumes.update(id) {
+            ($0.settings, $0.mirror, $0.supplement) = (VolumeSettings(), nil, Volume.Supplement())
+        }
         beginConversion(of: volume, isRemoval: true)
     }
 
     private mutating func configure(_ id: VolumeID, _ new: VolumeSettings) throws(Refusal) {
-        let (old, time) = (try active(id).settings, context.time)
+        let old = try active(id).settings
         guard new != old else { return }
         if new.goal != old.goal {
             let number = try passBarrier(of: id)
             volumes.update(id) { $0.goalBarrier = number }
         }
-        volumes.update(id) { volume in
-            volume.settings = new
-            if old.hourly == 0 { volume.nextHourly = time }
-            if old.daily == 0 { volume.nextDaily = time }
-        }
+        reschedule(id) { $0.settings = new }
         note(.volumeChanged, of: id)
-    }
-
-    // MARK: Schedules
-
-    /// The change that takes a volume's due snapshot, if one is due.
-    private func scheduledChange(of id: VolumeID, identity: UInt64, at time: Timestamp)
-        -> VolumeChange?
-    {
-        volumes[id]?.dueSnapshot(at: time).map {
-            .snapshot(
-                id, name: VolumeSnapshot.name(of: $0.kind, at: time), $0.kind, identity: identity)
-        }
-    }
-
-    /// Takes a due snapshot. Retention counts only the snapshots that exist, so an outage or a
-    /// clock jump removes none.
-    package mutating func takeScheduledSnapshot(
-        of id: VolumeID, identity: UInt64, at time: Timestamp
-    ) -> Outcome {
-        guard let kind = volumes[id]?.dueSnapshot(at: time)?.kind,
-            let change = scheduledChange(of: id, identity: identity, at: time)
-        else { return .done }
-        context = ChangeContext(time: time)
-        do throws(Refusal) {
-            try manage(change, by: .none)
-        } catch {
-            guard error.cause == .snapshotExists else { return .refused(error) }
-        }
-        let period = kind.period.nanoseconds
-        let next = Timestamp(nanoseconds: (time.nanoseconds / period + 1) * period)
-        volumes.update(id) {
-            if kind == .hourly { $0.nextHourly = next } else { $0.nextDaily = next }
-        }
-        let kept = volumes[id]?.settings.kept(kind) ?? .max
-        for old in snapshots.all(of: id).filter({ $0.kind == kind }).dropLast(kept)
-        where old.holds.isEmpty {
-            snapshots.hide(old.id)
-        }
-        return .done
     }
 
     // MARK: Background work
@@ -211,9 +228,10 @@ extension FileTree {
         !snapshots.removed.isEmpty
             || conversion?.phase ?? .refreshing != .refreshing && conversionObstacle == nil
     }
-    /// Whether deleted files or the records of removed volumes are due. This visits every volume.
+    /// Whether deleted files, snapshots or removed volumes are due. This visits every volume.
     package func hasExpired(at time: Timestamp, isShortOfSpace: Bool) -> Bool {
-        unusedVolume != nil || !expiringVolumes(at: time, isShortOfSpace: isShortOfSpace).isEmpty
+        unusedVolume != nil || retiredKind(at: time) != nil
+            || !expiringVolumes(at: time, isShortOfSpace: isShortOfSpace).isEmpty
     }
     /// A removed volume to which no lease, history row or other volume refers.
     private var unusedVolume: VolumeID? {
@@ -236,6 +254,7 @@ extension FileTree {
         convert(limit: Self.step.inodes, sessions)
         passRows(limit: Self.step.rows)
         expireDeleted(at: time, isShortOfSpace: isShortOfSpace, limit: Self.step.rows)
+        expireRetired(at: time)
         if let unused = unusedVolume { volumes.forget(unused) }
     }
     /// Deleted files are kept for their full time after a forward jump of the clock.

@@ -22,7 +22,7 @@ extension FileTree {
             throw .readOnly
         }
         guard try staysInVolume(change) else { return false }
-        switch context.isReplay ? .fits : verdict(on: change) {
+        switch context.isReplay ? .fits : verdict(on: change, by: session) {
         case .fits: break
         case .exceeds: throw .quota
         case .blocked: return false
@@ -85,11 +85,17 @@ extension FileTree {
             (volume(of: items[0].target), usage(cloning: items))
         case .volume(.undelete(let key, let parent, _)):
             (volume(of: parent), usage(restoring: key))
+        case .volume(.claim(.clone(let place, let need, _)?)): (volume(of: place.parent), need)
+        case .volume(.claim(.rewrite(let id, let result, _)?)):
+            volumes.entries[id].map { (id, result - volumes.committed($0)) }
         default: nil
         }
     }
-    package func verdict(on change: Change) -> QuotaVerdict {
-        charge(of: change).map { volumes.verdict(on: $0.need, in: $0.volume) } ?? .fits
+    package func verdict(on change: Change, by session: SessionID) -> QuotaVerdict {
+        guard let (volume, need) = charge(of: change) else { return .fits }
+        let isClaim = if case .volume(.claim) = change { true } else { false }
+        if !isClaim, volumes.rewriter(of: volume) == session { return .fits }
+        return volumes.verdict(on: need, in: volume)
     }
     /// Whether the change would fit without the orphans that have changed since a time. A client
     /// that has only looked up a removed file holds it for a few seconds (K13).
@@ -99,7 +105,7 @@ extension FileTree {
             .compactMap(inodes.find).map { inodes[$0] }.filter { $0.changed >= time }
         return volumes.chain(volume).allSatisfy { entry in
             let used = recent.filter { volumes.covers(entry.key, $0.volume) }
-                .reduce(entry.used) { $0 - $1.usage }
+                .reduce(volumes.committed(entry)) { $0 - $1.usage }
             return (entry.volume.settings.quota - used).covers(need)
         }
     }
@@ -108,6 +114,7 @@ extension FileTree {
     func touched(by change: VolumeChange) -> [InodeID] {
         switch change {
         case .thaw(let file): return [file]
+        case .claim(.clone(let place, _, _)?): return [place.parent]
         case .clone(let items): return Set(items.map { $0.target }).sorted()
         case .undelete(let key, let parent, _):
             // A held orphan is left out, so that the caller gets EBUSY and retries.
@@ -123,7 +130,7 @@ extension FileTree {
     mutating func perform(_ change: VolumeChange, by session: SessionID) throws(FileError)
         -> Outcome
     {
-        guard context.format >= CellFacts.volumeFormat else { throw .notSupported }
+        guard context.format >= change.format else { throw .notSupported }
         switch change {
         case .acquire(let volume, let number, let need):
             guard volumes[volume]?.state ?? .removed != .removed else { throw .notFound }
@@ -179,6 +186,7 @@ extension FileTree {
             leases.expire(session, in: state.to, &volumes)
         }
         noteRefreshed(session)
+        volumes.claims.remove(session)
         for id in snapshots.temporary(of: session) { snapshots.hide(id) }
         for volume in volumes.all where volume.mirror?.receiver == session {
             volumes.update(volume.id) { $0.mirror?.receiver = .none }
@@ -212,6 +220,10 @@ extension VolumeChange {
         case .snapshot(_, let name, let kind, let identity):
             let isOwn = kind == .manual || kind == .temporary
             return VolumeSnapshot.isName(name) && isOwn && identity != 0 ? nil : .invalid
+        case .keepSnapshot(_, let name, let origin, let identity):
+            return VolumeSnapshot.isName(name) && origin.isValid && identity != 0 ? nil : .invalid
+        case .claim(.clone(let place, _, _)?): return nameFault(place.name)
+        case .schedule(_, let schedule): return schedule.isWithinLimit ? nil : .invalid
         case .hold(_, let tag, _): return VolumeSnapshot.isName(tag) ? nil : .invalid
         case .configure(_, let settings):
             guard (1...Limits.volumeGoal).contains(settings.goal ?? 1),

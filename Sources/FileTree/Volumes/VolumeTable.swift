@@ -52,6 +52,7 @@ package struct VolumeTable: Sendable {
     private(set) var entries = OrderedTable<Entry>()
     private var roots = OrderedTable<Root>()
     var counters = VolumeCounters()
+    var claims = ClaimTable()
 
     // MARK: Queries
 
@@ -107,13 +108,13 @@ package struct VolumeTable: Sendable {
     /// What the tightest enclosing quota leaves, after allowances.
     func room(in id: VolumeID) -> VolumeUsage {
         chain(id).reduce(.unlimited) {
-            $0.combined(with: $1.volume.settings.quota - ($1.used + $1.reserved), min)
+            $0.combined(with: $1.volume.settings.quota - (committed($1) + $1.reserved), min)
         }
     }
     package func verdict(on need: VolumeUsage, in id: VolumeID) -> QuotaVerdict {
         var verdict = QuotaVerdict.fits
         for entry in chain(id) {
-            let free = entry.volume.settings.quota - entry.used
+            let free = entry.volume.settings.quota - committed(entry)
             guard free.covers(need) else { return .exceeds }
             if !(free - entry.reserved).covers(need) { verdict = .blocked(entry.key) }
         }

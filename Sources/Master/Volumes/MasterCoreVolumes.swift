@@ -18,12 +18,18 @@ extension MasterCore {
         guard change != nil || metadata.tree.hasVolumes,
             !metadata.sessions.isSettled(session, number)
         else { return false }
+        // A master of an older release could not decode the entry.
+        if let change, change.format > metadata.format {
+            reply(Outcome.failed(.notSupported), to: queued.address)
+            return true
+        }
         if let change, change.needsCellKey {
             guard queued.address.grant == 0 else { return false }
             if let refusal = refusal(of: change) {
                 reply(refusal, to: queued.address)
                 return true
             }
+            if case .claim = change { return awaitsQuota(queued) }
             guard let volume = metadata.tree.barrier(of: change, by: session),
                 metadata.tree.refusal(of: change, by: session) == nil
             else { return false }
@@ -48,7 +54,7 @@ extension MasterCore {
 
     /// Parks a change for which the quota will have room. Returns false if it can proceed.
     private mutating func awaitsQuota(_ queued: QueuedChange) -> Bool {
-        switch metadata.tree.verdict(on: queued.change) {
+        switch metadata.tree.verdict(on: queued.change, by: queued.request.session) {
         case .fits: return false
         case .blocked(let volume):
             lead?.barriers.recallAllowances(in: volume, metadata.tree)
@@ -106,7 +112,7 @@ extension MasterCore {
         case .acquire(let volume, _, _)
         where lead?.barriers.withholds(volume, metadata.tree) == true:
             lead?.barriers.notify([session])
-        case .snapshot, .configure, .mirror, .create:
+        case .snapshot, .configure, .mirror, .create, .schedule:
             lead?.barriers.finish(.request(session, number))
             lead?.schedules.expedite()
             announceBarrier()

@@ -50,12 +50,23 @@ extension MasterCore {
                 key.map { tree.reaches(row, with: $0, by: session) } ?? true
             }
             return .deleted(page.files, next: page.next)
-        case .volumes(let last):
+        case .volumes(let last), .volumeDetails(let last):
             let rest = tree.volumes.all.drop { $0.id <= last }
             let page = statuses(of: Array(rest.prefix(Self.volumePage)))
-            return .volumes(
-                page, next: rest.count > page.count ? page.last?.volume.id : nil,
-                isEnabled: tree.hasVolumes, conflict: tree.volumes.conflict)
+            let reply =
+                query == .volumes(after: last) ? VolumeReply.volumes : VolumeReply.volumeDetails
+            return reply(
+                page, rest.count > page.count ? page.last?.volume.id : nil, tree.hasVolumes,
+                tree.volumes.conflict)
+        case .staleMirrors:
+            let stale = tree.volumes.all.filter { volume in
+                let limit = UInt64(volume.schedule.maxAgeSeconds)
+                return limit > 0 && tree.snapshots.age(ofMirror: volume, at: logTime) ?? 0 > limit
+            }
+            return .volumeDetails(
+                statuses(of: Array(stale.prefix(VolumeFault.limit))), next: nil,
+                isEnabled: tree.hasVolumes, conflict: nil)
+        case .snapshotDetails(let volume): return .snapshotDetails(tree.snapshots.all(of: volume))
         case .snapshots(let volume): return .snapshots(tree.snapshots.all(of: volume))
         case .changedInodes(let pair, let cursor):
             let page = try SnapshotComparison(pair, of: tree).inodes(from: cursor)
@@ -115,6 +126,7 @@ extension MasterCore {
             status.keepDeletedSeconds = tree.volumes.keepDeletedSeconds(in: volume.id)
             status.snapshotDirectory = tree.volumes.snapshotDirectory(in: volume.id)
             status.movingBytes = lead?.jobs.movingBytes(in: volume.id, tree.volumes)
+            status.mirrorAgeSeconds = tree.snapshots.age(ofMirror: volume, at: logTime)
             if let conversion = tree.conversion, conversion.volume == volume.id {
                 status.converted = conversion.visited
                 status.awaited = conversion.awaited.first ?? tree.conversionObstacle?.holder
@@ -156,10 +168,13 @@ extension MasterCore {
             + statuses(of: tree.volumes.all).flatMap { status in
                 let label = MeasureLabel("volume", String(decoding: status.path, as: UTF8.self))
                 let quota = status.volume.settings.quota
+                let maxAge = status.volume.mirror == nil ? 0 : status.volume.schedule.maxAgeSeconds
                 let values: [(MeasureName, UInt64)] = [
                     (.volumeBytes, status.used.bytes), (.volumeFiles, status.used.files),
                     (.quotaBytes, quota.bytes), (.quotaFiles, quota.files),
                     (.deletedBytes, status.deleted.bytes), (.snapshots, UInt64(status.snapshots)),
+                    (.mirrorAge, status.mirrorAgeSeconds ?? .max),
+                    (.mirrorMaxAge, maxAge == 0 ? .max : UInt64(maxAge)),
                 ]
                 return values.filter { $0.1 != .max }.map { Measure($0.0, $0.1, label) }
             }

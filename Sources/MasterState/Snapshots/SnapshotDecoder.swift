@@ -78,7 +78,7 @@ package struct SnapshotDecoder: Sendable {
         case .inode, .directory, .name, .target, .attributes, .place, .cuts, .holding, .released,
             .drop, .lock, .reservation, .settings, .volumeCounters, .volume, .label, .lease,
             .conversion, .pendingDirectory, .volumeSnapshot, .inodeRow, .nameRow, .contentRow,
-            .frozenChunk, .reference, .deletedName:
+            .frozenChunk, .reference, .deletedName, .volumeSupplement, .snapshotOrigin, .claim:
             try tree.read(item, &reader)
         case .session:
             session = try state.sessions.readSession(&reader)

@@ -75,7 +75,7 @@ package struct SnapshotEncoder: Sendable {
         case .inode, .directory, .name, .target, .attributes, .place, .cuts, .holding, .released,
             .drop, .lock, .reservation, .settings, .volumeCounters, .volume, .label, .lease,
             .conversion, .pendingDirectory, .volumeSnapshot, .inodeRow, .nameRow, .contentRow,
-            .frozenChunk, .reference, .deletedName:
+            .frozenChunk, .reference, .deletedName, .volumeSupplement, .snapshotOrigin, .claim:
             tree.encodeNext(into: &writer)
         case .session, .reply: encodeSession()
         case .server: writer.walk(state.cluster.servers) { $1.encode(into: &$0) }

@@ -163,7 +163,9 @@ package struct MetadataRequest: Message {
             .query(.downgrade), .query(.withdraw), .query(.format), .query(.checksums),
             .query(.entries), .change(.delegate):
             Hello.withDiagnostics
-        case .query(.volume), .change(.volume): Hello.withVolumes
+        case .query(.volume(let query)): query.version
+        case .change(.volume(let change)):
+            max(Hello.withVolumes, Hello.version(ofFormat: change.format))
         case .change(.operate(let operation)): Hello.version(ofFormat: operation.format)
         default: Hello.versions.lowerBound
         }

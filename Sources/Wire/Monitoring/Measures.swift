@@ -46,6 +46,8 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
     case quotaFiles = "martlet_volume_quota_files"
     case deletedBytes = "martlet_volume_deleted_bytes"
     case snapshots = "martlet_volume_snapshots"
+    case mirrorAge = "martlet_volume_mirror_age_seconds"
+    case mirrorMaxAge = "martlet_volume_mirror_max_age_seconds"
     case historyRows = "martlet_history_rows"
     case frozenChunks = "martlet_frozen_chunks"
     // Chunk servers
@@ -121,6 +123,8 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
         case .volumeBytes: "Sum of the file sizes in the volume, including nested volumes."
         case .volumeFiles: "Inodes in the volume, including nested volumes."
         case .quotaBytes: "The volume's quota on bytes, if it has one."
+        case .mirrorAge: "Age of the last snapshot that the mirror has received."
+        case .mirrorMaxAge: "The age above which the mirror is stale, if it has a limit."
         case .quotaFiles: "The volume's quota on inodes, if it has one."
         case .deletedBytes: "Sum of the sizes of the deleted files that the volume keeps."
         case .snapshots: "Snapshots of the volume."

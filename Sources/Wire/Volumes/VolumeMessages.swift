@@ -1,5 +1,5 @@
 // Queries about volumes and their replies, the leader's recalls of write leases, and its notice to
-// chunk servers. All require protocol version 6.
+// chunk servers. All require protocol version 6 or later.
 
 package import Base
 
@@ -35,6 +35,20 @@ package enum VolumeQuery: Hashable, Coded {
     /// Work for a layer worker. `declined` lists its last jobs that were not worth the copying. ->
     /// jobs
     case jobs(declined: [LayerJob])
+    /// -> volumeDetails
+    case volumeDetails(after: VolumeID)
+    /// -> snapshotDetails
+    case snapshotDetails(VolumeID)
+    /// The first mirrors that are older than their schedules allow. -> volumeDetails
+    case staleMirrors
+
+    /// The protocol version that introduced the query.
+    package var version: UInt16 {
+        switch self {
+        case .volumeDetails, .snapshotDetails, .staleMirrors: Hello.withRecovery
+        default: Hello.withVolumes
+        }
+    }
 
     /// The most inodes in a query, and the most items in a page of a reply.
     package static let page = 1_024
@@ -61,6 +75,9 @@ package enum VolumeQuery: Hashable, Coded {
         case .images(let snapshot, let inodes): writer.put(tag: 11, snapshot, inodes)
         case .places(let snapshot, let inodes): writer.put(tag: 12, snapshot, inodes)
         case .jobs(let declined): writer.put(tag: 13, declined)
+        case .volumeDetails(let last): writer.put(tag: 24, last)
+        case .snapshotDetails(let volume): writer.put(tag: 25, volume)
+        case .staleMirrors: writer.write(26 as UInt8)
         }
     }
 
@@ -79,6 +96,9 @@ package enum VolumeQuery: Hashable, Coded {
         case 11: self = try .images(reader.get(), reader.get())
         case 12: self = try .places(reader.get(), reader.get())
         case 13: self = try .jobs(declined: reader.get())
+        case 24: self = try .volumeDetails(after: reader.get())
+        case 25: self = try .snapshotDetails(reader.get())
+        case 26: self = .staleMirrors
         case let tag: throw .invalid(field: "volume query", value: UInt64(tag))
         }
     }
@@ -102,6 +122,9 @@ package enum VolumeReply: Hashable, Coded {
     /// Answers the poll `MetadataQuery.wanted`.
     case recalls([VolumeRecall])
     case space(VolumeSpace)
+    /// These two equal `volumes` and `snapshots`, but their encoding includes the supplements.
+    case volumeDetails([VolumeStatus], next: VolumeID?, isEnabled: Bool, conflict: [UInt8]?)
+    case snapshotDetails([VolumeSnapshot])
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -118,6 +141,10 @@ package enum VolumeReply: Hashable, Coded {
         case .jobs(let jobs, let isSweeping): writer.put(tag: 10, jobs, isSweeping)
         case .recalls(let recalls): writer.put(tag: 11, recalls)
         case .space(let space): writer.put(tag: 12, space)
+        case .volumeDetails(let volumes, let next, let isEnabled, let conflict):
+            writer.put(tag: 24, volumes.map { WithSupplement($0) }, next, isEnabled, conflict)
+        case .snapshotDetails(let snapshots):
+            writer.put(tag: 25, snapshots.map { WithSupplement($0) })
         }
     }
 
@@ -137,6 +164,14 @@ package enum VolumeReply: Hashable, Coded {
         case 10: self = try .jobs(reader.get(), isSweeping: reader.get())
         case 11: self = try .recalls(reader.get())
         case 12: self = try .space(reader.get())
+        case 24:
+            let volumes: [WithSupplement<VolumeStatus>] = try reader.get()
+            self = try .volumeDetails(
+                volumes.map(\.value), next: reader.get(), isEnabled: reader.get(),
+                conflict: reader.get())
+        case 25:
+            let snapshots: [WithSupplement<VolumeSnapshot>] = try reader.get()
+            self = .snapshotDetails(snapshots.map(\.value))
         case let tag: throw .invalid(field: "volume reply", value: UInt64(tag))
         }
     }
@@ -175,6 +210,8 @@ package struct VolumeStatus: Hashable, Coded {
     /// The inodes that a running conversion has visited, and a session that it waits for.
     package var converted: UInt64 = 0
     package var awaited: SessionID?
+    /// The age of a mirror's last snapshot. Before the first one, the time since it was begun.
+    package var mirrorAgeSeconds: UInt64?
 
     package init(_ volume: Volume, path: [UInt8]) { (self.volume, self.path) = (volume, path) }
 
@@ -188,6 +225,26 @@ package struct VolumeStatus: Hashable, Coded {
         (goal, keepDeletedSeconds) = try (reader.get(), reader.get())
         (snapshotDirectory, movingBytes) = try (reader.get(), reader.get())
         (converted, awaited) = try (reader.get(), reader.get())
+    }
+}
+
+extension VolumeStatus: Supplemented {
+    /// The fields of protocol version 7.
+    package struct Supplement: Coded {
+        fileprivate var volume: Volume.Supplement
+        fileprivate var mirrorAgeSeconds: UInt64?
+
+        fileprivate init(of status: VolumeStatus) {
+            (volume, mirrorAgeSeconds) = (status.volume.supplement, status.mirrorAgeSeconds)
+        }
+        package func encode(into writer: inout ByteWriter) { writer.put(volume, mirrorAgeSeconds) }
+        package init(from reader: inout ByteReader) throws(DecodeError) {
+            (volume, mirrorAgeSeconds) = try (reader.get(), reader.get())
+        }
+    }
+    package var supplement: Supplement {
+        get { Supplement(of: self) }
+        set { (volume.supplement, mirrorAgeSeconds) = (newValue.volume, newValue.mirrorAgeSeconds) }
     }
 }
 
