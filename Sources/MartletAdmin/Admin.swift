@@ -147,9 +147,13 @@ package struct Admin: SetSource, Sendable {
     }
 
     private func diagnostics() throws(MartletError) -> CellDiagnostics {
-        guard case .diagnostics(let diagnostics) = try reply(to: .diagnostics) else {
+        guard case .diagnostics(var diagnostics) = try reply(to: .diagnostics) else {
             return CellDiagnostics()
         }
+        let mirrors = try ifSupported("mirrors") { () throws(FileError) in
+            try fileSystem.ask(.staleMirrors, cancellation)
+        }
+        if case .volumeDetails(let stale, _, _, _)? = mirrors { diagnostics.staleMirrors = stale }
         return diagnostics
     }
 

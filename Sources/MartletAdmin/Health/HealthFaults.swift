@@ -17,6 +17,7 @@ extension CellDiagnostics {
             (.keyExpiring, expiringKeys.count),
             (.volumeNearlyFull, volumes.count { $0.percent > 0 }),
             (.snapshotMissed, volumes.count { $0.overdueSeconds > 0 }),
+            (.mirrorStale, staleMirrors.count),
         ]
         return counts.filter { $0.1 > 0 }.map { .diagnosed($0.0) }
     }
@@ -98,6 +99,7 @@ extension CellOverview {
                         + Amounts.duration(UInt64(key.seconds))
                         + " and is used by \(counted(key.sessions, "client"))")
             }
+        case .mirrorStale: diagnostics.staleMirrors.map(\.staleness)
         default: diagnostics.volumes.compactMap { $0.fault(code) }
         }
     }
@@ -145,6 +147,17 @@ extension VolumeFault {
                 subjects: [volume], text: "a scheduled snapshot of \(volume) is \(time) overdue")
         default: return nil
         }
+    }
+}
+
+extension VolumeStatus {
+    fileprivate var staleness: HealthFault {
+        let (name, age) = (String(name: path), Amounts.duration(mirrorAgeSeconds ?? 0))
+        return HealthFault(
+            subjects: ["volume \(name)"],
+            text: volume.mirror?.base == BarrierNumber.none
+                ? "the mirror \(printable(name)) has waited \(age) for its first snapshot"
+                : "the last snapshot of the mirror \(printable(name)) is \(age) old")
     }
 }
 

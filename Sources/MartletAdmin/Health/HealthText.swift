@@ -188,6 +188,9 @@ struct HealthText {
             return "run martlet key rotate --finish if it has not been run, then copy the key file "
                 + "to these servers"
         case .keyExpiring: return "martlet key renew NAME --for TIME, or martlet key revoke NAME"
+        case .mirrorStale:
+            return "check the source's schedule, and run martlet volume replicate there; "
+                + "martlet snapshot schedule PATH --max-age changes the limit"
         case .volumeNearlyFull:
             return "remove files, or raise the quota: martlet volume set PATH --size or --files"
         case .snapshotMissed: return "martlet snapshot create PATH NAME names the obstacle"

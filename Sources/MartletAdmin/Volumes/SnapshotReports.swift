@@ -23,7 +23,7 @@ package struct SnapshotReport: Report {
             [["NAME", "TAKEN", "KIND", "SIZE", "FILES", "HOLDS"]]
                 + snapshots.map {
                     [
-                        show($0.name), Amounts.local($0.time), "\($0.kind)",
+                        show($0.name), Amounts.local($0.taken), "\($0.kind)",
                         Amounts.human($0.usage.bytes), "\($0.usage.files)",
                         $0.holds.isEmpty ? "-" : $0.holds.map(show).joined(separator: ", "),
                     ]
@@ -34,7 +34,7 @@ package struct SnapshotReport: Report {
         let directory = volume.path.appending(volume.snapshotDirectory)
         let rows = snapshots.map {
             JSON([
-                "id": $0.name, "time": Amounts.time($0.time), "kind": "\($0.kind)",
+                "id": $0.name, "time": Amounts.time($0.taken), "kind": "\($0.kind)",
                 "identity": String($0.identity, radix: 16), "bytes": $0.usage.bytes,
                 "files": $0.usage.files, "holds": $0.holds,
                 "path": directory.appending(Array($0.name.utf8)).name,

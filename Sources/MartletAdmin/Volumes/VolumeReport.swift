@@ -33,8 +33,9 @@ extension VolumeStatus {
     }
 
     fileprivate var columns: [String] {
-        let schedule = [(volume.settings.hourly, "hourly"), (volume.settings.daily, "daily")]
-            .filter { $0.0 > 0 }.map { "\($0.0) \($0.1)" }
+        let kept = volume.schedule.kept
+        let schedule = VolumeSnapshot.Kind.scheduled.filter { kept[$0] > 0 }
+            .map { "\(kept[$0]) \($0)" }
         return [
             Amounts.human(used.bytes) + (quota.bytes.map { " of \(Amounts.human($0))" } ?? ""),
             "\(used.files)" + (quota.files.map { " of \($0)" } ?? ""),
@@ -49,6 +50,9 @@ extension VolumeStatus {
             return "\(volume.state)" + (awaited.map { ", waiting for client \($0)" } ?? "")
         }
         var parts = [volume.mirror == nil ? "active" : "mirror"]
+        if let age = mirrorAgeSeconds, volume.mirror?.base != BarrierNumber.none {
+            parts.append("\(Amounts.duration(age)) old")
+        }
         if let mirror = volume.mirror, mirror.incoming != 0 {
             parts.append(
                 mirror.receiver != .none
@@ -67,6 +71,7 @@ extension VolumeStatus {
             JSON([
                 "receiving": mirror.receiver != .none,
                 "resume": mirror.incoming == 0 ? nil : mirror.position.token,
+                "age_seconds": mirrorAgeSeconds, "max_age_seconds": volume.schedule.maxAgeSeconds,
             ])
         }
         return JSON([
@@ -75,6 +80,7 @@ extension VolumeStatus {
             "goal": goal, "own_goal": volume.settings.goal, "bytes_to_move": movingBytes,
             "snapshots": snapshots,
             "hourly": volume.settings.hourly, "daily": volume.settings.daily,
+            "weekly": volume.schedule.kept.weekly, "monthly": volume.schedule.kept.monthly,
             "snapshot_dir": snapshotDirectory.name, "keep_deleted_seconds": keepDeletedSeconds,
             "deleted_bytes": deleted.bytes, "deleted_files": deleted.files, "mirror": mirror,
         ])

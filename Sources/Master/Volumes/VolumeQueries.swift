@@ -160,6 +160,7 @@ extension MasterCore {
     var volumeMeasures: [Measure] {
         let tree = metadata.tree
         guard tree.hasVolumes else { return [] }
+        let second = UInt64(Interval.seconds(1).nanoseconds)
         let totals = [
             Measure(.historyRows, UInt64(tree.history.count)),
             Measure(.frozenChunks, UInt64(tree.layers.frozenCount)),
@@ -173,8 +174,8 @@ extension MasterCore {
                     (.volumeBytes, status.used.bytes), (.volumeFiles, status.used.files),
                     (.quotaBytes, quota.bytes), (.quotaFiles, quota.files),
                     (.deletedBytes, status.deleted.bytes), (.snapshots, UInt64(status.snapshots)),
-                    (.mirrorAge, status.mirrorAgeSeconds ?? .max),
-                    (.mirrorMaxAge, maxAge == 0 ? .max : UInt64(maxAge)),
+                    (.mirrorAge, status.mirrorAgeSeconds.map { $0 * second } ?? .max),
+                    (.mirrorMaxAge, maxAge == 0 ? .max : UInt64(maxAge) * second),
                 ]
                 return values.filter { $0.1 != .max }.map { Measure($0.0, $0.1, label) }
             }

@@ -183,6 +183,7 @@ package struct HealthFinding: Hashable, Sendable {
         case keyExpiring = "KEY_EXPIRING"
         case volumeNearlyFull = "VOLUME_NEARLY_FULL"
         case snapshotMissed = "SNAPSHOT_MISSED"
+        case mirrorStale = "MIRROR_STALE"
 
         /// Of a finding that lasts.
         package var severity: Severity {

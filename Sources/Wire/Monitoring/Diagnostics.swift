@@ -152,6 +152,8 @@ package struct CellDiagnostics: Hashable, Listed {
     /// Clients that cannot reach a server or have lost writes.
     package var clients: [ClientDetail]
     package var volumes: [VolumeFault]
+    /// The reply to `VolumeQuery.staleMirrors`, which is not part of the encoding.
+    package var staleMirrors: [VolumeStatus] = []
 
     package init(
         policy: CellPolicy = CellPolicy(), repair: RepairDiagnostics = RepairDiagnostics(),
