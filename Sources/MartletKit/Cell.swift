@@ -211,6 +211,8 @@ public final class Cell: Sendable {
         _ progress: TransferProgress
     ) throws(MartletError) {
         try options.validate()
-        try connection.use { Download(caller, options, progress).run(sources, to: target) }
+        try connection.use { () throws(MartletError) in
+            try Download(caller, options, progress).run(sources, to: target)
+        }
     }
 }

@@ -69,7 +69,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     package let counters = TransportCounters()
 
     private let identity: PeerIdentity
-    private let group: MultiThreadedEventLoopGroup
+    private let group: EventLoops
     private let eventLoop: any EventLoop
     private let dialer: Dialer
     private let disk: PosixDisk
@@ -166,7 +166,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
         fileSystemSalt =
             configuration.host == nil
             ? 0 : UInt64(Checksum(of: Array(Machine.bootID.utf8)).value) << 32
-        group = MultiThreadedEventLoopGroup(numberOfThreads: 1)
+        group = EventLoops("server")
         eventLoop = group.next()
         dialer = Dialer(
             credentials: Credentials(identity: configuration.identity, keys: configuration.keys),
@@ -191,7 +191,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
         // These waits fail only if `stop` is called twice.
         try? closing.wait()
         disk.close()
-        try? group.syncShutdownGracefully()
+        group.shutDown()
     }
 }
 

@@ -11,6 +11,13 @@ package struct ThreadError: Error, Hashable, Sendable, CustomStringConvertible {
         "cannot start the thread \(name): \(String(cString: strerror(code))); "
             + "check the free memory and the limit on tasks (ulimit -u, TasksMax)"
     }
+
+    /// Prints the error and exits with 1, for a thread that the program cannot do without.
+    package func exitProcess() -> Never {
+        let line = "martlet: \(self)\n"
+        _ = write(STDERR_FILENO, line, line.utf8.count)
+        _exit(1)
+    }
 }
 
 /// A running thread. Its owner calls `join` or `detach` once.
@@ -51,8 +58,19 @@ package final class NamedThread: @unchecked Sendable {
         do throws(ThreadError) {
             try self.init(starting: name, body)
         } catch {
-            fatalError(error.description)
+            error.exitProcess()
         }
+    }
+
+    /// Starts `count` threads, or as many as the system allows. Throws if it allows none.
+    package static func start(
+        upTo count: Int, _ name: String, _ body: @escaping @Sendable () -> Void
+    ) throws(ThreadError) -> [NamedThread] {
+        var threads = [try NamedThread(starting: name, body)]
+        while threads.count < count, let thread = try? NamedThread(starting: name, body) {
+            threads.append(thread)
+        }
+        return threads
     }
 
     /// Waits until the thread has ended.

@@ -48,7 +48,8 @@ package final class PosixDisk: Sendable {
         var waiting: [DiskEffect] = []
         /// Reads that wait or are being carried out.
         var outstanding = 0
-        var threads = 0
+        /// The first thread starts with the disk, so that reads never depend on a new one.
+        var threads = 1
         var isClosing = false
     }
     private struct Files {
@@ -88,10 +89,16 @@ package final class PosixDisk: Sendable {
         if folder.access == .cached {
             logger.notice("\(path): no O_DIRECT here; writing through the page cache")
         }
-        threads.withLock { threads in
-            for _ in 0..<Self.changeThreads {
-                threads.append(NamedThread("disk-write") { self.change() })
+        do throws(ThreadError) {
+            let reader = try NamedThread(starting: "disk-read") { self.read() }
+            threads.withLock { $0 = [reader] }
+            let writers = try NamedThread.start(upTo: Self.changeThreads, "disk-write") {
+                self.change()
             }
+            threads.withLock { $0 += writers }
+        } catch {
+            close()
+            throw .noThread(error.description)
         }
     }
 
@@ -142,7 +149,13 @@ extension PosixDisk {
             if needsThread { reads.threads += 1 }
             return 1
         }
-        if needsThread { threads.withLock { $0.append(NamedThread("disk-read") { self.read() }) } }
+        guard needsThread else { return }
+        if let thread = try? NamedThread(starting: "disk-read", { self.read() }) {
+            threads.withLock { $0.append(thread) }
+        } else {
+            // The running threads serve the read.
+            reads.withLock { $0.threads -= 1 }
+        }
     }
     private func read() {
         while true {

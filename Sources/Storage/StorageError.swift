@@ -8,6 +8,8 @@ package enum StorageError: Error, Hashable, Sendable, CustomStringConvertible {
     case system(call: String, path: String, errno: Int32)
     /// Another live process has the folder open; its process id, 0 where it is not known.
     case inUse(path: String, process: Int32)
+    /// The system refused a thread. The text gives the cause and the remedy.
+    case noThread(String)
 
     /// The errno of the failed call.
     var code: Int32 { if case .system(_, _, let number) = self { number } else { EWOULDBLOCK } }
@@ -19,6 +21,7 @@ package enum StorageError: Error, Hashable, Sendable, CustomStringConvertible {
             "\(call) \(path): \(systemMessage(number)) (errno \(number))"
         case .inUse(let path, let process):
             "\(path) is in use by process \(process)"
+        case .noThread(let text): text
         }
     }
 }

@@ -50,7 +50,7 @@ extension Dialer {
     package convenience init(clientOf cell: CellID, _ keys: KeyRing) {
         self.init(credentials: Self.client(of: cell, keys), loops: Self.clientLoops)
     }
-    /// The same with one event loop. A failure to start its thread is an error.
+    /// The same, but a failure to start a thread is an error.
     static func start(clientOf cell: CellID, _ keys: KeyRing) throws(ClientError) -> Dialer {
         do throws(ThreadError) {
             return try Dialer(starting: client(of: cell, keys))

@@ -19,16 +19,27 @@ final class Connection: Sendable {
         let target = try address.target()
         try address.resolveHosts(within: deadline)
         guard !target.masters.isEmpty else { throw MartletError(.usage, "the cell has no master") }
-        let fileSystem = FileSystem(
-            target: target, options: ClientOptions(label: label, deadline: deadline))
+        let watcher = try KeyWatcher(address.keyPath, target)
+        do throws(ClientError) {
+            fileSystem = try Self.connect(target, ClientOptions(label: label, deadline: deadline))
+        } catch {
+            watcher.stop()
+            throw MartletError(error)
+        }
+        keyWatcher = watcher
+    }
+
+    private static func connect(_ target: CellTarget, _ options: ClientOptions) throws(ClientError)
+        -> FileSystem
+    {
+        let fileSystem = try FileSystem(starting: target, options: options)
         do throws(ClientError) {
             try fileSystem.connect()
         } catch {
             fileSystem.close()
-            throw MartletError(error)
+            throw error
         }
-        self.fileSystem = fileSystem
-        keyWatcher = KeyWatcher(address.keyPath, target)
+        return fileSystem
     }
 
     deinit { try? close(syncing: false) }
@@ -54,11 +65,11 @@ private final class KeyWatcher: Sendable {
     private let stopped = Latch()
     private let thread: Mutex<ThreadGroup?>
 
-    init(_ path: String, _ target: CellTarget) {
-        thread = Mutex(
-            KeyFile.follow(path, target.keys, of: target.cell) { [stopped] in
-                !stopped.wait(atMost: .seconds(1))
-            })
+    init(_ path: String, _ target: CellTarget) throws(MartletError) {
+        let loop = KeyFile.reloadLoop(path, target.keys, of: target.cell) { [stopped] in
+            !stopped.wait(atMost: .seconds(1))
+        }
+        thread = Mutex(try ThreadGroup(upTo: 1, loop))
     }
 
     func stop() {

@@ -106,21 +106,22 @@ package struct KeyFile: Sendable {
     package static func follow(
         _ path: String, _ ring: KeyRing, of cell: CellID, isServer: Bool = false
     ) {
-        _ = follow(path, ring, of: cell, isServer: isServer) {
+        let loop = reloadLoop(path, ring, of: cell, isServer: isServer) {
             sleep(1)
             return true
         }
+        ThreadGroup(count: 1, loop).detach()
     }
 
-    /// Reloads the file after each `pause`, until that returns false.
-    static func follow(
+    /// The body of a thread that reloads the file after each `pause`, until that returns false.
+    static func reloadLoop(
         _ path: String, _ ring: KeyRing, of cell: CellID, isServer: Bool = false,
         while pause: @escaping @Sendable () -> Bool
-    ) -> ThreadGroup {
+    ) -> @Sendable () -> Void {
         // Symbolic links stay unresolved, because their targets may change.
         let path = path.hasPrefix("/") ? path : LocalFile.absolute(".") + "/" + path
         let log = Logger(label: "keys")
-        return ThreadGroup(count: 1) {
+        return {
             var reported: String?
             while pause() {
                 // A pipe cannot be read twice.

@@ -40,8 +40,17 @@ package final class JobQueue<Job: Sendable>: Sendable {
 package struct ThreadGroup: ~Copyable {
     private let threads: [NamedThread]
 
+    /// For the program's own threads: a failure ends the process.
     package init(count: Int, _ body: @escaping @Sendable () -> Void) {
         threads = (0..<count).map { _ in NamedThread("worker", body) }
+    }
+    /// Starts fewer threads if the system refuses some. Throws if it refuses all.
+    init(upTo count: Int, _ body: @escaping @Sendable () -> Void) throws(MartletError) {
+        do throws(ThreadError) {
+            threads = try NamedThread.start(upTo: count, "worker", body)
+        } catch {
+            throw MartletError(.failed, error.description)
+        }
     }
 
     package consuming func join() { for thread in threads { thread.join() } }

@@ -55,8 +55,8 @@ final class Download {
         self.progress = progress
     }
 
-    func run(_ sources: [RemotePath], to target: DownloadTarget) {
-        let workers = ThreadGroup(count: options.jobs) { [downloader, queue, options] in
+    func run(_ sources: [RemotePath], to target: DownloadTarget) throws(MartletError) {
+        let workers = try ThreadGroup(upTo: options.jobs) { [downloader, queue, options] in
             while let jobs = queue.take(atMost: options.batchLength, isSmall: \.isSmall) {
                 downloader.copy(jobs)
             }

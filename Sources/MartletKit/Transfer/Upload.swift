@@ -63,7 +63,7 @@ final class Upload {
                     .notFound, "\(target.text): no such directory; create it with `martlet mkdir`")
                 : MartletError(file: .notDirectory, target.text)
         }
-        let workers = startWorkers()
+        let workers = try startWorkers()
         var parents: Set<InodeID> = []
         for source in sources {
             do throws(MartletError) {
@@ -85,8 +85,8 @@ final class Upload {
         }
     }
 
-    private func startWorkers() -> ThreadGroup {
-        ThreadGroup(count: options.jobs) { [uploader, queue, uploaded, options] in
+    private func startWorkers() throws(MartletError) -> ThreadGroup {
+        try ThreadGroup(upTo: options.jobs) { [uploader, queue, uploaded, options] in
             while let jobs = queue.take(atMost: options.batchLength, isSmall: \.isSmall) {
                 uploader.copy(jobs, recordingIn: uploaded)
             }

@@ -82,7 +82,7 @@ final class ReaderPool: Sendable {
             let inode = buffer.mem.load(fromByteOffset: 16, as: UInt64.self)
             let since = BootClock.now()
             FuseOpcode.translate(buffer)
-            if takeUp(isLocking) { NamedThread.detach("fuse") { self.read() } }
+            if takeUp(isLocking) { grow() }
             fuse_session_process_buf(session.raw, &buffer)
             meter.add(operation, of: inode, since: since)
             if size >= Self.largeRequest, !isResident { isResident = keepOrFree(&buffer) }
@@ -94,6 +94,18 @@ final class ReaderPool: Sendable {
             return counts.running == 0
         }
         if isLast { ended.signal() }
+    }
+
+    /// Starts the thread that `takeUp` has counted. If the system refuses it, further requests wait
+    /// in the kernel for a running thread.
+    private func grow() {
+        if let thread = try? NamedThread(starting: "fuse", { self.read() }) {
+            return thread.detach()
+        }
+        counts.withLock { counts in
+            counts.running -= 1
+            counts.waiting -= 1
+        }
     }
 
     /// Returns true if the thread may keep its buffer. Otherwise libfuse allocates a new one.

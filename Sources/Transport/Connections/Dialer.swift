@@ -22,7 +22,7 @@ package final class Dialer: Sendable {
     package let counters: TransportCounters
     /// The loop of the links that `dial` makes. `connect` uses all loops of the dialer in turn.
     package let eventLoop: any EventLoop
-    private let ownGroup: (any EventLoopGroup)?
+    private let ownGroup: EventLoops?
     private let secure: SecureSide
     private let resolver: HostResolver
 
@@ -34,22 +34,17 @@ package final class Dialer: Sendable {
     package convenience init(
         credentials: Credentials, resolver: HostResolver = .system, loops: Int = 1
     ) {
-        let group = MultiThreadedEventLoopGroup(numberOfThreads: loops)
+        let group = EventLoops("dialer", upTo: loops)
         self.init(
             credentials: credentials, on: group.next(), counters: TransportCounters(),
             ownGroup: group, resolver: resolver)
     }
     /// Like `init(credentials:)`, for a process that must survive a failure to start the thread.
-    /// NIO's own groups stop the process in that case.
     package convenience init(starting credentials: Credentials) throws(ThreadError) {
-        let started = Monitor<(any EventLoop)?>(nil)
-        try NamedThread(starting: "dialer") {
-            MultiThreadedEventLoopGroup.withCurrentThreadAsEventLoop { loop in
-                started.update { $0 = loop }
-            }
-        }.detach()
-        let loop = started.wait { $0.take() }
-        self.init(credentials: credentials, on: loop, counters: TransportCounters(), ownGroup: loop)
+        let group = try EventLoops(starting: "dialer", upTo: Self.clientLoops)
+        self.init(
+            credentials: credentials, on: group.next(), counters: TransportCounters(),
+            ownGroup: group)
     }
     /// A dialer on somebody's event loop.
     package convenience init(
@@ -59,7 +54,7 @@ package final class Dialer: Sendable {
     }
     private init(
         credentials: Credentials, on eventLoop: any EventLoop, counters: TransportCounters,
-        ownGroup: (any EventLoopGroup)?, resolver: HostResolver = .system
+        ownGroup: EventLoops?, resolver: HostResolver = .system
     ) {
         self.resolver = resolver
         self.credentials = credentials
@@ -70,8 +65,7 @@ package final class Dialer: Sendable {
     }
     /// Ends the dialer's own threads and every connection on them. Blocks; not for event loops.
     package func shutDown() {
-        // Fails only when it is called twice.
-        try? ownGroup?.syncShutdownGracefully()
+        ownGroup?.shutDown()
     }
 
     /// Starts a connection on this dialer's loop, on which it must be called. The owner hears

@@ -69,6 +69,8 @@ final class ProtocolChoice: ChannelInboundHandler, RemovableChannelHandler, @unc
         var makeLink: @Sendable (any Channel, _ isSecure: Bool, _ isPrivate: Bool) -> Link
     }
     private static let patience = TimeAmount.nanoseconds(Limits.connectTimeout.nanoseconds)
+    /// A browser opens a few connections in advance, and a busy one is slow to use them.
+    private static let browser = (connections: 8, patience: TimeAmount.seconds(10))
     /// How TLS begins: with a handshake.
     private static let secureStart: UInt8 = 0x16
 
@@ -89,7 +91,10 @@ final class ProtocolChoice: ChannelInboundHandler, RemovableChannelHandler, @unc
 
     func channelActive(context: ChannelHandlerContext) {
         let channel = context.channel
-        context.eventLoop.scheduleTask(in: Self.patience) {
+        let mayBeBrowser =
+            door.pages != nil
+            && greeter.map { door.greetings.count(of: $0) <= Self.browser.connections } == true
+        context.eventLoop.scheduleTask(in: mayBeBrowser ? Self.browser.patience : Self.patience) {
             guard !self.hasChosen else { return }
             self.refuse(channel)
         }
@@ -249,7 +254,7 @@ private final class PageHandler: ChannelInboundHandler, @unchecked Sendable {
 
 /// Pages of a process that has no other port.
 package final class WebDoor: Sendable {
-    private let group: MultiThreadedEventLoopGroup
+    private let group: EventLoops
     /// Where it listens, the real port included.
     package let address: String
 
@@ -258,9 +263,9 @@ package final class WebDoor: Sendable {
         guard let name = NetworkName(address) else {
             throw .cannotListen(address: address, reason: "expected HOST:PORT")
         }
-        group = MultiThreadedEventLoopGroup(numberOfThreads: 1)
+        group = EventLoops("web")
         let counters = TransportCounters()
-        let bootstrap = ServerBootstrap(group: group)
+        let bootstrap = ServerBootstrap(group: group.next())
             .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
             .childChannelInitializer { channel in
                 channel.eventLoop.makeCompletedFuture {
@@ -271,7 +276,7 @@ package final class WebDoor: Sendable {
             let channel = try bootstrap.bind(host: name.host, port: name.port).wait()
             self.address = channel.localAddress.map(NetworkName.text) ?? address
         } catch {
-            try? group.syncShutdownGracefully()
+            group.shutDown()
             throw .cannotListen(address: address, reason: describe(error))
         }
     }

@@ -133,6 +133,7 @@ final class Greetings: Sendable {
             return true
         }
     }
+    func count(of host: String) -> Int { open.withLock { $0[host, default: 0] } }
     func end(_ host: String) {
         open.withLock { open in open[host] = open[host].flatMap { $0 > 1 ? $0 - 1 : nil } }
     }
@@ -152,7 +153,10 @@ extension NIOSSLError {
         if text.contains("PROTOCOL_VERSION") || text.contains("UNSUPPORTED_PROTOCOL") {
             return .refused(.version, "the peer does not support TLS 1.3")
         }
-        return text.contains("WRONG_VERSION_NUMBER") || text.contains("EOF")
+        if text.contains("EOF") {
+            return .closed("the peer closed the connection during the TLS handshake")
+        }
+        return text.contains("WRONG_VERSION_NUMBER")
             ? .closed("the peer does not use TLS; it may run an older release")
             : .closed("TLS: \(text)")
     }
