@@ -52,16 +52,7 @@ struct DiskDirectory {
     func release() { flock(lock.number, LOCK_UN) }
 
     /// Where a file is.
-    func path(of file: DiskFile) -> String {
-        switch file {
-        case .superblock: return path + "/superblock"
-        case .checkpoint(let which): return path + "/checkpoint-\(which)"
-        case .segment(let number):
-            let digits = String(number)
-            let zeros = String(repeating: "0", count: max(0, 8 - digits.utf8.count))
-            return path + "/segments/" + zeros + digits
-        }
-    }
+    func path(of file: DiskFile) -> String { path + "/" + file.path }
     /// The folder a file is in, open.
     func folder(of file: DiskFile) -> OwnedDescriptor {
         if case .segment = file { segments } else { directory }

@@ -33,10 +33,6 @@ extension ChunkServerCore {
                     "record \(number) of set \(set) is damaged on disk \(disk)" + (place ?? "")
                         + last)
                 step(index, .damaged(number))
-            case .failed(.tooSmall(let capacity, let least)):
-                fail(
-                    "the capacity of \(capacity) bytes is below the minimum of \(least): "
-                        + "add space, or use smaller segments")
             case .failed(let failure): fail("\(failure)")
             }
         }

@@ -27,6 +27,17 @@ package enum DiskFile: Hashable, Comparable, Sendable {
     case checkpoint(UInt8)
     /// A segment of the log, by its number in the folder.
     case segment(UInt32)
+
+    /// The path below the disk's folder.
+    package var path: String {
+        switch self {
+        case .superblock: return "superblock"
+        case .checkpoint(let which): return "checkpoint-\(which)"
+        case .segment(let number):
+            let digits = String(number)
+            return "segments/" + String(repeating: "0", count: max(0, 8 - digits.count)) + digits
+        }
+    }
 }
 
 /// A file that is there at the start.

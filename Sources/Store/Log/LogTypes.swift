@@ -184,6 +184,26 @@ package enum LogFailure: Error, Hashable, Sendable {
     case tooSmall(capacity: UInt64, least: UInt64)
 }
 
+extension LogFailure: CustomStringConvertible {
+    package var description: String {
+        switch self {
+        case .version(let format, let found):
+            "its \(format) has version \(found), which this release cannot read; upgrade Martlet"
+        case .otherCell(let cell): "it belongs to cell \(cell); check the directory and the key"
+        case .otherOwner(.master(let id)): "it belongs to master \(id); check the directory"
+        case .otherOwner(.server(let id)): "it belongs to chunk server \(id); check the directory"
+        case .superblockLost: "its superblock is missing or damaged; use an empty directory"
+        case .disk(let file, .noSpace): "disk full in \(file.path); free some space"
+        case .disk(let file, .system(let number)):
+            "disk error in \(file.path) (errno \(number)); see the kernel log"
+        case .full: "all segments are in use; add space"
+        case .tooSmall(let capacity, let least):
+            "the capacity of \(capacity) bytes is below the minimum of \(least): "
+                + "add space, or use smaller segments"
+        }
+    }
+}
+
 /// What a log tells its user. Effects are carried out in the order in which they come.
 package enum LogOutput: Hashable, Sendable {
     case disk(DiskEffect)
