@@ -78,12 +78,12 @@ package struct SystemOptions: Hashable, Sendable {
     package static func split(_ text: String) -> [String]? {
         var words = [""]
         var isQuoted = false
-        for character in text {
+        for character in text.unicodeScalars {
             if character == "\"" { isQuoted.toggle() }
             if character == ",", !isQuoted {
                 words.append("")
             } else {
-                words[words.count - 1].append(character)
+                words[words.count - 1].unicodeScalars.append(character)
             }
         }
         return isQuoted ? nil : words.filter { !$0.isEmpty }
@@ -132,6 +132,8 @@ package struct SystemOptions: Hashable, Sendable {
 extension String {
     /// Escaped as the value of a libfuse option, which a comma would end.
     var escapedForLibrary: String {
-        replacing("\\", with: "\\\\").replacing(",", with: "\\,")
+        String(
+            UnicodeScalarView(
+                unicodeScalars.flatMap { $0 == "\\" || $0 == "," ? ["\\", $0] : [$0] }))
     }
 }
