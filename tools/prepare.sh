@@ -10,6 +10,10 @@ TEST_PACKAGES=(sqlite3 python3 attr acl iproute2 nftables procps rsync curl xz-u
 
 install_packages() { # install_packages PACKAGE...: those that are missing
     local package missing=() become=()
+    if ! command -v dpkg-query >/dev/null || ! command -v apt-get >/dev/null; then
+        say "this system has no apt; it must already have the equivalents of these Debian packages: $*"
+        return 0
+    fi
     for package; do
         [[ $(dpkg-query -W -f '${Status}' "$package" 2>/dev/null) == *"ok installed" ]] || missing+=("$package")
     done

@@ -1,9 +1,28 @@
 #define FUSE_USE_VERSION 314
 #include <fuse3/fuse_lowlevel.h>
 
+// Servers and commands also build with an older libfuse. A mount refuses to start in such a build,
+// before it would call the function that is missing there.
 #if FUSE_MAJOR_VERSION == 3 && FUSE_MINOR_VERSION < 14
-#error "Martlet needs libfuse 3.14 or later (Debian 12, Ubuntu 24.04)"
+#include <errno.h>
+struct martlet_custom_io {
+    ssize_t (*writev)(int file, struct iovec *parts, int count, void *data);
+    ssize_t (*read)(int file, void *buffer, size_t size, void *data);
+};
+typedef struct martlet_custom_io martlet_io;
+static inline int martlet_set_io(struct fuse_session *session, const martlet_io *io, int file) {
+    return -ENOSYS;
+}
+#else
+typedef struct fuse_custom_io martlet_io;
+static inline int martlet_set_io(struct fuse_session *session, const martlet_io *io, int file) {
+    return fuse_session_custom_io(session, io, file);
+}
 #endif
+
+static inline int martlet_header_version(void) {
+    return FUSE_MAJOR_VERSION * 100 + FUSE_MINOR_VERSION;
+}
 
 // From libfuse 3.17 on, fuse_session_new is a function-like macro, which Swift does not import.
 static inline struct fuse_session *martlet_session_new(

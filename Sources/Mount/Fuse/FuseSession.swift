@@ -79,6 +79,9 @@ package final class FuseSession: Sendable {
 
     /// Refuses a libfuse that lacks functions which a mount calls.
     package static func checkLibrary() throws(MountError) {
+        guard martlet_header_version() >= FUSE_USE_VERSION else {
+            throw .fuse("this program was built with a libfuse before 3.14, so it cannot mount")
+        }
         guard fuse_version() < FUSE_USE_VERSION else { return }
         throw .fuse(
             "this host has libfuse \(String(cString: fuse_pkgversion())); mounts need libfuse 3.14 "

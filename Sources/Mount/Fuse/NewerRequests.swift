@@ -84,7 +84,7 @@ extension SessionPointer {
     /// interrupt. This adds the flag as the reply is written. Call it after mounting and before the
     /// first request is read.
     func allowParallelLookups() {
-        var doors = fuse_custom_io()
+        var doors = martlet_io()
         doors.read = { file, buffer, size, _ in Glibc.read(file, buffer, size) }
         doors.writev = { file, parts, count, _ in
             if !SessionPointer.isAgreed.exchange(true, ordering: .relaxed), count > 1 {
@@ -95,6 +95,6 @@ extension SessionPointer {
             }
             return Glibc.writev(file, parts, count)
         }
-        fuse_session_custom_io(raw, &doors, fuse_session_fd(raw))
+        martlet_set_io(raw, &doors, fuse_session_fd(raw))
     }
 }
