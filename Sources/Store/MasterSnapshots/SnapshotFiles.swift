@@ -232,7 +232,7 @@ package struct SnapshotFiles: Sendable {
         writer?.released = released.map(\.number)
         writer?.manifest = SnapshotManifest(
             plan: plan, note: note, start: LogStart(position: position, segments: segments))
-        return writeManifest(&log)
+        return writer?.manifest?.isStorable == false ? giveUp(at: .manifest) : writeManifest(&log)
     }
 
     /// Gives up what is being written.

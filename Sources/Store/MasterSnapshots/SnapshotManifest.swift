@@ -31,8 +31,13 @@ package struct SnapshotManifest: Hashable, Sendable {
         self.start = start
     }
 
-    /// Header and content, padded to whole pages.
-    func encode(_ identity: SegmentIdentity) -> [UInt8] {
+    /// Whether the manifest fits its block, and can be decoded again.
+    var isStorable: Bool {
+        plan.blocks.count <= SnapshotPlan.blockBound && start.segments.count <= Self.segmentBound
+            && Self.headerSize + content.count <= Self.stride
+    }
+
+    private var content: ByteWriter {
         var content = ByteWriter(capacity: 1_024 + plan.blocks.count * 20)
         content.writeBytes(plan.bytes)
         content.writeBytes(note)
@@ -43,6 +48,12 @@ package struct SnapshotManifest: Hashable, Sendable {
             $0.write($1.number)
             $0.write($1.generation)
         }
+        return content
+    }
+
+    /// Header and content, padded to whole pages.
+    func encode(_ identity: SegmentIdentity) -> [UInt8] {
+        let content = content
         var writer = ByteWriter(capacity: Self.headerSize + content.count)
         writer.write(Self.magic)
         writer.write(Self.version)
