@@ -188,6 +188,8 @@ package struct ChunkServerCore: NodeCore {
         switch (frame.kind, peer) {
         case (.writeRequest, .client(let connection)), (.fillRequest, .client(let connection)):
             takeWrite(frame, Asker(connection: connection, request: frame.request))
+        case (.reserveRequest, .client(let connection)):
+            takeClaim(frame, Asker(connection: connection, request: frame.request))
         case (.readRequest, .client(let connection)), (.pageRequest, .client(let connection)):
             takeRead(frame, Asker(connection: connection, request: frame.request))
         case (.copyRequest, .client(let connection)):

@@ -109,7 +109,7 @@ extension TestCell {
         }
     }
 
-    @Test("A fill does not use the reserve of a disk that is too full for a write")
+    @Test("On a full disk, a fill uses the reserve only within the claim of a merge")
     func reserve() {
         var cell = TestCell(count: 1, capacity: 12 << 20)
         let bytes = [UInt8](repeating: 1, count: Limits.block)
@@ -122,6 +122,23 @@ extension TestCell {
         }.first { $0 != .done }
         #expect(refusal == .noSpace)
         #expect(status(of: cell.fill([cell.extent(bytes)])) == .noSpace)
+
+        func claim(_ count: Int, chunk: UInt32 = 0) -> ChunkStatus? {
+            let target = cell.extent(bytes, chunk: chunk).chunk
+            return status(
+                of: cell.ask(cell.primary, ReserveRequest(chunk: target, bytes: UInt32(count))))
+        }
+        func merge(block: UInt16) -> ChunkStatus? {
+            status(of: cell.fill([cell.extent(bytes, block: block)], needsChunk: true))
+        }
+        #expect(claim(12 << 20) == .noSpace && merge(block: 0) == .noSpace)
+        #expect(claim(Limits.block) == .done)
+        // The claim is not for a writer's fills, and covers one block.
+        #expect(status(of: cell.fill([cell.extent(bytes)])) == .noSpace)
+        #expect(merge(block: 0) == .done && merge(block: 500) == .noSpace)
+        let refused = (1..<UInt32(64)).first { claim(4 * Limits.block, chunk: $0) == .busy }
+        #expect(refused ?? 0 > 1)
+        #expect(claim(0, chunk: 1) == .done && claim(4 * Limits.block, chunk: 100) == .done)
     }
 
     @Test("A lost block is copied as lost, and the block map lists it")

@@ -64,6 +64,7 @@ extension Samples {
                         context: context(), chunk: chunk(), block: UInt16(random.below(900)),
                         count: 1, backupFrom: nil),
                     pages: random.below(8)..<9 + random.below(8))),
+            Sample(ReserveRequest(chunk: chunk(), bytes: number())),
             Sample(
                 CopyRequest(
                     context: context(), chunk: chunk(), block: UInt16(random.below(900)),

@@ -5,7 +5,7 @@
 //     step that numbers it, so it never covers a write.
 //  2. The reply follows the commit of every record that was numbered before, including the ones
 //     that made the fill skip a block. After `done`, the layer has all blocks of the request.
-//  3. A fill never uses the disk's reserve (C20).
+//  3. A fill uses the disk's reserve only within the claim of a merge (C20).
 
 import Base
 import Replication
@@ -22,6 +22,21 @@ extension FillRequest {
 }
 
 extension ChunkServerCore {
+    mutating func takeClaim(_ frame: Frame, _ asker: Asker) {
+        let status = guests[asker.connection] == nil ? claimReserve(frame) : .unpermitted
+        send(asker, WriteReply(status: status, epoch: .none, number: .none))
+    }
+
+    private mutating func claimReserve(_ frame: Frame) -> ChunkStatus {
+        guard phase == .serving else { return .notServing }
+        guard let request = try? ReserveRequest(frame) else { return .invalid }
+        let (bytes, space) = (Int(request.bytes), store.mergeSpace)
+        if store.merges.claim(bytes, for: request.chunk, of: space.available, now: now) {
+            return .done
+        }
+        return bytes <= max(space.available, space.most) ? .busy : .noSpace
+    }
+
     /// Numbers a fill whose turn has come. Returns the status of a refusal.
     mutating func startFill(
         _ fill: PendingWrite, needsChunk: Bool, _ index: Int, _ taken: inout [WriteDraft]
@@ -40,7 +55,12 @@ extension ChunkServerCore {
         }
         let hasRoom =
             store.hasRoom(forData: fill.size) && sets[index].replica.othersFill == .roomy
-        guard absent.isEmpty ? store.takesNumbered(data: 0) : hasRoom else { return .noSpace }
+        if needsChunk, store.merges.covers(fill.size, of: chunk, now: now) {
+            guard !store.isShort else { return .busy }
+            store.merges.spend(absent.reduce(0) { $0 + $1.payload.count }, of: chunk)
+        } else if !(absent.isEmpty ? store.takesNumbered(data: 0) : hasRoom) {
+            return .noSpace
+        }
         logCuts(context, chunk, index)
         let drafts = absent.map { RecordDraft(.write($0), truncation: context.truncation) }
         let tag = newTag(.write(fill.asker, set: index))

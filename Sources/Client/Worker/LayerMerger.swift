@@ -51,7 +51,13 @@ struct LayerMerger: Sendable {
     func perform(_ job: LayerJob) throws(FileError) -> Result {
         switch job {
         case .merge(let layers, let next):
-            return try merge(layers, next: next, isComplete: false)
+            do throws(FileError) {
+                return try merge(layers, next: next, isComplete: false)
+            } catch {
+                guard error == .noSpace else { throw error }
+                // Unlike flattening, a merge always frees at least as much as it copies.
+                return try merge(layers, next: next, isComplete: false, usesReserve: true)
+            }
         case .flatten(let inode, let index):
             guard let chain = try writableChain(of: inode, index: index) else { return .outdated }
             return try merge(chain.layers, next: nil, isComplete: true)
@@ -74,9 +80,9 @@ struct LayerMerger: Sendable {
         }
     }
 
-    private func merge(_ layers: [ChunkLayer], next: ChunkID?, isComplete: Bool) throws(FileError)
-        -> Result
-    {
+    private func merge(
+        _ layers: [ChunkLayer], next: ChunkID?, isComplete: Bool, usesReserve: Bool = false
+    ) throws(FileError) -> Result {
         guard layers.count > 1 else { return .declined }
         guard let maps = try blockMaps(of: layers) else { return .outdated }
         let plans = MergePlan.steps(layers, maps: maps.map(\.stored), isComplete: isComplete)
@@ -87,6 +93,10 @@ struct LayerMerger: Sendable {
                 let following = layers[plan.target + 1].chunk
                 guard try bypass([], from: target, next: following, .none) else { return .outdated }
             }
+            let claim = usesReserve ? ReserveClaim(target: target, data: data) : nil
+            try claim?.acquire(plan.copiedBytes(maps: maps.map(\.stored)), deadline)
+            // A release fails only if the worker stops. The claim then expires.
+            defer { try? claim?.release(deadline) }
             guard let number = try copy(plan, layers, onto: map),
                 try bypass(
                     layers[plan.skipped].map(\.chunk), from: target,

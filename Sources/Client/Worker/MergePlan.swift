@@ -40,6 +40,14 @@ package struct MergePlan: Hashable, Sendable {
         return plans.filter { !$0.skipped.isEmpty }
     }
 
+    /// An estimate of the stored size of the copies. It allows for headers, and for blocks that
+    /// compress less well than they did in their source.
+    func copiedBytes(maps: [[UInt32]]) -> Int {
+        copies.reduce(0) { sum, copy in
+            sum + min(2 * Int(maps[copy.source][Int(copy.block)]) + Limits.page, Limits.block) + 512
+        }
+    }
+
     private init(target: Int, map: [UInt32]) {
         self.target = target
         skipped = target + 1..<target + 1

@@ -100,11 +100,12 @@ package struct LayerSweep: Sendable {
         if isMisplaced { return move(file, index, record) }
         guard tree.chunks.cuts[file] == nil else { return [] }
         let isCutOff = unshared.first.map { base.target.length <= $0.length / 4 * 3 } ?? false
-        if isCutOff || chain.count >= Limits.flattenedDepth {
-            return [.flatten(file, index: index)]
+        guard chain.count < Limits.flattenedDepth else { return [.flatten(file, index: index)] }
+        // The merge goes first, because only a merge can use the reserve of a full disk.
+        let merges = top.map {
+            merge(ChunkLayer(top: $0, truncation: record.truncation), base.target, tree)
         }
-        guard let top else { return [] }
-        return merge(ChunkLayer(top: top, truncation: record.truncation), base.target, tree)
+        return (merges ?? []) + (isCutOff ? [.flatten(file, index: index)] : [])
     }
 
     private mutating func move(_ file: InodeID, _ index: UInt32, _ record: InodeRecord)

@@ -57,6 +57,7 @@ package struct DiskStore: Sendable {
     var scrubber: Scrubber
     var cleaner = Cleaner()
     var folds = FoldQueue()
+    package var merges = MergeReserve()
     /// Of the sets whose records are being loaded, the last one used at the end.
     var finders: [RecordFinder] = []
     var hasUnknownDamage = false

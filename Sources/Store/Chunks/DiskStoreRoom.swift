@@ -80,6 +80,13 @@ extension DiskStore {
         if let refusal = log.refusal { return !refusal.isLasting }
         return UInt64(book.total + bytes) + reserve < log.totalBytes && !isStuck
     }
+    /// The bytes that merges may still add, and the most that they may add to a full disk. The rest
+    /// of the reserve, at least a quarter of it, stays with the cleaner.
+    package var mergeSpace: (available: Int, most: Int) {
+        guard log.refusal == nil, !isStuck else { return (0, 0) }
+        let kept = Int(max(shortRoom + segmentBytes, reserve / 4))
+        return (Int(clamping: log.totalBytes) - book.total - kept, Int(reserve) - kept)
+    }
     /// So many seconds, about, a write that found no space waits for some.
     package var secondsRefused: Int { log.refusal?.rounds ?? 0 }
     /// Bytes of memory that the index takes, about.

@@ -32,6 +32,7 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case copyRequest = 36
     case pageRequest = 37
     case fillRequest = 38
+    case reserveRequest = 47
     case replication = 48
     case paxos = 64
     case snapshot = 65

@@ -1,0 +1,55 @@
+// The claim of one merge on the reserves of all disks of its target (C20).
+//
+// Invariant: a worker holds no claim while it waits for one, so workers cannot deadlock.
+
+import Base
+import Caching
+import Platform
+import Transport
+import Wire
+
+struct ReserveClaim {
+    /// Earlier merges return their space when their old layers are deleted.
+    private static let patience = Interval.seconds(25)
+    private static let pause = Interval.milliseconds(500)
+
+    let target: ChunkLayer
+    let data: DataPath
+
+    /// Errors: noSpace, interrupted, timedOut.
+    func acquire(_ bytes: Int, _ deadline: Deadline) throws(FileError) {
+        let end = BootClock.now() + Self.patience
+        while true {
+            let statuses = try ask(bytes, deadline)
+            if statuses == [.done] { return }
+            try release(deadline)
+            guard statuses.subtracting([.done]) == [.busy], BootClock.now() < end else {
+                throw .noSpace
+            }
+            try deadline.pause(Self.pause.jittered)
+        }
+    }
+
+    /// A disk that misses the release lets the claim expire.
+    func release(_ deadline: Deadline) throws(FileError) { _ = try ask(0, deadline) }
+
+    /// Returns the answers of the members; nil stands for one that gave none.
+    private func ask(_ bytes: Int, _ deadline: Deadline) throws(FileError) -> Set<ChunkStatus?> {
+        let members = data.routes.view(of: target.set)?.locations ?? []
+        let request = ReserveRequest(chunk: target.chunk, bytes: UInt32(clamping: bytes)).frame()
+        // An older server would close the connection. It refuses an empty write instead.
+        let fallback = ConnectionPool.Fallback(version: Hello.withRecovery) {
+            Frame(kind: .writeRequest, head: [])
+        }
+        let answers = Monitor<[ChunkStatus?]>([])
+        for member in members {
+            data.pool.start(
+                request, to: member, for: .writing, ReplicaReader.fetchTimeouts, isMeasured: false,
+                fallback: fallback
+            ) { result in
+                answers.update { $0.append((try? WriteReply(result.get()))?.status) }
+            }
+        }
+        return try answers.wait(deadline) { $0.count == members.count ? Set($0) : nil }
+    }
+}
