@@ -2,6 +2,7 @@
 
 import ArgumentParser
 import Base
+import Client
 import Glibc
 import MartletAdmin
 import MartletKit
@@ -32,6 +33,23 @@ struct VolumeOptions: ParsableArguments {
     var snapshotDir: String?
 
     var isEmpty: Bool { [size, files, goal, keepDeleted, snapshotDir].allSatisfy { $0 == nil } }
+
+    /// Warns of valid settings that are probably not what the operator means.
+    func warn(_ service: VolumeService) throws(MartletError) {
+        if let seconds = keepDeleted.flatMap({ UInt32($0) }), seconds > 0 {
+            Warnings.report(
+                "--keep-deleted \(seconds) has no unit, so it means \(seconds) seconds; "
+                    + "for days, use \(seconds)d")
+        }
+        guard let goal = goal.flatMap({ Int($0) }) else { return }
+        let servers = try attempt("status") { () throws(FileError) in
+            try service.fileSystem.admin.status().servers.count
+        }
+        guard servers < goal else { return }
+        Warnings.report(
+            "the goal \(goal) needs \(goal) chunk servers, but the cell has \(servers). Until you "
+                + "add the missing servers or lower the goal, the volume lacks that redundancy")
+    }
 
     func applied(to old: VolumeSettings) throws(MartletError) -> VolumeSettings {
         var settings = old
@@ -119,15 +137,17 @@ struct VolumeCreate: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let (path, settings) = (try RemotePath(path), try options.applied(to: VolumeSettings()))
+        let (path, settings) = (try PathArgument(path), try options.applied(to: VolumeSettings()))
         guard options.isEmpty || !wait.detach else {
             throw MartletError(.usage, "--detach takes no settings; use martlet volume set later")
         }
         try cell.withVolumes("volume create") { service in
+            let path = try path.resolve(service, .creating)
             if !yes, try !service.list().isEnabled {
                 try confirm(
                     "after its first volume, the cell refuses older releases of Martlet for good")
             }
+            try options.warn(service)
             let conversion = try VolumeConversion(creating: path, service, as: .process)
             if wait.detach {
                 let started = try conversion.status().map { [$0] } ?? []
@@ -161,7 +181,7 @@ struct VolumeSet: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let path = try RemotePath(path)
+        let path = try PathArgument(path)
         guard !options.isEmpty else {
             throw MartletError(
                 .usage,
@@ -169,7 +189,10 @@ struct VolumeSet: ParsableCommand {
         }
         _ = try options.applied(to: VolumeSettings())
         try cell.withVolumes("volume set") { service in
-            let volume = try service.volume(at: path)
+            // A shorter time purges deleted files.
+            let use: PathArgument.Use = options.keepDeleted == nil ? .existing : .destroying
+            let volume = try service.volume(at: path.resolve(service, use))
+            try options.warn(service)
             try service.configure(
                 volume, try options.applied(to: volume.volume.settings), asJSON: json)
         }
@@ -191,9 +214,9 @@ struct VolumeList: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let path = try path.map(RemotePath.init(_:))
+        let path = try path.map(PathArgument.init(_:))
         try cell.withVolumes("volume list") { service in
-            let one = try path.map { VolumeReport([try service.volume(at: $0)]) }
+            let one = try path.map { VolumeReport([try service.volume(at: $0.resolve(service))]) }
             print(try one ?? VolumeReport(service), asJSON: json)
         }
     }
@@ -212,10 +235,12 @@ struct VolumeRemove: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let path = try RemotePath(path)
-        try cell.withVolumes("volume remove") { service in
+        let argument = try PathArgument(path)
+        let path = try cell.withVolumes("volume remove") { service in
+            let path = try argument.resolve(service, .destroying)
             let conversion = try VolumeConversion(removing: path, service)
             if !wait.detach { try conversion.wait(wait, "volume remove") }
+            return path
         }
         if json { return print(json: ["volume": path.text, "removed": !wait.detach]) }
         print(
@@ -240,10 +265,11 @@ struct VolumePromote: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let path = try RemotePath(path)
-        let base = try cell.runTool("volume promote") { service, progress in
+        let argument = try PathArgument(path)
+        let (path, base) = try cell.runTool("volume promote") { service, progress in
+            let path = try argument.resolve(service, .destroying)
             var mirror = try Mirror(at: path, service, progress)
-            return try mirror.promote()
+            return (path, try mirror.promote())
         }
         if json { return print(json: ["volume": path.text, "snapshot": base?.name]) }
         print(

@@ -1,0 +1,56 @@
+// A local path on a Martlet mount. It need not exist.
+
+import Base
+import Glibc
+import MartletKit
+import Mount
+
+struct MountedPath {
+    let mount: MountEntry
+    /// The directories from the mount point to the innermost one that exists.
+    let existing: [[UInt8]]
+    /// The remaining components. A symbolic link in the last one is not followed.
+    let rest: [[UInt8]]
+
+    static func names(of path: String) -> [[UInt8]] {
+        path.pathBytes.split(separator: UInt8(ascii: "/")).map(Array.init)
+    }
+
+    /// Returns nil if the path is on another file system.
+    init?(_ path: String) {
+        let (dot, dots) = (Array(".".utf8), Array("..".utf8))
+        var (head, rest) = (path.pathBytes, [[UInt8]]())
+        var status = stat()
+        while head.withPath({ rest.isEmpty ? lstat($0, &status) : stat($0, &status) }) != 0
+            || status.st_mode & S_IFMT != S_IFDIR
+        {
+            guard head != dot, let name = Self.names(of: head.text).last, name != dots else {
+                return nil
+            }
+            if name != dot { rest.insert(name, at: 0) }
+            head = head.directoryPart
+        }
+        let real = Self.names(of: LocalFile.absolute(head.text))
+        let major = status.st_dev >> 8 & 0xFFF
+        let minor = status.st_dev & 0xFF | status.st_dev >> 12 & 0xF_FF00
+        let found = MountEntry.all().last {
+            $0.device == "\(major):\(minor)" && real.starts(with: Self.names(of: $0.path))
+        }
+        guard let found, found.type == "fuse.martlet" else { return nil }
+        (mount, self.rest) = (found, rest)
+        existing = Array(real.dropFirst(Self.names(of: found.path).count))
+    }
+
+    /// The local path of the innermost directory that exists.
+    var directory: [[UInt8]] { Self.names(of: mount.path) + existing }
+
+    /// The inode and the ctime of that directory.
+    var identity: (inode: InodeID, changed: Timestamp)? {
+        var status = stat()
+        guard RemotePath(names: directory).bytes.withPath({ stat($0, &status) }) == 0 else {
+            return nil
+        }
+        let changed = Int64(status.st_ctim.tv_sec) * 1_000_000_000 + Int64(status.st_ctim.tv_nsec)
+        return (InodeID(rawValue: UInt64(status.st_ino)), Timestamp(nanoseconds: changed))
+    }
+}

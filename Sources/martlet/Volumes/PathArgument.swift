@@ -1,0 +1,109 @@
+// The path arguments of volume commands: paths in the cell, or on a mount of it.
+
+import Base
+import Client
+import Glibc
+import MartletKit
+import Mount
+import VolumeTools
+
+/// A relative path is on a mount. An absolute path is in the cell; it is tried as a path on a mount
+/// only if the cell has no live or deleted entry there.
+struct PathArgument {
+    enum Use {
+        case existing
+        /// The command creates the path, so its parent in the cell also takes precedence.
+        case creating
+        /// The command destroys something, so an absolute path on a mount is only suggested.
+        case destroying
+    }
+    private enum Form {
+        case absolute(RemotePath)
+        case relative(MountedPath)
+    }
+    let text: String
+    private let form: Form
+
+    init(_ text: String) throws(MartletError) {
+        self.text = text
+        if text.isEmpty || text.utf8.first == UInt8(ascii: "/") {
+            form = .absolute(try RemotePath(text))
+        } else if let mounted = MountedPath(text) {
+            form = .relative(mounted)
+        } else {
+            throw MartletError(
+                .usage,
+                "'\(text.pathBytes.name)' is not an absolute path, and is not on a Martlet mount; "
+                    + "paths in the cell begin with '/'")
+        }
+    }
+
+    /// The path in the cell.
+    func resolve(_ service: VolumeService, _ use: Use = .existing) throws(MartletError)
+        -> RemotePath
+    {
+        switch form {
+        case .relative(let mounted):
+            if let path = try mounted.path(in: service) { return path }
+            throw MartletError(
+                .notFound,
+                "'\(text.pathBytes.name)' is on a mount of \(mounted.mount.source), outside the "
+                    + "selected cell or the reach of its key; check --cell and --key")
+        case .absolute(let path):
+            let probed = use == .creating ? path.names.dropLast() : path.names
+            guard try service.find(RemotePath(names: probed)) == nil,
+                let other = try MountedPath(text)?.path(in: service),
+                try DeletedFiles(service, at: path).list(ToolProgress()).isEmpty
+            else { return path }
+            guard use == .destroying else { return other }
+            throw MartletError(
+                .notFound,
+                "\(path.text) does not exist in the cell. It is a path on a mount; if you mean "
+                    + "that, repeat the command with \(other.text)")
+        }
+    }
+}
+
+extension VolumeService {
+    /// Nil if the path does not exist, or is closed to the key.
+    fileprivate func find(_ path: RemotePath) throws(MartletError) -> Attributes? {
+        do throws(MartletError) {
+            return try resolve(path, followLast: false)
+        } catch {
+            guard [.notFound, .notDirectory, .permissionDenied].contains(error.code) else {
+                throw error
+            }
+            return nil
+        }
+    }
+}
+
+extension MountedPath {
+    /// The same place as the service's key sees it; nil if it belongs to another cell or is out of
+    /// reach. The keys of the mount and of the command may have different roots.
+    fileprivate func path(in service: VolumeService) throws(MartletError) -> RemotePath? {
+        let names = Self.names(of: MountSource(mount.source).path) + existing
+        for start in 0...names.count where try isSame(Array(names[start...]), service) {
+            return RemotePath(names: names[start...] + rest)
+        }
+        let keys = try attempt("key list") { () throws(FileError) in
+            try service.fileSystem.admin.keys()
+        }
+        for root in Set(keys.map(\.path)).sorted().map(Self.names)
+        where try isSame(root + names, service) {
+            return RemotePath(names: root + names + rest)
+        }
+        return nil
+    }
+
+    /// Inode numbers repeat in other cells, so the ctime must match too. The directory may change
+    /// meanwhile, and the kernel caches its attributes for a clock tick.
+    private func isSame(_ names: [[UInt8]], _ service: VolumeService) throws(MartletError) -> Bool {
+        guard let before = identity, let found = try service.find(RemotePath(names: names)),
+            found.inode == before.inode, before.changed <= found.changed
+        else { return false }
+        if before.changed == found.changed { return true }
+        usleep(30_000)
+        return identity.map { found.changed <= $0.changed } ?? false
+    }
+}
