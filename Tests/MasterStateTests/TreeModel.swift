@@ -76,12 +76,12 @@ struct TreeModel {
             switch change {
             case .create(let creation): try create(creation, created)
             case .link(let inode, let parent, let name): try link(inode, parent, name)
-            case .unlink(let parent, let name, let holders):
+            case .unlink(let parent, let name, let holders, _):
                 guard let inode = try directory(parent).children[name] else { throw .notFound }
                 if nodes[inode]?.kind == .directory { throw .isDirectory }
                 setName(parent, name, nil)
                 unlinked(inode, holders)
-            case .removeDirectory(let parent, let name):
+            case .removeDirectory(let parent, let name, _):
                 guard let inode = try directory(parent).children[name] else { throw .notFound }
                 guard let node = nodes[inode], node.kind == .directory else {
                     throw .notDirectory
@@ -90,7 +90,7 @@ struct TreeModel {
                 setName(parent, name, nil)
                 nodes[inode] = nil
             case .rename(
-                let parent, let name, let newParent, let newName, let flags, let holders, _):
+                let parent, let name, let newParent, let newName, let flags, let holders, _, _):
                 try rename((parent, name), (newParent, newName), flags, holders)
             default: try applyToInode(change, session)
             }

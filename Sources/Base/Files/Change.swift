@@ -8,14 +8,15 @@ package enum Change: Hashable, Sendable {
     /// -> entry
     case link(InodeID, parent: InodeID, name: [UInt8])
     /// `holders`: sessions that have the file open, as far as the leader knows (K13). -> done
-    case unlink(parent: InodeID, name: [UInt8], holders: [SessionID] = [])
+    case unlink(parent: InodeID, name: [UInt8], holders: [SessionID] = [], by: Remover? = nil)
     /// -> done
-    case removeDirectory(parent: InodeID, name: [UInt8])
+    case removeDirectory(parent: InodeID, name: [UInt8], by: Remover? = nil)
     /// `holders`: sessions that have the file open that is replaced. `whiteout`: with its flag, and
     /// only then. -> done
     case rename(
         parent: InodeID, name: [UInt8], newParent: InodeID, newName: [UInt8],
-        flags: RenameFlags, holders: [SessionID] = [], whiteout: Whiteout? = nil)
+        flags: RenameFlags, holders: [SessionID] = [], whiteout: Whiteout? = nil, by: Remover? = nil
+    )
     /// -> entry
     case setAttributes(InodeID, AttributeChanges)
     /// Makes the file exactly `size` long. -> opened; or retry while it has too many cuts, or
@@ -69,9 +70,10 @@ package enum Change: Hashable, Sendable {
     package var directory: InodeID? {
         switch self {
         case .create(let creation): creation.parent
-        case .link(_, let parent, _), .unlink(let parent, _, _), .removeDirectory(let parent, _):
+        case .link(_, let parent, _), .unlink(let parent, _, _, _),
+            .removeDirectory(let parent, _, _):
             parent
-        case .rename(let parent, _, let newParent, _, _, _, _) where parent == newParent: parent
+        case .rename(let parent, _, let newParent, _, _, _, _, _) where parent == newParent: parent
         default: nil
         }
     }

@@ -10,6 +10,10 @@ private enum Bound {
 extension Change {
     /// A tag and the fields.
     package func encode(into writer: inout ByteWriter) {
+        if let remover {
+            writer.write(Self.removerTag)
+            remover.encode(into: &writer)
+        }
         switch self {
         case .create(let creation):
             creation.encode(into: &writer)
@@ -18,17 +22,18 @@ extension Change {
             writer.write(inode)
             writer.write(parent)
             writer.writeBytes(name)
-        case .unlink(let parent, let name, let holders):
+        case .unlink(let parent, let name, let holders, _):
             writer.write(3 as UInt8)
             writer.write(parent)
             writer.writeBytes(name)
             writer.writeList(holders) { $0.write($1) }
-        case .removeDirectory(let parent, let name):
+        case .removeDirectory(let parent, let name, _):
             writer.write(4 as UInt8)
             writer.write(parent)
             writer.writeBytes(name)
         case .rename(
-            let parent, let name, let newParent, let newName, let flags, let holders, let whiteout):
+            let parent, let name, let newParent, let newName, let flags, let holders, let whiteout,
+            _):
             writer.write(5 as UInt8)
             writer.write(parent)
             writer.writeBytes(name)
@@ -118,6 +123,8 @@ extension Change {
     }
 
     private static let journalTag: UInt8 = 22
+    /// This tag and a remover precede the tag of a removal.
+    private static let removerTag: UInt8 = 26
 
     /// Reads what `encode` wrote.
     package init(from reader: inout ByteReader) throws(DecodeError) {
@@ -136,6 +143,11 @@ extension Change {
     }
 
     private init(_ tag: UInt8, from reader: inout ByteReader) throws(DecodeError) {
+        let remover = tag == Self.removerTag ? try Remover(from: &reader) : nil
+        let tag = remover == nil ? tag : try reader.read(UInt8.self)
+        guard remover == nil || (3...5).contains(tag) else {
+            throw .invalid(field: "removal", value: UInt64(tag))
+        }
         switch tag {
         case 1, Creation.longTag: self = .create(try Creation(tag, from: &reader))
         case 2:
@@ -144,9 +156,10 @@ extension Change {
         case 3:
             self = .unlink(
                 parent: try reader.read(), name: try reader.readField(),
-                holders: try reader.readNames())
+                holders: try reader.readNames(), by: remover)
         case 4:
-            self = .removeDirectory(parent: try reader.read(), name: try reader.readField())
+            self = .removeDirectory(
+                parent: try reader.read(), name: try reader.readField(), by: remover)
         case 5:
             let (parent, name) = (try reader.read(InodeID.self), try reader.readField())
             let (newParent, newName) = (try reader.read(InodeID.self), try reader.readField())
@@ -157,7 +170,7 @@ extension Change {
                 whiteout: flags.contains(.whiteout)
                     ? Whiteout(
                         user: try reader.read(), group: try reader.read(),
-                        inode: try reader.readInode()) : nil)
+                        inode: try reader.readInode()) : nil, by: remover)
         case 6: self = .setAttributes(try reader.read(), try AttributeChanges(from: &reader))
         case 10:
             self = .setExtendedAttribute(

@@ -338,17 +338,18 @@ package struct DelegatedTree: Sendable {
             if creation.kind == .file, !sets.isEmpty { creation.set = next(of: sets) }
             return .create(creation)
         case .allocate(let inode, _, _): return .allocate(inode, first: 0, sets: [next(of: sets)])
-        case .unlink(let parent, let name, let own):
-            return .unlink(parent: parent, name: name, holders: holders(parent, name, own))
+        case .unlink(let parent, let name, let own, _):
+            return .unlink(
+                parent: parent, name: name, holders: holders(parent, name, own), by: change.remover)
         case .rename(
-            let parent, let name, let newParent, let newName, let flags, let own, var left):
+            let parent, let name, let newParent, let newName, let flags, let own, var left, _):
             if left != nil {
                 guard let inode = tree.delegations.reservations.next else { return nil }
                 left?.inode = inode
             }
             return .rename(
                 parent: parent, name: name, newParent: newParent, newName: newName, flags: flags,
-                holders: holders(newParent, newName, own), whiteout: left)
+                holders: holders(newParent, newName, own), whiteout: left, by: change.remover)
         default: return change
         }
     }

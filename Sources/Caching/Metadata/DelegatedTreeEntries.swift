@@ -21,10 +21,10 @@ extension DelegatedTree {
         let names: [(directory: InodeID, name: [UInt8])] =
             switch change {
             case .create(let creation): [(creation.parent, creation.name)]
-            case .link(_, let parent, let name), .unlink(let parent, let name, _),
-                .removeDirectory(let parent, let name):
+            case .link(_, let parent, let name), .unlink(let parent, let name, _, _),
+                .removeDirectory(let parent, let name, _):
                 [(parent, name)]
-            case .rename(let parent, let name, let newParent, let newName, _, _, _):
+            case .rename(let parent, let name, let newParent, let newName, _, _, _, _):
                 [(parent, name), (newParent, newName)]
             default: []
             }

@@ -160,7 +160,7 @@ extension DelegatedTree: KnownNames {
     package func needingContent(for change: Change) -> [InodeID] {
         switch change {
         case .link(let inode, let parent, _): return tree.home(of: inode) == parent ? [] : [inode]
-        case .rename(let parent, let name, let newParent, let newName, let flags, _, _):
+        case .rename(let parent, let name, let newParent, let newName, let flags, _, _, _):
             let moved = tree.child(parent, name)
             let replaced = tree.child(newParent, newName)
             if flags.contains(.exchange) { return [moved, replaced].compactMap(\.self) }

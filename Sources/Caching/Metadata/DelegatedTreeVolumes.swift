@@ -51,7 +51,7 @@ extension DelegatedTree {
             kind = .optional
         case .truncate, .extend, .allocate: kind = .continuation
         case .create(let creation): isCreation = tree.child(first, creation.name) == nil
-        case .rename(_, _, _, _, _, _, let whiteout): isCreation = whiteout != nil
+        case .rename(_, _, _, _, _, _, let whiteout, _): isCreation = whiteout != nil
         default: break
         }
         return LeaseNeed(volume: volume, kind: kind, files: isCreation ? 1 : 0)

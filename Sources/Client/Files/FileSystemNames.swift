@@ -307,12 +307,14 @@ extension FileSystem {
     }
     /// Removes a name. Errors: notFound, isDirectory.
     package func unlink(
-        _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
+        _ parent: InodeID, _ name: [UInt8], by remover: Remover? = nil,
+        _ cancellation: Cancellation? = nil
     ) throws(FileError) {
         try check(name)
         let deadline = deadline(cancellation)
+        let remover = try masters.recordable(remover, deadline)
         try replacing(parent, name, deadline) { (holders) throws(FileError) in
-            try change(.unlink(parent: parent, name: name, holders: holders), deadline)
+            try change(.unlink(parent: parent, name: name, holders: holders, by: remover), deadline)
         }
     }
 
@@ -373,20 +375,24 @@ extension FileSystem {
     }
     /// Removes an empty directory. Errors: notFound, notDirectory, notEmpty.
     package func removeDirectory(
-        _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
+        _ parent: InodeID, _ name: [UInt8], by remover: Remover? = nil,
+        _ cancellation: Cancellation? = nil
     ) throws(FileError) {
         try check(name)
-        let change = Change.removeDirectory(parent: parent, name: name)
-        try done(self.change(change, deadline(cancellation)))
+        let deadline = deadline(cancellation)
+        let remover = try masters.recordable(remover, deadline)
+        try done(change(.removeDirectory(parent: parent, name: name, by: remover), deadline))
     }
     /// Renames atomically. Errors: as rename(2); io (content of the file is lost).
     package func rename(
         _ parent: InodeID, _ name: [UInt8], _ newParent: InodeID, _ newName: [UInt8],
-        flags: RenameFlags, whiteout: Whiteout? = nil, _ cancellation: Cancellation? = nil
+        flags: RenameFlags, whiteout: Whiteout? = nil, by remover: Remover? = nil,
+        _ cancellation: Cancellation? = nil
     ) throws(FileError) {
         try check(name)
         try check(newName)
         let deadline = deadline(cancellation)
+        let remover = try masters.recordable(remover, deadline)
         let moved = target(parent, name).attributes
         // Renaming a name to itself removes nothing.
         let isUnlinked = !flags.contains(.exchange) && (parent != newParent || name != newName)
@@ -394,7 +400,7 @@ extension FileSystem {
             (holders) throws(FileError) in
             let change = Change.rename(
                 parent: parent, name: name, newParent: newParent, newName: newName, flags: flags,
-                holders: holders, whiteout: whiteout)
+                holders: holders, whiteout: whiteout, by: remover)
             return try afterContent(of: change, deadline) { () throws(FileError) in
                 try checkLoss(of: parent, name, cancellation)
                 return try self.change(change, deadline) { () throws(FileError) in

@@ -4,6 +4,11 @@ package import Base
 package import Wire
 
 extension FileSystem {
+    /// False if the directory is known to be outside all volumes.
+    package func mayKeepDeleted(_ directory: InodeID) -> Bool {
+        cachedVolume(of: directory) != VolumeID.none
+    }
+
     /// Errors: notSupported (the leader runs an older release), stale (the snapshot is removed).
     package func ask(_ query: VolumeQuery, _ cancellation: Cancellation? = nil) throws(FileError)
         -> VolumeReply

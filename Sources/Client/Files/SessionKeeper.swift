@@ -83,7 +83,7 @@ struct SessionKeeper: Sendable {
                 let deadline = Deadline(Limits.sessionRenewal)
                 _ = try metadata.change(.releaseOrphans(released), session: session, deadline)
             }
-            if delegations.isEnabled {
+            if delegations.isEnabled || session.hasAskedFormat {
                 try masters.learnFormat(session, Deadline(Limits.requestTimeout))
             }
             try accesses.send(through: metadata, session)

@@ -10,6 +10,7 @@ final class ClientSession: Sendable {
     let id: SessionID
     private let dead = Atomic<Bool>(false)
     private let format = Atomic<UInt16>(0)
+    private let askedFormat = Atomic<Bool>(false)
     private let alive = Atomic<Int64>(0)
     private let leaseEnd = Atomic<Int64>(0)
     /// The sequence numbers of its changes.
@@ -23,7 +24,12 @@ final class ClientSession: Sendable {
     func die() { dead.store(true, ordering: .releasing) }
     /// Whether all masters support leases and delegations in batches, and delegations of files.
     var supportsGrants: Bool { format.load(ordering: .relaxed) >= CellFacts.grantFormat }
-    func learn(format: UInt16) { self.format.max(format, ordering: .relaxed) }
+    func supports(format: UInt16) -> Bool { self.format.load(ordering: .relaxed) >= format }
+    var hasAskedFormat: Bool { askedFormat.load(ordering: .acquiring) }
+    func learn(format: UInt16) {
+        self.format.max(format, ordering: .relaxed)
+        askedFormat.store(true, ordering: .releasing)
+    }
 
     /// Whether the session cannot have expired yet. Delegations count only while this holds.
     func hasLease(at now: Instant) -> Bool {

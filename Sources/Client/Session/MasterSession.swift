@@ -204,14 +204,23 @@ final class MasterSession: Sendable {
 
     /// Queries the format of the masters' log, which decides what the session may request.
     func learnFormat(_ session: ClientSession, _ deadline: Deadline) throws(FileError) {
-        guard !session.supportsGrants else { return }
+        guard !session.supports(format: CellFacts.newestFormat) else { return }
         do throws(FileError) {
             let reply = try sendQuery(.format, session: session, deadline)
             if case .format(let format) = reply { session.learn(format: format) }
         } catch {
             // The leader runs an older release.
             guard error == .notSupported else { throw error }
+            session.learn(format: 0)
         }
+    }
+
+    /// The remover, if all masters can record it.
+    func recordable(_ remover: Remover?, _ deadline: Deadline) throws(FileError) -> Remover? {
+        guard remover != nil else { return nil }
+        let session = try session(deadline)
+        if !session.hasAskedFormat { try learnFormat(session, deadline) }
+        return session.supports(format: CellFacts.recoveryFormat) ? remover : nil
     }
 
     /// Updates the membership, so that the client can follow a replacement of all masters (M17).

@@ -132,9 +132,9 @@ extension FileTree {
         case .create(let creation): return has(.immutable, creation.parent)
         case .volume(.undelete(_, let parent, _)): return has(.immutable, parent)
         case .link(let inode, let parent, _): return has(flagged, inode) || has(.immutable, parent)
-        case .unlink(let parent, let name, _), .removeDirectory(let parent, let name):
+        case .unlink(let parent, let name, _, _), .removeDirectory(let parent, let name, _):
             return child(parent, name).map { has(flagged, parent, $0) } ?? false
-        case .rename(let parent, let name, let newParent, let newName, _, _, _):
+        case .rename(let parent, let name, let newParent, let newName, _, _, _, _):
             guard let moved = child(parent, name) else { return false }
             return has(flagged, parent, moved) || has(.immutable, newParent)
                 || child(newParent, newName).map { has(flagged, newParent, $0) } ?? false

@@ -8,11 +8,11 @@ extension Change {
     package var fault: FileError? {
         switch self {
         case .create(let creation): return creation.fault
-        case .link(_, _, let name), .removeDirectory(_, let name):
+        case .link(_, _, let name), .removeDirectory(_, let name, _):
             return nameFault(name)
-        case .unlink(_, let name, let holders):
+        case .unlink(_, let name, let holders, _):
             return nameFault(name) ?? listFault(holders.count, Limits.sessions)
-        case .rename(_, let name, _, let newName, let flags, let holders, let whiteout):
+        case .rename(_, let name, _, let newName, let flags, let holders, let whiteout, _):
             let known: RenameFlags = [.noReplace, .exchange, .whiteout]
             guard known.isSuperset(of: flags), !flags.contains(.exchange) || flags == .exchange,
                 flags.contains(.whiteout) == (whiteout != nil)

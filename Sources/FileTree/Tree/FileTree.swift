@@ -95,10 +95,11 @@ package struct FileTree: Sendable {
         case .create(let creation): return try create(creation, by: session)
         case .link(let inode, let parent, let name):
             return try link(inode, parent, name, by: session)
-        case .unlink(let parent, let name, let holders): return try unlink(parent, name, holders)
-        case .removeDirectory(let parent, let name): return try removeDirectory(parent, name)
+        case .unlink(let parent, let name, let holders, _): return try unlink(parent, name, holders)
+        case .removeDirectory(let parent, let name, _): return try removeDirectory(parent, name)
         case .rename(
-            let parent, let name, let newParent, let newName, let flags, let holders, let whiteout):
+            let parent, let name, let newParent, let newName, let flags, let holders, let whiteout,
+            _):
             return try rename(
                 parent, name, newParent, newName, flags, holders, whiteout: whiteout, by: session)
         case .setAttributes(let inode, let changes): return try setAttributes(inode, changes)

@@ -152,9 +152,9 @@ extension FileTree {
     /// The inodes that a change moves, replaces or removes by name, or turns into a volume.
     func named(by change: Change) -> [InodeID] {
         switch change {
-        case .unlink(let parent, let name, _), .removeDirectory(let parent, let name):
+        case .unlink(let parent, let name, _, _), .removeDirectory(let parent, let name, _):
             return [child(parent, name)].compactMap(\.self)
-        case .rename(let parent, let name, let newParent, let newName, _, _, _):
+        case .rename(let parent, let name, let newParent, let newName, _, _, _, _):
             return [child(parent, name), child(newParent, newName)].compactMap(\.self)
         case .volume(.create): return touched(by: change)
         default: return []
@@ -166,9 +166,9 @@ extension FileTree {
         switch change {
         case .create(let creation): return [creation.parent]
         case .link(let inode, let parent, _): return [inode, parent]
-        case .unlink(let parent, _, _), .removeDirectory(let parent, _):
+        case .unlink(let parent, _, _, _), .removeDirectory(let parent, _, _):
             return [parent] + named(by: change)
-        case .rename(let parent, _, let newParent, _, _, _, _):
+        case .rename(let parent, _, let newParent, _, _, _, _, _):
             return [parent, newParent] + named(by: change)
         case .setAttributes(let inode, _), .truncate(let inode, _), .allocate(let inode, _, _),
             .setExtendedAttribute(let inode, _, _, _), .removeExtendedAttribute(let inode, _):

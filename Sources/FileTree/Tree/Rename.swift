@@ -56,7 +56,8 @@ extension FileTree {
     /// Whether a partial tree cannot rule out that a rename creates a cycle: the rename moves a
     /// directory, and the source and the target have no known common ancestor.
     package func mayClose(_ change: Change, by session: SessionID) -> Bool {
-        guard case .rename(let parent, _, let newParent, _, _, _, _) = change, parent != newParent,
+        guard case .rename(let parent, _, let newParent, _, _, _, _, _) = change,
+            parent != newParent,
             named(by: change).contains(where: { home(of: $0) == $0 })
         else { return false }
         /// The known ancestors. Another client may move a directory that is not delegated.

@@ -28,11 +28,11 @@ extension FileTree {
                 changes.mode = changes.mode.map { $0 & ~0o2000 }
             }
             return .setAttributes(inode, changes)
-        case .rename(let from, let name, let to, let newName, let flags, let holders, var left?):
+        case .rename(let from, let name, let to, let newName, let flags, let holders, var left?, _):
             (left.user, left.group) = (squash(left.user), squash(left.group))
             return .rename(
                 parent: from, name: name, newParent: to, newName: newName, flags: flags,
-                holders: holders, whiteout: left)
+                holders: holders, whiteout: left, by: change.remover)
         case .volume(.claim(.clone(let place, let need, _)?)):
             return .volume(.claim(.clone(place, need: need, isSquashed: true)))
         default: return change
@@ -59,9 +59,9 @@ extension FileTree {
             return creation.kind == .blockDevice
                 || creation.kind == .characterDevice && creation.device != 0
         case .link(let inode, _, _): return !allows([.read, .write], inode)
-        case .unlink(let parent, let name, _), .removeDirectory(let parent, let name):
+        case .unlink(let parent, let name, _, _), .removeDirectory(let parent, let name, _):
             return isSticky(parent, name)
-        case .rename(let parent, let name, let newParent, let newName, _, _, _):
+        case .rename(let parent, let name, let newParent, let newName, _, _, _, _):
             return isSticky(parent, name) || isSticky(newParent, newName)
         case .setAttributes(let inode, let changes):
             let flags = found(inode)?.flags.intersection(.settable)
@@ -99,9 +99,10 @@ extension FileTree {
         let names: Rights = [.write, .search]
         return switch change {
         case .create(let creation): allows(names, creation.parent)
-        case .link(_, let parent, _), .unlink(let parent, _, _), .removeDirectory(let parent, _):
+        case .link(_, let parent, _), .unlink(let parent, _, _, _),
+            .removeDirectory(let parent, _, _):
             allows(names, parent)
-        case .rename(let parent, _, let newParent, _, _, _, _):
+        case .rename(let parent, _, let newParent, _, _, _, _, _):
             allows(names, parent) && allows(names, newParent)
         case .lock(let request, _) where request.flavour == .posix || request.flavour == .flock:
             allows(.read, request.inode) || allows(.write, request.inode)

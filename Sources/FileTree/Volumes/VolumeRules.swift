@@ -52,10 +52,10 @@ extension FileTree {
         let ends: (InodeID, InodeID)
         switch change {
         case .link(let inode, let parent, _): ends = (inode, parent)
-        case .removeDirectory(let parent, let name):
+        case .removeDirectory(let parent, let name, _):
             if child(parent, name).map(isVolumeRoot) == true { throw .inUse }
             return true
-        case .rename(let parent, let name, let newParent, let newName, let flags, _, _):
+        case .rename(let parent, let name, let newParent, let newName, let flags, _, _, _):
             if let replaced = child(newParent, newName), isVolumeRoot(replaced),
                 flags.isDisjoint(with: [.exchange, .noReplace]), replaced != child(parent, name)
             {

@@ -2,6 +2,7 @@
 
 import Base
 import Client
+import Glibc
 import Platform
 
 extension CallerContext {
@@ -145,20 +146,27 @@ extension CallerContext {
     func remove(_ path: RemotePath, recursive: Bool) throws(MartletError) {
         let (parent, found) = try path.entry(as: self)
         try attempt(path.text) { () throws(FileError) in try requireChange(in: parent, of: found) }
-        if found.kind == .directory, recursive { try empty(found.inode, path.text) }
+        let remover = Remover(
+            user: credentials.user, process: UInt32(getpid()),
+            removal: UInt32(truncatingIfNeeded: Host.random()), program: [])
+        if found.kind == .directory, recursive { try empty(found.inode, path.text, by: remover) }
         try attempt(path.text) { () throws(FileError) in
-            try unlink(path.name, found.kind, in: parent)
+            try unlink(path.name, found.kind, in: parent, by: remover)
             try fileSystem.syncNames()
         }
     }
 
-    private func unlink(_ name: [UInt8], _ kind: FileKind, in parent: InodeID) throws(FileError) {
-        if kind == .directory { return try fileSystem.removeDirectory(parent, name) }
-        try fileSystem.unlink(parent, name)
+    private func unlink(_ name: [UInt8], _ kind: FileKind, in parent: InodeID, by remover: Remover)
+        throws(FileError)
+    {
+        if kind == .directory { return try fileSystem.removeDirectory(parent, name, by: remover) }
+        try fileSystem.unlink(parent, name, by: remover)
     }
 
     /// Removes the contents of a directory, in parallel while each removal needs the masters.
-    private func empty(_ directory: InodeID, _ path: String) throws(MartletError) {
+    private func empty(_ directory: InodeID, _ path: String, by remover: Remover)
+        throws(MartletError)
+    {
         while true {
             let page = try attempt(path) { () throws(FileError) in
                 let page = try fileSystem.readDirectory(
@@ -170,14 +178,14 @@ extension CallerContext {
                 return page
             }
             for entry in page.entries where entry.kind == .directory {
-                try empty(entry.inode, "\(path)/\(entry.name.name)")
+                try empty(entry.inode, "\(path)/\(entry.name.name)", by: remover)
             }
             @Sendable func remove(_ entry: DirectoryEntry) -> MartletError? {
                 do throws(FileError) {
                     if !credentials.isPrivileged {
                         try requireChange(in: directory, of: try find(entry.name, in: directory))
                     }
-                    try unlink(entry.name, entry.kind, in: directory)
+                    try unlink(entry.name, entry.kind, in: directory, by: remover)
                     return nil
                 } catch {
                     return error == .notFound

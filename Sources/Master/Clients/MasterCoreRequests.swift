@@ -492,15 +492,15 @@ extension MasterCore {
                 creation.kind == .file ? chooseSet(fixed: fixed, avoiding: unreachable) : nil
             creation.isOpen = false
             change = .create(creation)
-        case .unlink(let parent, let name, let own):
+        case .unlink(let parent, let name, let own, _):
             let holders = holders(parent, name, removedBy: session, isRetained: !own.isEmpty)
-            change = .unlink(parent: parent, name: name, holders: holders)
+            change = .unlink(parent: parent, name: name, holders: holders, by: change.remover)
         case .rename(
-            let parent, let name, let newParent, let newName, let flags, let own, let left):
+            let parent, let name, let newParent, let newName, let flags, let own, let left, _):
             let holders = holders(newParent, newName, removedBy: session, isRetained: !own.isEmpty)
             change = .rename(
                 parent: parent, name: name, newParent: newParent, newName: newName,
-                flags: flags, holders: holders, whiteout: left)
+                flags: flags, holders: holders, whiteout: left, by: change.remover)
         case .allocate(let inode, let first, let wanted):
             let count = min(wanted.count, Limits.chunksPerAllocation)
             let fixed = metadata.tree.goal(of: inode)
@@ -556,7 +556,7 @@ extension Command.Action {
         switch change {
         case .create(let creation):
             return [NamePlace(parent: creation.parent, name: creation.name)]
-        case .link(_, let parent, let name), .unlink(let parent, let name, _):
+        case .link(_, let parent, let name), .unlink(let parent, let name, _, _):
             return [NamePlace(parent: parent, name: name)]
         case .volume(.undelete(_, let parent, let name)):
             return [NamePlace(parent: parent, name: name)]
@@ -564,7 +564,7 @@ extension Command.Action {
             return items.filter { $0.action == .create }.map {
                 NamePlace(parent: $0.target, name: $0.name)
             }
-        case .rename(let parent, let name, let newParent, let newName, let flags, _, _):
+        case .rename(let parent, let name, let newParent, let newName, let flags, _, _, _):
             let new = NamePlace(parent: newParent, name: newName)
             return flags.contains(.exchange)
                 ? [new, NamePlace(parent: parent, name: name)] : [new]

@@ -71,14 +71,16 @@ extension MasterState {
             return try tree.allocate(inode, first, sets, at: accepted)
         case .extend(_, let numbers): for number in numbers { cluster.note(number) }
         case .volume(.bypass(let bypass)): cluster.note(bypass.number)
-        case .unlink(let parent, let name, let holders) where !holders.isEmpty:
-            change = .unlink(parent: parent, name: name, holders: eligible(holders, in: parent))
+        case .unlink(let parent, let name, let holders, _) where !holders.isEmpty:
+            change = .unlink(
+                parent: parent, name: name, holders: eligible(holders, in: parent),
+                by: change.remover)
         case .rename(
-            let parent, let name, let target, let newName, let flags, let holders, let left)
+            let parent, let name, let target, let newName, let flags, let holders, let left, _)
         where !holders.isEmpty:
             change = .rename(
                 parent: parent, name: name, newParent: target, newName: newName, flags: flags,
-                holders: eligible(holders, in: target), whiteout: left)
+                holders: eligible(holders, in: target), whiteout: left, by: change.remover)
         default: break
         }
         return try tree.perform(change, by: session, context)
