@@ -8,7 +8,7 @@
 import CFuse
 import Glibc
 
-private func readProcessFile(_ name: String, of thread: pid_t) -> String? {
+func readProcessFile(_ name: String, of thread: pid_t) -> String? {
     guard thread > 0, let file = fopen("/proc/\(thread)/\(name)", "re") else { return nil }
     defer { fclose(file) }
     var bytes = [UInt8](repeating: 0, count: 1 << 16)

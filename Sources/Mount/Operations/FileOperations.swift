@@ -124,6 +124,7 @@ extension FuseOperations {
                 try require([.write, .search], on: parent, request, cancellation)
                 // An O_TMPFILE request has the name "/".
                 let name = strcmp(name, "/") == 0 ? [] : try self.name(name)
+                removals.noteCreation(of: name, in: directory, by: request)
                 while true {
                     do throws(FileError) {
                         return try fileSystem.create(

@@ -39,6 +39,7 @@ final class FuseOperations: Sendable {
     let directories = KnownDirectories()
     let nodes = Mutex(DirectoryNodes())
     let races = LostRaces()
+    let removals: RemovalTracker
     let options: SystemOptions
     /// The key maps this host's root user to nobody (SquashedRoot.swift).
     let squashesRoot: Bool
@@ -47,6 +48,7 @@ final class FuseOperations: Sendable {
         self.fileSystem = fileSystem
         self.root = root
         self.options = options
+        removals = RemovalTracker(fileSystem)
         squashesRoot = fileSystem.ownKey?.squashesRoot ?? false
     }
 
@@ -181,6 +183,7 @@ final class FuseOperations: Sendable {
             return try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
                 let name = try self.name(name)
+                removals.noteCreation(of: name, in: directory, by: request)
                 let made = try fileSystem.makeNode(
                     directory, name, kind: kind, mode: UInt16(mode & 0o7777),
                     umask: request.umask, user: caller.user, group: caller.group,
@@ -200,6 +203,7 @@ final class FuseOperations: Sendable {
         let made = request.attempt { (cancellation) throws(FileError) in
             try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
+                removals.noteCreation(of: try self.name(name), in: directory, by: request)
                 return try fileSystem.makeSymlink(
                     directory, try self.name(name),
                     target: Array(UnsafeRawBufferPointer(start: target, count: strlen(target))),
@@ -216,6 +220,7 @@ final class FuseOperations: Sendable {
         let linked = request.attempt { (cancellation) throws(FileError) in
             try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
+                removals.noteCreation(of: try self.name(name), in: directory, by: request)
                 return try fileSystem.link(
                     inode(number), directory, try self.name(name), cancellation)
             }
@@ -227,7 +232,11 @@ final class FuseOperations: Sendable {
         request.perform { (cancellation) throws(FileError) in
             try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
-                try fileSystem.unlink(directory, try self.name(name), cancellation)
+                let name = try self.name(name)
+                try removals.track(name, in: directory, by: request) {
+                    (remover) throws(FileError) in
+                    try fileSystem.unlink(directory, name, by: remover, cancellation)
+                }
             }
         }
     }
@@ -236,7 +245,11 @@ final class FuseOperations: Sendable {
         request.perform { (cancellation) throws(FileError) in
             try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
-                try fileSystem.removeDirectory(directory, try self.name(name), cancellation)
+                let name = try self.name(name)
+                try removals.track(name, in: directory, by: request) {
+                    (remover) throws(FileError) in
+                    try fileSystem.removeDirectory(directory, name, by: remover, cancellation)
+                }
             }
         }
     }
@@ -256,9 +269,13 @@ final class FuseOperations: Sendable {
             try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
                 try require(name: newName, in: newParent, request, cancellation)
-                try fileSystem.rename(
-                    directory, try self.name(name), inode(newParent), try self.name(newName),
-                    flags: flags, whiteout: whiteout, cancellation)
+                let (target, newName) = (inode(newParent), try self.name(newName))
+                try removals.track(newName, in: target, by: request) {
+                    (remover) throws(FileError) in
+                    try fileSystem.rename(
+                        directory, try self.name(name), target, newName, flags: flags,
+                        whiteout: whiteout, by: remover, cancellation)
+                }
             }
             let old = DirectoryNodes.Place(parent, try self.name(name))
             let new = DirectoryNodes.Place(newParent, try self.name(newName))

@@ -29,6 +29,8 @@ package struct MountEntry: Hashable, Sendable {
     package var id: Int
     /// `major:minor` of the device.
     package var device: String
+    /// The directory of the file system that a bind mount shows.
+    package var root: String
     package var path: String
     /// `ro`, `nosuid`, …
     package var options: [String]
@@ -47,6 +49,7 @@ package struct MountEntry: Hashable, Sendable {
         else { return nil }
         self.id = id
         device = String(fields[2])
+        root = Self.unescape(fields[3])
         path = Self.unescape(fields[4])
         type = String(fields[separator + 1])
         source = Self.unescape(fields[separator + 2])
