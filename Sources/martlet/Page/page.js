@@ -44,6 +44,10 @@ function bytes(value) {
   while (value >= 1024 && unit < units.length - 1) { value /= 1024; unit += 1; }
   return (unit === 0 ? Math.round(value) : value.toFixed(1)) + " " + units[unit];
 }
+function duration(seconds) {
+  const [size, unit] = [[86400, "d"], [3600, "h"], [60, "min"]].find(([least]) => seconds >= least) || [1, "s"];
+  return Number((seconds / size).toFixed(1)) + " " + unit;
+}
 const count = (value) => Math.round(value).toLocaleString("en");
 const percent = (part, whole) => (whole > 0 ? Math.min(100, (part * 100) / whole) : 0);
 const time = (text) => new Date(text).toLocaleString();
@@ -217,17 +221,29 @@ const pages = {
 
   async volumes(path) {
     const link = (page, text, target) => make("a", { href: "#/" + page + "/" + encodeURIComponent(target) }, text);
+    const usage = (used, quota, format) => (quota === null ? format(used)
+      : make("div", {}, format(used) + " of " + format(quota), usageBar(percent(used, quota))));
+    const schedule = (volume) => ["hourly", "daily", "weekly", "monthly"].filter((kind) => volume[kind] > 0).map((kind) => volume[kind] + " " + kind).join(", ") || "–";
+    const note = (text) => make("span", { class: "faint" }, text);
+    const mirrorCard = (mirror) => card("mirror age", mirror.age_seconds === null ? "–" : duration(mirror.age_seconds),
+      note(mirror.max_age_seconds > 0 ? "warns after " + duration(mirror.max_age_seconds) : "never warns"));
     if (path) {
-      const found = await ask("snapshots", path);
-      return [make("h1", {}, "Snapshots of ", link("files", found.volume, found.volume)),
+      const [found, all] = await Promise.all([ask("snapshots", path), ask("volumes")]);
+      const volume = all.volumes.find((other) => other.id === found.volume);
+      if (!volume) throw new Error(found.volume + " is no longer a volume");
+      return [make("h1", {}, "Volume ", link("files", volume.id, volume.id)),
+        make("div", { class: "cards" },
+          card("used", usage(volume.bytes, volume.quota_bytes, bytes)), card("files", usage(volume.files, volume.quota_files, count)),
+          card("deleted files", count(volume.deleted_files), note(bytes(volume.deleted_bytes))), volume.mirror && mirrorCard(volume.mirror)),
+        make("h2", {}, "Settings"),
+        table(["state", "goal", "schedule", "deleted files are kept", "snapshot directory"], [[volume.text,
+          volume.goal + (volume.own_goal === null ? " (inherited)" : ""), schedule(volume), duration(volume.keep_deleted_seconds), volume.snapshot_dir]]),
+        make("h2", {}, "Snapshots of " + volume.id),
         table(["name", "taken", "kind", { number: "size" }, { number: "files" }, "holds"], found.snapshots.reverse().map((snapshot) => [
           { wide: link("files", snapshot.id, snapshot.path) }, time(snapshot.time), snapshot.kind,
           { number: bytes(snapshot.bytes) }, { number: count(snapshot.files) }, snapshot.holds.join(", ")]), "No snapshots."),
         make("p", {}, make("a", { href: "#/volumes" }, "all volumes"))];
     }
-    const usage = (used, quota, format) => (quota === null ? format(used)
-      : make("div", {}, format(used) + " of " + format(quota), usageBar(percent(used, quota))));
-    const schedule = (volume) => ["hourly", "daily"].filter((kind) => volume[kind] > 0).map((kind) => volume[kind] + " " + kind).join(", ") || "–";
     return [make("h1", {}, "Volumes"),
       table(["volume", "used", "files", "goal", { number: "snapshots" }, "schedule", { number: "deleted" }, "state"], (await ask("volumes")).volumes.map((volume) => [
         { wide: link("volumes", volume.id, volume.id) }, usage(volume.bytes, volume.quota_bytes, bytes), usage(volume.files, volume.quota_files, count),
