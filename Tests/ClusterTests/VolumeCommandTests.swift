@@ -4,13 +4,13 @@ import Testing
 
 extension Cell {
     /// Runs a script in the test's folder, in which `m` is martlet for this cell.
-    @discardableResult fileprivate func shell(_ script: String) throws -> String {
+    @discardableResult func shell(_ script: String) throws -> String {
         let prelude = "set -eo pipefail; cd \(folder); m() { \(program) \"$@\"; }\n"
         return try run(["bash", "-c", prelude + script], environment: ["MARTLET_CELL": path]).output
     }
 
     /// Expects that a script fails with this exit code and message.
-    fileprivate func expect(
+    func expect(
         _ script: String, _ status: Int, _ message: String,
         sourceLocation: SourceLocation = #_sourceLocation
     ) throws {
@@ -21,7 +21,7 @@ extension Cell {
     }
 
     /// Expects equal trees below the test's folder, including their extended attributes.
-    fileprivate func expectEqual(
+    func expectEqual(
         _ left: String, _ right: String, sourceLocation: SourceLocation = #_sourceLocation
     ) throws {
         let differences = TreeComparison.differences("\(folder)/\(left)", "\(folder)/\(right)")
@@ -32,7 +32,7 @@ extension Cell {
     }
 
     /// Fills the volume /v with what `changeTree` changes, and takes the snapshot `one`.
-    fileprivate func makeTree() throws {
+    func makeTree() throws {
         try shell(
             """
             m volume create /v --yes; cd mnt/v
@@ -47,7 +47,7 @@ extension Cell {
     }
 
     /// Swaps names, inverts directories and changes types, and takes the snapshot `two`.
-    fileprivate func changeTree() throws {
+    func changeTree() throws {
         try shell(
             """
             cd mnt/v; mv d/x t; mv d/y d/x; mv t d/y; mv a/b b; mv a b/c/a; rm -r gone

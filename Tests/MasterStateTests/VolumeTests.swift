@@ -6,7 +6,7 @@ import MasterState
 import Testing
 
 /// A cell with the active volume `/v`.
-private struct VolumeCell {
+struct VolumeCell {
     var cell = Cell()
     let id = VolumeID(rawValue: 1)
     let root: InodeID

@@ -21,16 +21,23 @@ extension CellOptions {
         _ label: String, forFiles: Bool = false,
         _ body: (VolumeService, ToolProgress) throws -> Value
     ) throws -> Value {
-        let (progress, line) = (ToolProgress(), ProgressLine())
-        onInterruption { progress.interrupt() }
-        line.show(from: ()) { _ in
-            let state = progress.state
-            guard !state.phase.isEmpty else { return "" }
-            return "\(state.phase): \(state.objects) objects"
-                + (state.bytes > 0 ? ", \(Amounts.human(state.bytes))" : "")
-                + (state.isInterrupted ? " (stopping)" : "")
+        try withProgress { progress in
+            try withVolumes(label, forFiles: forFiles) { try body($0, progress) }
         }
-        defer { line.finish() }
-        return try withVolumes(label, forFiles: forFiles) { try body($0, progress) }
     }
+}
+
+/// Runs `body` with a progress line. A signal interrupts it at its next safe point.
+func withProgress<Value>(_ body: (ToolProgress) throws -> Value) throws -> Value {
+    let (progress, line) = (ToolProgress(), ProgressLine())
+    onInterruption { progress.interrupt() }
+    line.show(from: ()) { _ in
+        let state = progress.state
+        guard !state.phase.isEmpty else { return "" }
+        return "\(state.phase): \(state.objects) objects"
+            + (state.bytes > 0 ? ", \(Amounts.human(state.bytes))" : "")
+            + (state.isInterrupted ? " (stopping)" : "")
+    }
+    defer { line.finish() }
+    return try body(progress)
 }
