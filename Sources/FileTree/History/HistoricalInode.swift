@@ -5,7 +5,7 @@ package import Base
 
 enum HistoricalInode {
     case object(SnapshotView, InodeVersion)
-    case list(FileTree, slot: Int)
+    case list(SnapshotList)
 
     /// Throws stale.
     init(_ inode: InodeID, in tree: FileTree) throws(FileError) {
@@ -13,7 +13,7 @@ enum HistoricalInode {
             guard let slot = try? tree.directorySlot(inode.listedDirectory),
                 inode == inode.listedDirectory.snapshotList
             else { throw .stale }
-            self = .list(tree, slot: slot)
+            self = .list(SnapshotList(tree: tree, slot: slot))
             return
         }
         let view = try SnapshotView(
@@ -25,20 +25,20 @@ enum HistoricalInode {
     var attributes: Attributes {
         switch self {
         case .object(let view, let version): return view.attributes(version)
-        case .list(let tree, let slot):
-            var list = tree.inodes[slot].attributes(of: tree.inodes.id(slot).snapshotList)
-            (list.links, list.size, list.flags) = (1, 0, [])
-            list.mode &= 0o555
-            let time = tree.lastBarrierTime
-            (list.accessed, list.modified, list.changed) = (time, time, time)
-            return list
+        case .list(let list): return list.attributes
+        }
+    }
+    var extended: [ExtendedAttribute] {
+        switch self {
+        case .object(_, let version): version.extended
+        case .list(let list): list.extended
         }
     }
     var version: InodeVersion? { if case .object(_, let version) = self { version } else { nil } }
 
     func parent() throws(FileError) -> InodeID {
         switch self {
-        case .list(let tree, let slot): return tree.inodes.id(slot)
+        case .list(let list): return list.directory
         case .object(let view, let version):
             guard version.record.kind == .directory else { throw .notDirectory }
             return version.inode == view.root
@@ -54,11 +54,8 @@ enum HistoricalInode {
             guard let child = view.entry(name, in: version).flatMap({ view.version($0.inode) })
             else { throw .notFound }
             return view.attributes(child)
-        case .list(let tree, let slot):
-            let wanted = Self.snapshots(of: slot, tree).first { $0.name.utf8.elementsEqual(name) }
-            guard let entry = wanted.flatMap({ Self.entry(of: $0, slot, tree) }),
-                let attributes = entry.attributes
-            else { throw .notFound }
+        case .list(let list):
+            guard let attributes = list.lookup(name) else { throw .notFound }
             return attributes
         }
     }
@@ -70,48 +67,19 @@ enum HistoricalInode {
             guard version.record.kind == .directory else { throw .notDirectory }
             return view.entries(of: version, from: cookie + 1).prefix(limit).compactMap { entry in
                 view.version(entry.inode).map {
-                    Self.entry(entry.cookie, entry.name, view.attributes($0))
+                    DirectoryEntry(entry.cookie, entry.name, view.attributes($0))
                 }
             }
-        case .list(let tree, let slot):
-            var names: Set<[UInt8]> = []
-            let listed = Self.snapshots(of: slot, tree).filter {
-                $0.kind != .temporary && names.insert(Array($0.name.utf8)).inserted
-            }
-            let entries = listed.sorted { $0.id < $1.id }.compactMap {
-                Self.entry(of: $0, slot, tree)
-            }
-            return Array(entries.drop { $0.cookie <= cookie }.prefix(limit))
+        case .list(let list): return Array(list.entries.drop { $0.cookie <= cookie }.prefix(limit))
         }
-    }
-
-    /// The snapshots of the volumes that enclose a directory. Inner names hide outer ones.
-    private static func snapshots(of slot: Int, _ tree: FileTree) -> [VolumeSnapshot] {
-        tree.volumes.chain(tree.inodes[slot].volume).flatMap { tree.snapshots.all(of: $0.key) }
-    }
-    private static func entry(of snapshot: VolumeSnapshot, _ slot: Int, _ tree: FileTree)
-        -> DirectoryEntry?
-    {
-        guard let view = try? SnapshotView(snapshot.id, of: tree),
-            let version = view.version(tree.inodes.id(slot))
-        else { return nil }
-        let cookie = UInt64(snapshot.id.rawValue) + 2
-        return entry(cookie, Array(snapshot.name.utf8), view.attributes(version))
-    }
-    private static func entry(_ cookie: UInt64, _ name: [UInt8], _ attributes: Attributes)
-        -> DirectoryEntry
-    {
-        DirectoryEntry(
-            cookie: cookie, name: name, inode: attributes.inode, kind: attributes.kind,
-            attributes: attributes)
     }
 
     /// Whether a searchable path led from the key's directory to the object in its snapshot (S12).
     func isReached(with key: ClientKey, by session: SessionID) -> Bool {
         switch self {
-        case .list(let tree, let slot):
-            return tree.reaches(tree.inodes.id(slot), with: key, by: session)
-                && key.rights(on: tree.attributes(slot)).contains(.search)
+        case .list(let list):
+            return list.tree.reaches(list.directory, with: key, by: session)
+                && key.rights(on: list.tree.attributes(list.slot)).contains(.search)
         case .object(let view, let version):
             if version.inode == key.root { return true }
             let isRootReached = view.tree.reaches(view.root, with: key, by: session)
@@ -139,9 +107,8 @@ extension FileTree {
         guard hasVolumes, volume != .none, name == volumes.snapshotDirectory(in: volume) else {
             return nil
         }
-        let newest = try? SnapshotView(newestSnapshot(of: slot), of: self)
-        guard isVolumeRoot(directory) || newest?.version(directory) != nil else { return nil }
-        return HistoricalInode.list(self, slot: slot).attributes
+        let list = SnapshotList(tree: self, slot: slot)
+        return isVolumeRoot(directory) || list.hasEntries ? list.attributes : nil
     }
 
     /// When the snapshot of a historical inode was taken; nil for any other inode.

@@ -106,7 +106,7 @@ extension FileTree {
     }
     private func extended(of inode: InodeID) throws(FileError) -> [ExtendedAttribute] {
         if inode.isHistorical {
-            return try HistoricalInode(inode, in: self).version?.extended ?? []
+            return try HistoricalInode(inode, in: self).extended
         }
         return attributeLists[inodes.id(try slot(inode))]?.items ?? []
     }
