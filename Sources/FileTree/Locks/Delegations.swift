@@ -62,7 +62,7 @@ extension FileTree {
     package func isHeld(_ inode: InodeID, by session: SessionID) -> Bool {
         guard let home = home(of: inode) else {
             return orphans.isHeld(inode, by: session)
-                && orphans.holderCount(of: inode) == 1
+                && orphans.holderCount(of: inode) == 1 && !isLinked(inode)
         }
         return locks.isDelegated(home, to: session)
     }
@@ -70,7 +70,7 @@ extension FileTree {
     /// Whether the inode has no name and only another session holds it. That session may change
     /// and lock the inode locally, so nobody else may start to use it.
     package func isForeignOrphan(_ inode: InodeID, for session: SessionID) -> Bool {
-        orphans.holderCount(of: inode) == 1 && !isHeld(inode, by: session)
+        orphans.holderCount(of: inode) == 1 && !isLinked(inode) && !isHeld(inode, by: session)
     }
 
     /// Whether a change needs such an inode. Size updates and unlocks follow an `open`, which the

@@ -209,7 +209,7 @@ package struct TreeDecoder: Sendable {
     private mutating func readHolding(_ reader: inout ByteReader) throws(DecodeError) {
         let holding = Holding(session: try reader.read(), inode: try reader.read())
         guard sessions.contains(holding.session), let slot = tree.inodes.find(holding.inode),
-            tree.inodes[slot].links == 0, tree.inodes[slot].kind != .directory,
+            tree.inodes[slot].kind != .directory,
             tree.orphans.holdings.last.map({ $0 < holding }) ?? true
         else { throw Self.wrong("holding", holding.inode.rawValue) }
         tree.orphans.hold(holding.inode, by: holding.session)

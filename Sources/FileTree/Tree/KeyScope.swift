@@ -15,7 +15,8 @@ extension FileTree {
         if inode == key.root || isHeld(inode, by: session) { return true }
         let record = inodes[slot]
         if record.kind == .directory { return isOpen(InodeID(rawValue: record.place), to: key) }
-        if record.links == 0 { return orphans.isHeld(inode, by: session) }
+        if orphans.isHeld(inode, by: session) { return true }
+        if record.links == 0 { return false }
         if record.home != 0 { return isOpen(InodeID(rawValue: record.home), to: key) }
         return homes.directories(of: inode).contains { isOpen($0.directory, to: key) }
     }
@@ -37,6 +38,15 @@ extension FileTree {
         guard reaches(inode, with: key, by: session) else { return nil }
         let rights = (try? attributes(of: inode)).map(key.rights(on:))
         return inode.isHistorical ? rights?.subtracting(.write) : rights
+    }
+
+    /// Lets a session keep using an open file that has just lost its last link in the key's tree.
+    package mutating func keepReachable(_ file: InodeID, with key: ClientKey, by session: SessionID)
+    {
+        guard isLinked(file), home(of: file) != file, !reaches(file, with: key, by: session) else {
+            return
+        }
+        orphans.hold(file, by: session)
     }
 
     /// Whether a session with this key can have a file of the directory open.

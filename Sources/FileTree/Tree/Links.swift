@@ -49,8 +49,15 @@ extension FileTree {
 
     /// Updates mtime and ctime.
     mutating func touch(_ slot: Int) {
-        inodes[slot].modified = context.time(after: inodes[slot].modified)
+        inodes[slot].modified =
+            isDatedAhead(slot) ? context.time : context.time(after: inodes[slot].modified)
         noteChange(slot)
+    }
+    /// Whether a program has set the mtime into the future, so that the next change replaces it.
+    /// A writer's fast clock advances the ctime as well.
+    func isDatedAhead(_ slot: Int) -> Bool {
+        inodes[slot].modified > inodes[slot].changed
+            && (inodes.isPartial || context.format >= CellFacts.recoveryFormat)
     }
     /// Updates ctime. Clients order replies by ctime, so it strictly increases.
     mutating func noteChange(_ slot: Int) {
@@ -226,6 +233,8 @@ extension FileTree {
             adopt(slot, into: home)
         }
         guard inodes[slot].links == 0 else { return }
+        // The holds of `keepReachable` end here. `holders` lists the sessions that still need one.
+        if orphans.holderCount(of: entry.inode) > 0 { orphans.remove(entry.inode) }
         if holders.isEmpty { dispose(of: entry.inode) }
         for session in holders { orphans.hold(entry.inode, by: session) }
     }
@@ -253,7 +262,10 @@ extension FileTree {
 
     /// Releases a session's hold on an orphan, and frees the inode if that was the last one.
     mutating func release(_ inode: InodeID, by session: SessionID) {
-        if orphans.release(inode, by: session) { dispose(of: inode) }
+        if orphans.release(inode, by: session), !isLinked(inode) { dispose(of: inode) }
+    }
+    func isLinked(_ inode: InodeID) -> Bool {
+        inodes.find(inode).map { inodes[$0].links > 0 } ?? false
     }
 }
 

@@ -1,4 +1,5 @@
-// Orphans: inodes that have no link and exist only while a session holds them open (K13).
+// Orphans: inodes that have no link and exist only while a session holds them open (K13). A session
+// with a client key also holds an open file whose remaining links are outside the key's tree.
 
 package import Base
 
@@ -44,7 +45,7 @@ package struct OrphanTable: Sendable {
     package func inodes(heldBy session: SessionID, limit: Int) -> [InodeID] {
         holdings.inodes(of: session, limit: limit)
     }
-    func isHeld(_ inode: InodeID, by session: SessionID) -> Bool {
+    package func isHeld(_ inode: InodeID, by session: SessionID) -> Bool {
         holdings.contains(Holding(session: session, inode: inode))
     }
     func holderCount(of inode: InodeID) -> UInt32 { orphans[inode]?.holders ?? 0 }

@@ -475,7 +475,7 @@ extension MasterCore {
             return false
         }
         return !enqueueIfBlocking(queued) && !interceptsTruncation(queued)
-            && !interceptsVolumeChange(queued)
+            && !interceptsTimeChange(queued) && !interceptsVolumeChange(queued)
     }
 
     /// Adds to a change what only the leader can choose (M13); nil: it can't be done now.

@@ -237,6 +237,15 @@ extension MasterCore {
         park(request, behind: .writers(inode, session))
         return true
     }
+    /// Parks a change of the mtime until other writers have flushed, so that their earlier writes
+    /// cannot replace it (K20). Returns false if the change can proceed.
+    mutating func interceptsTimeChange(_ queued: QueuedChange) -> Bool {
+        guard case .setAttributes(let inode, let changes) = queued.change,
+            case .at? = changes.modified,
+            !metadata.sessions.isSettled(queued.request.session, queued.request.message.number)
+        else { return false }
+        return awaitsWriters(of: inode, queued.request, timeout: Limits.shareTerm)
+    }
     /// Answers a truncation that needs no log entry, or parks one that must not have one yet.
     /// Returns false if the change can proceed.
     mutating func interceptsTruncation(_ queued: QueuedChange) -> Bool {

@@ -41,7 +41,6 @@ extension MasterState {
     ) throws(FileError) -> Outcome {
         try tree.validate(change)
         guard try tree.admit(change, by: session, context) else { return .retry }
-        var change = change
         switch change {
         case .renewSession:
             sessions.renew(session, at: time)
@@ -72,26 +71,40 @@ extension MasterState {
         case .extend(_, let numbers): for number in numbers { cluster.note(number) }
         case .volume(.bypass(let bypass)): cluster.note(bypass.number)
         case .unlink(let parent, let name, let holders, _) where !holders.isEmpty:
-            change = .unlink(
-                parent: parent, name: name, holders: eligible(holders, in: parent),
-                by: change.remover)
+            return try remove(name, from: parent, holders, by: session, context) {
+                .unlink(parent: parent, name: name, holders: $0, by: change.remover)
+            }
         case .rename(
             let parent, let name, let target, let newName, let flags, let holders, let left, _)
         where !holders.isEmpty:
-            change = .rename(
-                parent: parent, name: name, newParent: target, newName: newName, flags: flags,
-                holders: eligible(holders, in: target), whiteout: left, by: change.remover)
+            return try remove(newName, from: target, holders, by: session, context) {
+                .rename(
+                    parent: parent, name: name, newParent: target, newName: newName, flags: flags,
+                    holders: $0, whiteout: left, by: change.remover)
+            }
         default: break
         }
         return try tree.perform(change, by: session, context)
     }
 
-    /// The sessions that are live and whose keys let them have a file of the directory open.
-    private func eligible(_ holders: [SessionID], in directory: InodeID) -> [SessionID] {
-        holders.filter { session in
-            guard let key = keys.key(of: session) else { return sessions.contains(session) }
-            return tree.mayOpenFiles(in: directory, with: key, by: session)
+    /// Executes a change that takes a name from a file which `holders` may have open. `change`
+    /// receives those that are live and whose keys allow that.
+    private mutating func remove(
+        _ name: [UInt8], from directory: InodeID, _ holders: [SessionID], by session: SessionID,
+        _ context: ChangeContext, _ change: ([SessionID]) -> Change
+    ) throws(FileError) -> Outcome {
+        let file = tree.child(directory, name)
+        let eligible = holders.filter { holder in
+            guard let key = keys.key(of: holder) else { return sessions.contains(holder) }
+            return tree.mayOpenFiles(in: directory, with: key, by: holder)
+                || file.map { tree.orphans.isHeld($0, by: holder) } ?? false
         }
+        let outcome = try tree.perform(change(eligible), by: session, context)
+        guard let file, format >= CellFacts.recoveryFormat else { return outcome }
+        for holder in eligible {
+            if let key = keys.key(of: holder) { tree.keepReachable(file, with: key, by: holder) }
+        }
+        return outcome
     }
 
     // MARK: Journals
