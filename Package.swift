@@ -98,7 +98,7 @@ let package = Package(
         // Roles.
         module(
             "Master", "Base", "Platform", "Consensus", "FileTree", "MasterState", "Placement",
-            "Store", "Wire", "Storage", "Node", log, deque),
+            "Blocks", "Store", "Wire", "Storage", "Node", log, deque),
         module(
             "ChunkServer", "Base", "Replication", "Store", "Wire", "Storage", "Transport", "Node",
             log, deque),
@@ -114,8 +114,7 @@ let package = Package(
         module("VolumeTools", "Base", "Platform", "Wire", "Client", "MartletKit"),
         module(
             "MartletAdmin", "Base", "Platform", "Placement", "Wire", "Transport", "Node", "Master",
-            "Client",
-            "MartletKit", "VolumeTools", log, settings: unoptimized),
+            "MasterState", "Client", "MartletKit", "VolumeTools", log, settings: unoptimized),
         program(
             "martlet", "Base", "Platform", "Store", "Wire", "Transport", "Node", "Master",
             "ChunkServer",

@@ -22,6 +22,8 @@ package final class ChunkServer: Sendable {
         package var segmentSize: Int?
         package var scrub: ScrubConfiguration
         package var index: IndexConfiguration
+        /// The number of further disks of this process, which listen on the following ports.
+        package var laterDisks: UInt8 = 0
 
         /// All fields at once.
         package init(
@@ -51,13 +53,14 @@ package final class ChunkServer: Sendable {
         halted: @escaping @Sendable (String) -> Void
     ) throws(NodeError) {
         loop = try NodeLoop.start(server, logger: logger, halted: halted) { address in
-            var core = ChunkServerCore(
-                ChunkServerConfiguration(
-                    cell: server.identity.cell, server: ServerID(rawValue: server.identity.node),
-                    disk: options.newDisk, name: options.name, rack: options.rack,
-                    address: address, masters: server.masters.map(\.id),
-                    segmentSize: options.segmentSize, scrub: options.scrub,
-                    index: options.index))
+            var configuration = ChunkServerConfiguration(
+                cell: server.identity.cell, server: ServerID(rawValue: server.identity.node),
+                disk: options.newDisk, name: options.name, rack: options.rack,
+                address: address, masters: server.masters.map(\.id),
+                segmentSize: options.segmentSize, scrub: options.scrub,
+                index: options.index)
+            configuration.laterDisks = options.laterDisks
+            var core = ChunkServerCore(configuration)
             return HostedCore(
                 step: { core.turn($0, $1) }, validKeys: { core.permits.validKeys },
                 hasVolumes: {

@@ -42,6 +42,8 @@ package struct ChunkServerConfiguration: Hashable, Sendable {
     package var scrub: ScrubConfiguration
     package var cleaner: CleanerConfiguration
     package var index: IndexConfiguration
+    /// The number of further disks of this process, which listen on the following ports.
+    package var laterDisks: UInt8 = 0
 
     /// All fields at once.
     package init(
@@ -200,6 +202,9 @@ package struct ChunkServerCore: NodeCore {
             takeOrders(frame, from: master)
         case (.linkProbe, .master), (.linkProbe, .server): forwardProbe(frame, from: peer)
         case (.auditRequest, .master) where phase == .serving: answerAudit(frame, from: peer)
+        case (.archiveWrite, .master(let master)): takeArchiveWrite(frame, from: master)
+        case (.archiveQuery, .client(let connection)):
+            takeArchiveQuery(frame, Asker(connection: connection, request: frame.request))
         case (.permits, .master):
             if let secret = try? PermitSecret(frame) { permits.learn(secret, now: now) }
         case (.volumeNotice, .master(let master)): takeNotice(frame, from: master)
@@ -287,6 +292,9 @@ enum Waiter: Sendable {
     /// The content of a block that is to be folded, and the commit of the record.
     case fold(FoldBasis, set: Int, epoch: Epoch)
     case folded
+    /// The commit of the leader's write to the metadata archive, and a read of that archive.
+    case archiveWrite(MasterID, request: UInt64)
+    case archiveRead(Asker)
 }
 
 /// Bytes of the last second, for the leader's placement; approximate.

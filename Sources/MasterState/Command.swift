@@ -90,5 +90,7 @@ package struct Command: Hashable, Sendable {
         case freeLeases(UInt64)
         /// Takes the snapshot that a volume's schedule calls for. -> done or refused
         case scheduledSnapshot(VolumeID, identity: UInt64)
+        /// Records the progress of the metadata archive. -> done or conflict
+        case archive(ArchiveStep)
     }
 }

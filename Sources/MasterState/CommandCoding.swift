@@ -40,6 +40,7 @@ extension Command {
             writer.write(4 as UInt8)
             writer.write(round)
             writer.write(leader)
+        case .archive(let step): writer.put(tag: 32, step)
         default: encodeServerAction(into: &writer)
         }
     }
@@ -214,6 +215,7 @@ extension Command {
         case 26: .maintainVolumes(isShortOfSpace: try reader.get())
         case 27: .freeLeases(try reader.get())
         case 28: .scheduledSnapshot(try reader.get(), identity: try reader.get())
+        case 32: .archive(try reader.get())
         default: throw .invalid(field: "command", value: UInt64(tag))
         }
     }

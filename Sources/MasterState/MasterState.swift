@@ -29,6 +29,7 @@ package struct MasterState: Sendable {
     package internal(set) var rebalancer = Rebalancer()
     package internal(set) var scrubs = ScrubSchedule()
     package internal(set) var restore = RestoreState()
+    package internal(set) var archive = ArchiveState()
     package internal(set) var settings = SettingsTable()
     package internal(set) var events = EventLog()
 
@@ -59,6 +60,7 @@ package struct MasterState: Sendable {
         time = min(
             max(time + Interval(nanoseconds: 1), command.time), Timestamp(nanoseconds: .max / 2))
         events.advance(to: time, format: format)
+        archive.note(command.action, in: slot, at: time)
         defer {
             indexOrders()
             for event in tree.takeEvents() {
@@ -72,7 +74,9 @@ package struct MasterState: Sendable {
             if sessions.contains(session), keys.grant(of: session) != command.grant {
                 return .failed(.accessDenied)
             }
-            return applyOnce(session, number, firstIncomplete, change)
+            let outcome = applyOnce(session, number, firstIncomplete, change)
+            if case .done = outcome { archive.pinLayers(of: change, in: slot) }
+            return outcome
         case .openSession(let nonce, let label):
             return openSession(nonce, label, with: command.grant)
         case .tick: tick()
@@ -94,11 +98,7 @@ package struct MasterState: Sendable {
             return adopt(configuration, base, incarnations)
         case .setFull(let set): return cluster.markFull(set)
         case .reopenSet(let set): return cluster.reopen(set)
-        case .confirmDrops(let orders):
-            for order in orders {
-                guard let drop = tree.confirmDrop(order) else { continue }
-                cluster.removeChunks(drop.chunks.count, from: drop.set)
-            }
+        case .confirmDrops(let orders): confirmDrops(orders)
         case .confirmCuts(let cuts): for cut in cuts { tree.confirmCut(cut) }
         case .confirmFences(let version): confirmFences(through: version)
         case .confirmEnds(let ends): for end in ends { tree.confirmEnd(end, at: time) }
@@ -114,11 +114,19 @@ package struct MasterState: Sendable {
             events.note(kind, subject, name, merges: kind == .copyAbandoned)
         case .maintainVolumes(let isShort): maintainVolumes(isShortOfSpace: isShort)
         case .freeLeases(let version): freeLeases(through: version)
+        case .archive(let step): return apply(step)
         case .scheduledSnapshot(let volume, let identity):
             return tree.takeScheduledSnapshot(
                 of: volume, identity: identity, at: time, format: format)
         }
         return .done
+    }
+
+    private mutating func confirmDrops(_ orders: [UInt64]) {
+        for order in orders {
+            guard let drop = tree.confirmDrop(order) else { continue }
+            cluster.removeChunks(drop.chunks.count, from: drop.set)
+        }
     }
 
     /// Brings the cluster map's index of sets with pending orders up to date.
@@ -131,7 +139,7 @@ package struct MasterState: Sendable {
     /// Ends everything whose deadline has passed, and seals the deletion orders.
     private mutating func tick() {
         for session in sessions.expired(at: time) { expire(session) }
-        tree.sealDrops()
+        tree.sealDrops(except: archive.pins.contains)
         for server in settings.endServerMaintenance(at: time) {
             cluster.note(.restEnded, of: server, &events)
         }

@@ -33,6 +33,7 @@ extension MasterState {
                 return try acceptLoss(set, epoch, members, primary)
             case .together(let operations, _): try operateTogether(operations)
             case .emptyTrash: cluster.emptyTrash(&events)
+            case .discard(let leftovers): try discard(leftovers)
             case .useJournals(let isOn): tree.enableDelegations(isOn)
             case .evict(let session):
                 guard sessions.contains(session) else {

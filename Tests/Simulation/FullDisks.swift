@@ -81,9 +81,10 @@ extension ReplicasScenario {
         // Copies that it had to leave lie in the trash; and drops may be on their way.
         let left = store.sets.filter { set in
             latest[set]?.members.contains(disk) != true
-                || store.usage(set).chunks > history.chunks.count { $0.set == set }
+                || store.fileUsage(in: set).chunks > history.chunks.count { $0.set == set }
         }.reduce(0) { $0 + store.usage($1).stored }
-        let folded = UInt64(here * (Cell.count * Cell.size + 1_200)) + left * 3 / 2
+        let folded =
+            UInt64(here * (Cell.count * Cell.size + 1_200)) + left * 3 / 2 + store.archiveFootprint
         // As much as one write may have.
         let slack = UInt64(Limits.framePayload)
         return Fill(
@@ -103,7 +104,7 @@ extension ReplicasScenario {
         while world.failure == nil {
             let living = world.nodes[masters...].indices.compactMap { place in
                 store(of: DiskID(rawValue: UInt64(place - masters + 1)))
-            }.filter { $0.usage.chunks > 0 || $0.living > 0 }
+            }.filter { $0.fileUsage().chunks > 0 || $0.living > $0.archiveFootprint }
             if history.chunks.isEmpty, living.isEmpty { break }
             guard world.now < deadline else {
                 let left = living.map { ($0.usage, $0.living, $0.sets) }
@@ -113,5 +114,13 @@ extension ReplicasScenario {
         }
         for client in clients { client.isStopping = true }
         settle("emptied")
+    }
+}
+
+extension DiskStore {
+    /// An upper bound on the living bytes of the metadata archive.
+    fileprivate var archiveFootprint: UInt64 {
+        let blocks = archiveChunks().reduce(0) { $0 + blockCount($1.chunk) }
+        return usage.stored - fileUsage().stored + UInt64(blocks) * 1_500
     }
 }

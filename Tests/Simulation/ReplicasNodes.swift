@@ -105,8 +105,10 @@ extension ReplicasScenario {
 
 extension MasterConfiguration {
     /// Every other run of a master spreads its rounds over several turns, as in a large cell.
+    /// The metadata archive gets frequent checkpoints.
     func alternatingRounds(run: Int) -> MasterConfiguration {
         var configuration = self
+        configuration.archiveLogBytes = 4 << 10
         if run % 2 == 1 { configuration.smallCellDisks = 0 }
         return configuration
     }

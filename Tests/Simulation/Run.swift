@@ -30,6 +30,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case sharing
     /// Snapshots, clones, quotas and goals of a volume with writers.
     case volumes
+    /// Recovery of the metadata from the chunk servers. The seed selects one of five stories.
+    case archive
 }
 
 /// How a run ended.
@@ -91,6 +93,7 @@ package func simulate(
         case .promises: PromisesScenario(random: &random)
         case .sharing: SharingScenario(seed: seed, random: &random)
         case .volumes: VolumesScenario(random: &random)
+        case .archive: ArchiveScenario(seed: seed, random: &random)
         case .keys where seed % 4 == 0: RightsScenario(withKeys: true, random: &random)
         case .keys: FilesScenario(withKeys: true, random: &random)
         }

@@ -22,12 +22,14 @@ class StoryScenario: WorldObserver, @unchecked Sendable {
 
     init(
         title: String, isFull: Bool = false, clients: Int = 2, observerKey: UInt64? = nil,
+        snapshotEntries: UInt64 = Limits.snapshotEntries,
         random: inout SeededRandom
     ) {
         self.title = title
         masters = random.chance(1, of: 2) ? 1 : 3
         var sizes = ReplicasScenario.Sizes(isFull: false, random: &random)
         (sizes.drift, sizes.segment, sizes.checkpoint) = (0, 512 << 10, 1 << 20)
+        sizes.snapshotEntries = snapshotEntries
         sizes.scrub = ScrubConfiguration(
             period: Limits.scrubPeriod, bytesPerSecond: Limits.scrubRate)
         if isFull { (sizes.capacity, sizes.spaceHeadroom) = (10 << 20, 1 << 20) }

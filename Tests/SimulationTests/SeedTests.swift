@@ -179,6 +179,11 @@ private func expectNoFailure(
             ])
     }
 
+    @Test("The chunk servers alone restore every unchanged file at any instant (A1 to A6)")
+    func archive() async throws {
+        try await expectNoFailure("archive", from: 0, count: 10, probes: ["checked-after-deletion"])
+    }
+
     @Test("Wrong usage is told and ends with 2")
     func usage() async throws {
         let result = try await simulate(["--sed", "7"])

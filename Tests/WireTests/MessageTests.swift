@@ -88,6 +88,23 @@ extension Samples {
             Sample(listed(ServerReport.self)), Sample(listed(ServerOrders.self)),
             Sample(listed(PermitSecret.self)), Sample(listed(LinkProbe.self)),
             Sample(listed(AuditRequest.self)), Sample(listed(AuditReply.self)),
+            Sample(ArchiveWrite(set: name(), epoch: name(), extents: [extent(), extent()])),
+            Sample(ArchiveQuery.list),
+            Sample(ArchiveQuery.read(LayoutChunk(chunk: chunk(), set: name()), block: number())),
+            Sample(ArchiveReply.blocks([extent()])), Sample(ArchiveReply.refused(.damaged)),
+            Sample(
+                ArchiveReply.listing(
+                    ArchiveListing(
+                        disk: name(), laterDisks: number(), lastSet: name(),
+                        chunks: [LayoutChunk(chunk: chunk(), set: name())]))),
+            Sample(MetadataRequest(session: .none, query: .cell(.archive))),
+            Sample(
+                MetadataReply.cell(
+                    .archive(
+                        ArchiveStatus(
+                            id: ArchiveID(restores: number(), started: time()), through: name(),
+                            lagSeconds: number(),
+                            restoredFrom: HistoryPosition(restores: 1, slot: name()))))),
             Sample(KeyReport(fingerprints: [number(), number()])),
         ]
     }

@@ -57,6 +57,8 @@ package enum Operation: Hashable, Sendable {
     /// Starts a plan that the leader extends until the usage of any two disks differs by at most
     /// `threshold` millionths of their capacity.
     case startBalancing(Rebalance, threshold: UInt32)
+    /// Deletes what a metadata restore has left on the chunk servers (A6).
+    case discard(Leftovers)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -105,6 +107,7 @@ package enum Operation: Hashable, Sendable {
             writer.write(22 as UInt8)
             rebalance.encode(into: &writer)
             writer.write(threshold)
+        case .discard(let leftovers): writer.put(tag: 23, leftovers)
         case .configure, .rest, .mute, .allow, .revoke, .setGoal, .setTrashHours, .maintainMaster,
             .renewKey:
             encodeSetting(into: &writer)
@@ -192,6 +195,7 @@ package enum Operation: Hashable, Sendable {
             self = .renewKey(
                 try reader.readString(bound: ClientKey.nameLength), seconds: try reader.read())
         case 22: self = .startBalancing(try Rebalance(from: &reader), threshold: try reader.read())
+        case 23: self = .discard(try reader.get())
         default: throw .invalid(field: "operation", value: UInt64(tag))
         }
     }
@@ -203,6 +207,7 @@ extension Operation {
         switch self {
         case .configure, .rest, .mute: 1
         case .allow, .revoke: 2
+        case .discard: CellFacts.recoveryFormat
         case .setGoal, .setTrashHours, .maintainMaster, .renewKey, .startBalancing:
             CellFacts.policyFormat
         case .together(let operations, _): operations.map(\.format).max() ?? 0
@@ -353,6 +358,7 @@ package struct Refusal: Error, Hashable, Sendable, CustomStringConvertible {
         /// The subject leads already.
         case leadsAlready = 17
         case nothingToAdopt = 18
+        case restoreUnfinished = 60
         /// The subject is a set that the masters do not know.
         case unknownSet = 19
         /// The subject is a set that has another epoch by now.
@@ -434,6 +440,9 @@ package struct Refusal: Error, Hashable, Sendable, CustomStringConvertible {
             "the cell has reached its limit of \(subject) keys: revoke some (martlet key list)"
         case .unknownKey: "no such key (martlet key list)"
         case .nothingToAdopt: "all replica sets are already online: there is nothing to adopt"
+        case .restoreUnfinished:
+            "the restored cell has no metadata archive of its own yet: run martlet meta adopt, and "
+                + "try again a moment later"
         default: aboutVolumes
         }
     }

@@ -68,6 +68,9 @@ package struct SnapshotPlan: Hashable, Sendable {
             self.length = length
             self.hash = hash
         }
+        package init(_ bytes: [UInt8]) {
+            self.init(length: UInt32(bytes.count), hash: ShortHash(of: bytes))
+        }
     }
     package var slot: Slot
     /// The hash of the log up to the slot.

@@ -6,7 +6,7 @@ import Wire
 
 extension ChunkServerCore {
     var measures: [Measure] {
-        let (usage, cleaning) = (store.usage, store.cleaningReport)
+        let (usage, cleaning) = (store.fileUsage(), store.cleaningReport)
         let scrub = store.scrubProgress
         let primaries = sets.servingCount
         return [

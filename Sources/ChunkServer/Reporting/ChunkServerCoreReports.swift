@@ -43,7 +43,7 @@ extension ChunkServerCore {
 
     private var diskReport: DiskReport {
         mutating get {
-            let usage = store.usage
+            let usage = store.fileUsage()
             var space = surroundings.space
             space.spare = store.spare
             load.sample(waiting: waiters.count, now)
@@ -120,7 +120,7 @@ extension HostedSet {
     /// `awaitsSpace`: writes to the set are queued until this disk has space.
     fileprivate func report(_ store: borrowing DiskStore, awaitsSpace: Bool) -> SetReport {
         let (set, disk) = (replica.set, replica.disk)
-        let usage = store.usage(set)
+        let usage = store.fileUsage(in: set)
         var slow = replica.slow
         // Queued writes have no record number yet, so the replica cannot time them.
         if awaitsSpace, isServing, store.secondsRefused > 0 {

@@ -205,6 +205,7 @@ extension ChunkServerCore {
         let read: ReadUnderWay
         switch waiters.removeValue(forKey: tag) {
         case .read(let waiting): read = waiting
+        case .archiveRead(let asker): return finish(asker, ArchiveReply(blocks))
         case .digest(let work): return finishDigest(work, blocks)
         case .rewrite(let rewrite):
             let extent = blocks.first.flatMap { Self.whole(rewrite.request, $0) }

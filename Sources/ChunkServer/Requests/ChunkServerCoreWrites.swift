@@ -230,6 +230,8 @@ extension ChunkServerCore {
         case .drop(let order):
             reporter.finishDrop(order, isDone: outcome != .notPrimary)
         case .folded: endFold(outcome)
+        case .archiveWrite(let master, let request):
+            answerArchiveWrite(request, of: master, outcome == .notPrimary ? .notPrimary : .done)
         default: break
         }
     }

@@ -191,7 +191,9 @@ package struct ChunkMap: Sendable {
 
     /// Groups the chunks released since the last tick into deletion orders. An order never grows,
     /// because its primary may already have received it.
-    mutating func sealDrops() {
+    mutating func sealDrops(except isPinned: (ChunkID) -> Bool) {
+        let pinned = released.filter { isPinned($0.chunk) }
+        if !pinned.isEmpty { released.removeAll { isPinned($0.chunk) } }
         released.sort { ($0.set, $0.chunk) < ($1.set, $1.chunk) }
         var start = 0
         while start < released.count {
@@ -210,7 +212,7 @@ package struct ChunkMap: Sendable {
             start = end
         }
         orderedChunks += released.count
-        released = []
+        released = pinned
     }
 
     /// Removes a deletion order and returns it, or nil if it was already confirmed.

@@ -117,8 +117,12 @@ extension FileTree {
         layout(slot, first: 0, count: UInt32(Limits.chunksPerAllocation))
     }
 
-    /// Groups the chunks released since the last call into deletion orders.
-    package mutating func sealDrops() { chunks.sealDrops() }
+    /// Groups the released chunks into deletion orders. Pinned ones wait for a later call (A4).
+    package mutating func sealDrops(except isPinned: (ChunkID) -> Bool) {
+        chunks.sealDrops(except: isPinned)
+    }
+    /// Queues a chunk that belongs to no file for deletion.
+    package mutating func release(_ chunk: LayoutChunk) { chunks.release(chunk) }
     /// The sets whose pending deletions or truncations have changed since the last call.
     package mutating func takeChangedSets() -> [SetID] {
         chunks.changedSets.isEmpty ? [] : chunks.takeChangedSets()

@@ -13,6 +13,7 @@ package enum SnapshotItem: UInt8, Comparable {
     case volumeCounters, volume, label, lease, conversion, pendingDirectory, volumeSnapshot
     case inodeRow, nameRow, contentRow, frozenChunk, reference, deletedName
     case volumeSupplement, snapshotOrigin, claim
+    case archive, pinnedLayer, discardedSet
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 }

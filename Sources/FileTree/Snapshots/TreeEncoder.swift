@@ -115,9 +115,9 @@ extension FileTree {
 
     package func addVolumes(to sum: inout DigestSum) {
         var (encoder, writer) = (VolumeItemEncoder(), SnapshotWriter(from: .volumeCounters))
-        while hasVolumes, writer.stage != nil {
+        while hasVolumes, writer.stage != .archive {
             encoder.encodeNext(of: self, into: &writer)
-            if writer.count >= 4 << 10 || writer.stage == nil {
+            if writer.count >= 4 << 10 || writer.stage == .archive {
                 let items = writer.takeBlock(writer.count)
                 sum.add { $0.append(items) }
             }

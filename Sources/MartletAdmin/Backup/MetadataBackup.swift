@@ -96,7 +96,7 @@ package struct DumpReport: PlainReport {
 }
 
 /// An output file that appears atomically when it is complete.
-private final class DumpOutput {
+final class DumpOutput {
     private let path: String
     private let temporary: String
     private let isReplacing: Bool

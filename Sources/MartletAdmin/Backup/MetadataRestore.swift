@@ -111,6 +111,18 @@ package struct MetadataRestore {
         try LocalFile.removeTree(Array(place.temporary.utf8))
     }
 
+    /// Advice for the operator if the disks hold newer metadata than the restored dump.
+    package static func newerArchive(_ admin: Admin) throws(MartletError) -> String? {
+        guard let status = try admin.archiveStatus(), status.restoredFrom != nil,
+            let newer = try ArchiveSurvey(admin, timeout: Limits.requestTimeout).archives(
+                newerThan: status
+            ).first
+        else { return nil }
+        return "the chunk servers hold newer metadata than the restored dump, up to slot "
+            + "\(newer.end). To keep those changes, stop the masters before clients write, run "
+            + "martlet meta recover FILE SERVER... --archive \(newer.id), and restore that file"
+    }
+
     /// Brings the restored sets online, and waits for them. Returns the result as text.
     package static func adopt(withoutMissing: Bool, within limit: Interval, _ admin: Admin)
         throws(MartletError) -> String

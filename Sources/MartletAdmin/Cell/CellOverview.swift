@@ -14,6 +14,8 @@ package struct CellOverview {
     let facts: CellFacts
     /// Empty if the leader runs an older release.
     let diagnostics: CellDiagnostics
+    /// Only `martlet health` fetches it.
+    package var archive = ArchiveStatus()
     /// Sorted by name.
     package let servers: [ServerStatus]
     /// The sets that were loaded, in ascending order. They may be more than were selected.

@@ -89,7 +89,9 @@ package struct FsckReport: Report {
             return "no running server has a replica; \(set?.chunks ?? 0) chunks cannot be read"
                 + (way.map { "; " + $0 } ?? "")
         case .newer: return "\(disk) has a newer epoch than the masters, which have lost metadata"
-        case .unknown: return "the set exists on disks but is unknown to the masters; it is kept"
+        case .unknown:
+            return "the set exists on disks but is unknown to the masters; it is kept "
+                + "(see martlet meta discard)"
         case .absent: return "\(disk) is a member but has no replica"
         case .damaged:
             let way = set.flatMap { LossPlan.advice(for: $0, overview) }

@@ -46,7 +46,8 @@ package struct HealthReport: PlainReport {
 
     /// Without `withPaths`, damaged files are named by inode, which avoids a walk of the tree.
     package init(_ admin: Admin, withPaths: Bool) throws(MartletError) {
-        let overview = try admin.overview(with: [])
+        var overview = try admin.overview(with: [])
+        overview.archive = try admin.archiveStatus() ?? ArchiveStatus()
         try self.init(
             overview, admin, try DamagedFile.all(overview, admin, withPaths: withPaths),
             try RestoreDamage(admin), Self.shortMasters(overview.status, admin.target))
@@ -203,6 +204,9 @@ extension CellOverview {
         facts.mastersInMaintenance = status.masters.filter { maintenanceLeft(of: $0) != nil }.map(
             \.id)
         facts.diagnosed = diagnostics.findings
+        if archive.isBehind, !facts.isLeaderNew {
+            facts.diagnosed.append(.diagnosed(.archiveBehind))
+        }
         for server in down { facts.resting[server.id] = maintenanceLeft(of: server) }
         return facts
     }

@@ -102,6 +102,11 @@ struct HealthText {
             return losses(
                 byDamage: "no available replica holds these blocks: " + abridged(lostBlocks),
                 byRestore: restore.cause)
+        case .archiveBehind:
+            let lag = Amounts.duration(UInt64(overview.archive.lagSeconds))
+            let fault = overview.archive.through == .none ? "is not complete after" : "is behind by"
+            return "the metadata archive \(fault) \(lag): merges and changes of goal pause, and "
+                + "martlet meta recover would lack recent changes"
         case .damagedRecords: return "\(finding.count) records on \(who) are damaged"
         case .copiesDisputed:
             return
@@ -141,7 +146,7 @@ struct HealthText {
             return
                 "start every chunk server and make sure that no old master is running; then run "
                 + "martlet meta adopt"
-        case .mastersLostState: return "run martlet fsck, and read the alarm in the masters' logs"
+        case .mastersLostState, .archiveBehind: return nextForMetadata(finding.code)
         case .setUnavailable:
             return "martlet explain \(set), then start a server that has a replica"
         case .setNotServing:
@@ -195,6 +200,16 @@ struct HealthText {
             return "remove files, or raise the quota: martlet volume set PATH --size or --files"
         case .snapshotMissed: return "martlet snapshot create PATH NAME names the obstacle"
         }
+    }
+
+    private func nextForMetadata(_ code: HealthFinding.Code) -> String {
+        if code == .archiveBehind {
+            return "start stopped chunk servers, and free or add space; until then, use "
+                + "martlet meta dump"
+        }
+        return overview.archive.restoredFrom != nil && !overview.operations.unknownSets.isEmpty
+            ? "martlet meta discard lists the sets that the restore left behind, and deletes them"
+            : "run martlet fsck, and read the alarm in the masters' logs"
     }
 
     static func startCommand(_ service: String) -> String {

@@ -69,6 +69,8 @@ package struct MasterConfiguration: Sendable {
     package var spaceHeadroom: UInt64
     /// As a leader it closes a replica set that stores this many bytes.
     package var setSize = Limits.setStored
+    /// The metadata archive gets no new checkpoint for fewer bytes of entries.
+    package var archiveLogBytes: UInt64 = 256 << 10
     /// Up to this many disks, a round takes one turn. Simulations lower it to interleave the steps.
     package var smallCellDisks = 16
     /// Options that the operator gave explicitly. The master warns if the policy overrides them.
@@ -296,6 +298,7 @@ package struct MasterCore: NodeCore, Sendable {
         serveLocks()
         startReads()
         callForSnapshot()
+        advanceArchive()
         endWaiting()
         propose()
         answerPolls()
@@ -339,6 +342,7 @@ package struct MasterCore: NodeCore, Sendable {
         case (.linkProbe, .server(let server)): receiveProbe(frame, from: server)
         case (.linkProbe, .master(let master)): receiveCutOffNotice(frame, from: master)
         case (.volumeReceipt, .server(let server)): receiveReceipt(frame, from: server)
+        case (.writeReply, .server(let server)): receiveArchiveReply(frame, from: server)
         case (.auditReply, .server(let server)): receiveAuditReply(frame, from: server)
         default: report("unexpected frame \(frame.kind) from \(peer)")
         }

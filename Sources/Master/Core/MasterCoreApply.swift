@@ -11,9 +11,7 @@ extension MasterCore {
         switch entry.body {
         case .begin(let wall):
             timeBeforeElection = metadata.time
-            let action = Command.Action.begin(
-                round: entry.ballot.round, leader: entry.ballot.node)
-            _ = metadata.apply(Command(time: wall, action: action), slot: entry.slot)
+            _ = metadata.apply(Command(begin: entry.ballot, wall), slot: entry.slot)
             noteApplied(entry.slot, bytes: 0, isSnapshot: false)
         case .members(let next):
             follow(next, at: entry)
@@ -77,6 +75,7 @@ extension MasterCore {
             lead?.confirmingDrops = [:]
             lead?.confirmingCuts = [:]
         case .volumeStep: finishStep()
+        case .archive: lead?.archiver.resume(now: time.now)
         case .client, .tick, .event, .createSet, .snapshot, .operate, .fence, .seed, .schedule:
             break
         }
@@ -127,7 +126,7 @@ extension MasterCore {
             forgetEndedSessions()
             oweFences()
         // After a conflict the next regular round tries again.
-        case .seed, .event, .volumeStep: return
+        case .seed, .event, .volumeStep, .archive: return
         case .schedule(let volume): return finishSchedule(of: volume, outcome)
         case .createSet, .changeEpoch, .fillSet, .confirm, .snapshot, .operate, .fence: break
         }
@@ -168,5 +167,12 @@ extension MasterCore {
     /// Queues a command of the leader's own.
     mutating func submit(_ action: Command.Action, for purpose: Purpose) {
         if lead != nil { proposals.submit(action, for: purpose) }
+    }
+}
+
+extension Command {
+    /// The command for the first entry of a ballot.
+    init(begin ballot: Ballot, _ time: Timestamp) {
+        self.init(time: time, action: .begin(round: ballot.round, leader: ballot.node))
     }
 }

@@ -39,6 +39,7 @@ enum Purpose: Hashable, Sendable {
     case event
     case volumeStep
     case schedule(VolumeID)
+    case archive
 }
 
 /// A change that was not proposed yet.
@@ -172,6 +173,7 @@ struct Leadership: Sendable {
     var reusable = ReusableSets()
     var copysets = RecentCopysets()
     var audit = RestoreAudit()
+    @Indirect var archiver: Archiver
     /// As of the last round.
     var shares = FileSystemShares()
     /// As of the last round.
@@ -198,6 +200,7 @@ struct Leadership: Sendable {
         nextRound = now
         lastTick = now
         balancing = BalanceSchedule(now: now)
+        archiver = Archiver(now: now, time: time)
         lastRegistration = now
         earliestRound = now
         endedSessions = (fences, now)
@@ -205,7 +208,7 @@ struct Leadership: Sendable {
 
     /// When the leader needs its next turn.
     var wakeTime: Instant {
-        var wake = min(nextRound, audit.wakeTime ?? nextRound)
+        var wake = min(nextRound, audit.wakeTime ?? nextRound, archiver.wakeTime ?? nextRound)
         wake = min(wake, locks.wakeTime, parked.wakeTime, recalls.wakeTime)
         wake = min(wake, barriers.wakeTime, steps.wakeTime ?? wake)
         if isDirty { wake = min(wake, earliestRound + .milliseconds(1)) }

@@ -31,6 +31,13 @@ struct KnownMasters: Hashable, Sendable {
             number: next.membership.number, slot: slot, hash: entry)
         return next
     }
+    /// Applies an entry that names the masters.
+    mutating func follow(_ next: Membership, _ slot: Slot, _ hash: ShortHash) {
+        if next.number > membership.number {
+            started = ConfigurationStart(number: next.number, slot: slot, hash: hash)
+        }
+        membership = next
+    }
     /// Membership, start.
     var bytes: [UInt8] {
         var writer = ByteWriter(capacity: 512)
@@ -102,11 +109,7 @@ struct SpaceWatch: Sendable {
 extension MasterCore {
     /// An entry of the log names the masters.
     mutating func follow(_ next: Membership, at entry: ChosenEntry) {
-        if next.number > masters.membership.number {
-            masters.started = ConfigurationStart(
-                number: next.number, slot: entry.slot, hash: entry.hash)
-        }
-        masters.membership = next
+        masters.follow(next, entry.slot, entry.hash)
         let names = next.members.map { $0.isVoter ? "\($0.id)" : "\($0.id) (joins)" }
         report("configuration \(next.number): masters \(names.joined(separator: ", "))")
         tellAddresses()

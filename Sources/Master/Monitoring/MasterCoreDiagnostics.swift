@@ -20,6 +20,7 @@ extension MasterCore {
         case .restoreLosses(let cursor):
             .restoreLosses(lead?.audit.losses(after: cursor, in: metadata) ?? RestoreLosses())
         case .summary: .summary(setSummary)
+        case .archive: .archive(ArchiveStatus(metadata, at: logTime))
         case .sets(let selection, let last): selectedSets(selection, after: last)
         case .faults(let last): faults(after: last)
         }

@@ -139,7 +139,7 @@ extension MasterCore {
         let totals = lead?.census.totals ?? SetTotals()
         return CellOperations(
             draining: metadata.cluster.draining, rebalance: metadata.rebalancer.plan,
-            unknownSets: Array(sets.unknown.prefix(Limits.reportedSets)),
+            unknownSets: sets.unknown.kept(metadata.restore, limit: Limits.reportedSets),
             repairBytes: totals.repairBytes, copyRate: totals.copyRate,
             repairWait: totals.repairWait(now: time.now),
             leading: lead.map { (time.now - $0.since).wholeSeconds } ?? 0,

@@ -45,6 +45,7 @@ extension MasterCore {
             Measure(.repairBytes, operations.repairBytes),
             Measure(.copyRate, operations.copyRate),
             Measure(.drops, UInt64(metadata.tree.chunks.pendingCounts.drops)),
+            Measure(.archiveLag, UInt64(ArchiveStatus(metadata, at: logTime).lagSeconds)),
         ] + clientUse.measures + servers + volumeMeasures
     }
 }

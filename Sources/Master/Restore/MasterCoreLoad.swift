@@ -59,7 +59,9 @@ extension MasterCore {
         let copies = replicas(of: state).filter { isUsable($0.disk) }
         let best = copies.max { $0.epoch < $1.epoch }
         let base = max(old.epoch, best?.epoch ?? .none)
-        let members = base > old.epoch ? best?.members ?? [] : old.members
+        // A set that was discarded after an earlier restore resumes empty.
+        let hasMoved = base > old.epoch && best?.members != UnknownSets.nobody
+        let members = hasMoved ? best?.members ?? [] : old.members
         // One that no disk ever had has nothing to lose.
         let isNew = copies.isEmpty && record.chunks == 0
         var present = members.filter { member in

@@ -147,28 +147,33 @@ package struct MetadataDump: Sendable {
         do throws(DecodeError) {
             state = try decoder.finish()
         } catch { throw .damaged("the state in it (\(error))") }
-        guard state.applied <= plan.slot, Self.blocks(of: state) == plan.blocks else {
+        guard state.applied <= plan.slot, state.blocks == plan.blocks else {
             throw .damaged("the state in it")
-        }
-    }
-
-    /// Equal states are equal bytes.
-    private static func blocks(of state: MasterState) -> [SnapshotPlan.Block] {
-        var encoder = SnapshotEncoder(state)
-        var blocks: [SnapshotPlan.Block] = []
-        while true {
-            switch encoder.advance(items: Limits.snapshotItems) {
-            case .more: break
-            case .block(let block):
-                blocks.append(
-                    SnapshotPlan.Block(length: UInt32(block.count), hash: ShortHash(of: block)))
-            case .end: return blocks
-            }
         }
     }
 
     /// Makes its state the first one of a new cell.
     package mutating func startOver() throws(DumpFault) {
-        if let reason = state.startOver() { throw .exhausted(reason) }
+        if let reason = state.startOver(at: header.mark.slot) { throw .exhausted(reason) }
+    }
+}
+
+extension MasterState {
+    /// The blocks of the state's checkpoint. Equal states have equal blocks.
+    var blocks: [SnapshotPlan.Block] {
+        var blocks: [SnapshotPlan.Block] = []
+        forEachBlock { blocks.append(SnapshotPlan.Block($0)) }
+        return blocks
+    }
+
+    func forEachBlock(_ body: ([UInt8]) -> Void) {
+        var encoder = SnapshotEncoder(self)
+        while true {
+            switch encoder.advance(items: Limits.snapshotItems) {
+            case .more: break
+            case .block(let block): body(block)
+            case .end: return
+            }
+        }
     }
 }

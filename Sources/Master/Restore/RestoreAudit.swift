@@ -58,9 +58,8 @@ package struct RestoreAudit: Sendable {
         if unsent.isEmpty {
             finishBatch(metadata)
             let isScanning = uncheckedCount(metadata) > 0
-            let awaitsOperator =
-                metadata.restore.heldCount > 0 && metadata.restore.adoption == .notOrdered
-            guard !awaitsOperator, now - sentAt >= (isScanning ? Self.scanPause : Self.recheckPause)
+            guard !metadata.restore.awaitsOperator,
+                now - sentAt >= (isScanning ? Self.scanPause : Self.recheckPause)
             else { return [] }
             if unvisited?.isEmpty == true { recheck(metadata) } else { scan(metadata) }
         }

@@ -164,6 +164,8 @@ extension MasterCore {
         let discards = own.discards.rotation(
             after: history.lastDiscarded, limit: Self.discardsPerPage)
         work.sets += UInt64(own.filling.count + discards.count)
+        next.discards += sets.unknown.discards(
+            on: disk, after: history.lastDiscarded, limit: Self.discardsPerPage, metadata.restore)
         for set in own.filling {
             if let order = sets[set].flatMap({ fillOrder(of: $0) }) { next.fills.append(order) }
         }

@@ -166,9 +166,9 @@ extension MasterCore {
     private mutating func note(_ set: SetReport, from incarnation: Incarnation) {
         work.sets += 1
         guard let state = load(set.set) else {
-            guard sets.putUnknown(Replica(set, incarnation: incarnation), of: set.set) else {
-                return
-            }
+            guard sets.unknown.put(Replica(set, incarnation: incarnation), of: set.set),
+                !metadata.restore.isDiscarded(set.set)
+            else { return }
             return report(
                 "\(name(of: set.disk)) has set \(set.set), which the log does not know: kept",
                 isAlarm: true)

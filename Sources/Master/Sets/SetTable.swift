@@ -57,9 +57,6 @@ struct SetTable: Sendable {
         var healthy = 0
         var blockingFences = 0
     }
-    /// Reports of further sets that the log does not know are ignored.
-    private static let unknownLimit = 65_536
-
     private var states = SetPages()
     private var disks: [DiskID: SetsOnDisk] = [:]
     private(set) var counts = Counts()
@@ -70,9 +67,7 @@ struct SetTable: Sendable {
     private(set) var withTask = SetIndex()
     /// Sets whose task or planned move has made no progress for `CopyWatch.timeout`.
     private(set) var stalled = SetIndex()
-    /// Sets that were reported and that the log does not know.
-    private(set) var unknown = SetIndex()
-    private var unknownReplicas: [SetID: [Replica]] = [:]
+    var unknown = UnknownSets()
     private var hasOpenChange = false
 
     // MARK: Queries
@@ -87,11 +82,7 @@ struct SetTable: Sendable {
 
     mutating func insert(_ state: SetState) {
         var state = state
-        if !unknown.isEmpty {
-            for replica in unknownReplicas.removeValue(forKey: state.id) ?? [] {
-                state.put(replica)
-            }
-        }
+        for replica in unknown.takeReplicas(of: state.id) { state.put(replica) }
         states.insert(state)
         reindex(from: nil, to: state)
     }
@@ -102,16 +93,6 @@ struct SetTable: Sendable {
         guard let versions = states.update(id, change) else { return nil }
         reindex(from: versions.old, to: versions.new)
         return versions.new
-    }
-
-    /// Keeps the report of a set that the log does not know. Returns true for the first one.
-    mutating func putUnknown(_ replica: Replica, of set: SetID) -> Bool {
-        let isNew = !unknown.contains(set)
-        guard !isNew || unknown.count < Self.unknownLimit else { return false }
-        unknown.insert(set)
-        unknownReplicas[set, default: []].removeAll { $0.disk == replica.disk }
-        unknownReplicas[set]?.append(replica)
-        return isNew
     }
 
     /// Whether the choice of sets for new chunks has changed since the last call.

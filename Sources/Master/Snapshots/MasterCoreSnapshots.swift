@@ -53,6 +53,7 @@ struct SnapshotState: Sendable {
     /// The slot of the last alarm about another hash.
     var alarmed = Slot.none
 
+    var newestSlot: Slot { files.manifests.first?.plan.slot ?? .none }
     /// Bytes of the newest snapshot.
     var size: UInt64 {
         files.manifests.first?.plan.blocks.reduce(0) { $0 + UInt64($1.length) } ?? 0

@@ -52,6 +52,7 @@ struct LayerJobs: Sendable {
         -> (jobs: [LayerJob], isSweeping: Bool)
     {
         for job in declined { block(Key(job), until: now + Self.declinedTime) }
+        guard !state.archive.pausesMerges(at: state.time) else { return ([], false) }
         guard var sweep = sweep ?? begin(state.tree, now: now) else { return ([], false) }
         let jobs = sweep.advance(
             state.tree, cellGoal: UInt8(cellGoal),

@@ -337,6 +337,7 @@ package struct ClusterMap: Sendable {
     // MARK: Snapshots and restores
 
     mutating func skipIdentifiers() { lastSet += Limits.loadedIDs }
+    mutating func skipIdentifiers(through set: SetID) { lastSet = max(lastSet, set.rawValue) }
 
     mutating func readServer(_ reader: inout ByteReader) throws(DecodeError) {
         guard servers.append(try ServerRecord(from: &reader)) else {

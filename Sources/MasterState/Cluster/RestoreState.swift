@@ -52,6 +52,11 @@ struct LoadedSet: Hashable, Keyed, Sendable {
     }
 }
 
+/// A set that was not in the dump, and that an operator has given up.
+struct DiscardedSet: Keyed, Sendable {
+    let key: SetID
+}
+
 /// The operator's order for the held sets.
 package enum Adoption: UInt8, Sendable {
     case notOrdered = 0
@@ -66,6 +71,8 @@ package struct RestoreState: Sendable {
     private(set) var loadedSets = OrderedTable<LoadedSet>()
     /// The number of sets that have not been adopted yet.
     package private(set) var heldCount = 0
+    /// They stay listed for disks that return later.
+    fileprivate(set) var discarded = OrderedTable<DiscardedSet>()
 
     init() {}
 
@@ -76,6 +83,12 @@ package struct RestoreState: Sendable {
         heldCount = loadedSets.count
     }
 
+    /// The number of restores in the history of this state.
+    package var count: UInt32 { load?.count ?? 0 }
+    /// Whether sets are held, and `martlet meta adopt` has not been run.
+    package var awaitsOperator: Bool { heldCount > 0 && adoption == .notOrdered }
+    package var hasDiscardedSets: Bool { !discarded.isEmpty }
+    package func isDiscarded(_ set: SetID) -> Bool { discarded.contains(set) }
     /// Whether the set awaits adoption, and so must receive no orders.
     package func isHeld(_ set: SetID) -> Bool { loadedSets[set]?.base == Epoch.none }
 
@@ -108,6 +121,12 @@ package struct RestoreState: Sendable {
         guard load == nil else { throw .invalid(field: "load", value: 0) }
         load = try RestoreRecord(from: &reader)
     }
+    mutating func readDiscardedSet(_ reader: inout ByteReader) throws(DecodeError) {
+        let set = DiscardedSet(key: try reader.read())
+        guard discarded.append(set) else {
+            throw .invalid(field: "discarded set", value: set.key.rawValue)
+        }
+    }
     mutating func readSet(_ reader: inout ByteReader, of cluster: ClusterMap) throws(DecodeError) {
         let loaded = try LoadedSet(from: &reader)
         guard load != nil, cluster.setTable.contains(loaded.set), loadedSets.append(loaded) else {
@@ -119,9 +138,9 @@ package struct RestoreState: Sendable {
 
 extension MasterState {
     /// Turns the state of a dump into the first state of a new cell. Returns nil on success, or
-    /// the reason for the failure.
-    package mutating func startOver() -> String? {
-        let count = (restore.load?.count ?? 0) + 1
+    /// the reason for the failure. `slot` is that of the dump, if it differs from `applied`.
+    package mutating func startOver(at slot: Slot? = nil) -> String? {
+        let count = restore.count + 1
         guard count <= Limits.loads else { return "it was loaded \(Limits.loads) times" }
         let counters = [
             sessions.fenceVersion, sessions.lastSession, cluster.lastSet, tree.chunks.lastOrder,
@@ -143,8 +162,30 @@ extension MasterState {
         // The goal may have been raised after the dump.
         settings.unconfirmGoal()
         tree.setRestoreCount(count)
+        archive.startOver(from: HistoryPosition(restores: restore.count, slot: slot ?? applied))
         restore = RestoreState(count: count, sets: cluster.setTable.packed.map(\.key))
         return nil
+    }
+
+    /// The leftovers may include the only archive until the restored cell has its own (A6).
+    mutating func discard(_ leftovers: Leftovers) throws(Refusal) {
+        guard restore.count > 0, !archive.checkpoints.isEmpty else {
+            throw Refusal(.restoreUnfinished, 0)
+        }
+        for set in leftovers.sets where cluster.set(set) != nil || set.rawValue >= 1 << 62 {
+            throw Refusal(.changedSet, set.rawValue)
+        }
+        let own = Set(archive.chunks.map(\.id))
+        for place in leftovers.chunks where !place.chunk.isArchive || own.contains(place.chunk) {
+            throw Refusal(.changedSet, place.set.rawValue)
+        }
+        for set in leftovers.sets {
+            restore.discarded.insert(DiscardedSet(key: set))
+            cluster.skipIdentifiers(through: set)
+        }
+        for place in leftovers.chunks where cluster.set(place.set) != nil {
+            deleteArchiveChunk(place)
+        }
     }
 
     mutating func adopt(

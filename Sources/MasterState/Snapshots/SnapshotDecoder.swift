@@ -100,6 +100,9 @@ package struct SnapshotDecoder: Sendable {
         case .restrictedSession: try state.keys.readRestrictedSession(&reader, state.sessions)
         case .policy: try state.settings.readPolicy(&reader)
         case .expiredKey: try state.keys.readExpiredKey(&reader)
+        case .archive: try state.archive.read(&reader, of: state.cluster)
+        case .pinnedLayer: try state.archive.readPin(&reader)
+        case .discardedSet: try state.restore.readDiscardedSet(&reader)
         case .planThreshold: try state.rebalancer.readThreshold(&reader)
         }
     }

@@ -101,6 +101,10 @@ package struct SnapshotEncoder: Sendable {
         case .policy:
             writer.writeOnce(state.policy.isSeeded ? state.policy : nil) { $1.encode(into: &$0) }
         case .expiredKey: writer.walk(state.keys.expiredKeys) { $1.encode(into: &$0) }
+        case .archive:
+            writer.writeOnce(state.archive.isEnabled ? state.archive : nil) { $1.encode(into: &$0) }
+        case .pinnedLayer: writer.walk(state.archive.pins) { $1.encode(into: &$0) }
+        case .discardedSet: writer.walk(state.restore.discarded) { $0.write($1.key) }
         case .planThreshold: writer.writeOnce(state.rebalancer.threshold) { $0.write($1) }
         }
     }

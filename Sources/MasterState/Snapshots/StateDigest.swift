@@ -39,6 +39,9 @@ extension MasterState {
         for set in restore.loadedSets { sum.add(set.encode) }
         if let threshold = rebalancer.threshold { sum.add { $0.write(threshold) } }
         tree.addVolumes(to: &sum)
+        if archive.isEnabled { sum.add(archive.encode) }
+        for pin in archive.pins { sum.add(pin.encode) }
+        for set in restore.discarded { sum.add { $0.write(set.key) } }
         return sum.finish()
     }
 }

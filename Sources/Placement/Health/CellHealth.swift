@@ -179,6 +179,7 @@ package struct HealthFinding: Hashable, Sendable {
         case copiesDisputed = "COPIES_DISPUTED"
         case clientCannotReach = "CLIENT_CANNOT_REACH"
         case clientLostWrites = "CLIENT_LOST_WRITES"
+        case archiveBehind = "ARCHIVE_BEHIND"
         case keyRotationUnfinished = "KEY_ROTATION_UNFINISHED"
         case keyExpiring = "KEY_EXPIRING"
         case volumeNearlyFull = "VOLUME_NEARLY_FULL"

@@ -144,6 +144,7 @@ struct CheckpointContent: Sendable {
     private(set) var segments: [LogSegment] = []
     private(set) var ledgers: [SetLedger] = []
     private(set) var chunks: ChunkTable
+    private(set) var archiveChunks: [ChunkID] = []
     private(set) var book = SegmentBook()
     private(set) var dropped: [ChunkID: RecordNumber] = [:]
     private(set) var scrub = ScrubProgress()
@@ -214,6 +215,7 @@ struct CheckpointContent: Sendable {
         for chunk in draft.chunks {
             hashes.append(chunk.map { ChunkLookup.hash($0.id) } ?? 0)
             guard let chunk else { continue }
+            if chunk.id.isArchive { archiveChunks.append(chunk.id) }
             if ledger >= ledgers.count || ledgers[ledger].set != chunk.set {
                 ledger = try ledgerIndex(chunk.set)
             }

@@ -215,6 +215,7 @@ extension DiskStore {
         ledgers = content.ledgers
         usage = ledgers.reduce(StoreUsage()) { $0 + $1.usage }
         chunks = content.chunks
+        for chunk in content.archiveChunks { archive.update(chunk, to: chunks[chunk]) }
         book = content.book
         dropped = content.dropped
         scrubber.progress = content.scrub

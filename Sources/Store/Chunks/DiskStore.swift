@@ -46,6 +46,7 @@ package struct DiskStore: Sendable {
     /// Bytes of memory that the index may take.
     package private(set) var indexLimit: Int
     var chunks: ChunkTable
+    var archive = ArchiveIndex()
     var book = SegmentBook()
     /// Chunks in the ledgers' `dropped`.
     var dropped: [ChunkID: RecordNumber] = [:]

@@ -115,12 +115,14 @@ extension DiskStore {
         let before = ledgers[index].usage
         chunks.change(chunk, of: ledgers[index].set, &ledgers[index].usage, &book, body)
         usage.replace(before, with: ledgers[index].usage)
+        if chunk.isArchive { archive.update(chunk, to: chunks[chunk]) }
     }
 
     private mutating func remove(_ chunk: ChunkID, _ index: Int) {
         let before = ledgers[index].usage
         chunks.remove(chunk, &ledgers[index].usage, &book)
         usage.replace(before, with: ledgers[index].usage)
+        if chunk.isArchive { archive.update(chunk, to: nil) }
     }
 
     private mutating func drop(_ chunk: ChunkID, _ number: RecordNumber, _ index: Int) {

@@ -201,8 +201,7 @@ package struct SnapshotFiles: Sendable {
     /// Writes the next block.
     package mutating func add(_ block: [UInt8], _ log: inout SegmentLog) -> [SnapshotOutput] {
         guard let open = writer else { preconditionFailure("no snapshot is being written") }
-        writer?.blocks.append(
-            SnapshotPlan.Block(length: UInt32(block.count), hash: ShortHash(of: block)))
+        writer?.blocks.append(SnapshotPlan.Block(block))
         writer?.inFlight += 1
         let rest = block.count % Limits.groupAlignment
         let padding = [UInt8](repeating: 0, count: rest == 0 ? 0 : Limits.groupAlignment - rest)

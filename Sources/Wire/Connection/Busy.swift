@@ -14,6 +14,7 @@ extension Frame {
             ReadReply(
                 status: .busy, epoch: .none, number: .none, blocks: 0, isLast: true, pieces: []
             ).frame(request: request)
+        case .archiveQuery: ArchiveReply.refused(.busy).frame(request: request)
         default: nil
         }
     }

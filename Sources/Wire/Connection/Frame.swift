@@ -45,6 +45,9 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case volumeReceipt = 86
     case auditRequest = 88
     case auditReply = 89
+    case archiveWrite = 92
+    case archiveQuery = 93
+    case archiveReply = 94
     case measures = 96
 }
 

@@ -158,6 +158,7 @@ package struct MetadataRequest: Message {
         switch body {
         case .query(.facts), .query(.events): Hello.withFacts
         case .query(.keys), .query(.permits): Hello.withKeys
+        case .query(.cell(.archive)): Hello.withRecovery
         case .query(.cell), .query(.report), .query(.openForWriting), .query(.writing),
             .query(.flushed), .change(.truncate(_, Change.currentSize)), .query(.lease),
             .query(.downgrade), .query(.withdraw), .query(.format), .query(.checksums),

@@ -18,6 +18,8 @@ package enum CellQuery: Hashable, Coded {
     case sets(SetSelection, after: SetID)
     /// One page of the sets that have a fault, in ascending order.
     case faults(after: SetID)
+    /// Requires `Hello.withRecovery`.
+    case archive
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -40,6 +42,7 @@ package enum CellQuery: Hashable, Coded {
         case .faults(let last):
             writer.write(8 as UInt8)
             writer.write(last)
+        case .archive: writer.write(12 as UInt8)
         }
     }
 
@@ -54,6 +57,7 @@ package enum CellQuery: Hashable, Coded {
         case 6: self = .summary
         case 7: self = .sets(try SetSelection(from: &reader), after: try reader.read())
         case 8: self = .faults(after: try reader.read())
+        case 12: self = .archive
         default: throw .invalid(field: "cell query", value: UInt64(tag))
         }
     }
@@ -70,6 +74,7 @@ package enum CellReply: Hashable, Coded {
     /// `next` is the cursor of the next page, or nil on the last one. A page may be empty.
     case sets([SetStatus], next: SetID?)
     case faults([SetFault], next: SetID?)
+    indirect case archive(ArchiveStatus)
 
     /// The maximum number of servers in one page of the status.
     package static let statusPage = 1_024
@@ -107,6 +112,7 @@ package enum CellReply: Hashable, Coded {
             writer.write(7 as UInt8)
             writer.writeList(sets) { $1.encode(into: &$0) }
             writer.writeOptional(next) { $0.write($1) }
+        case .archive(let status): writer.put(tag: 12, status)
         case .faults(let faults, let next):
             writer.write(8 as UInt8)
             writer.writeList(faults) { $1.encode(into: &$0) }
@@ -131,6 +137,7 @@ package enum CellReply: Hashable, Coded {
         case 8:
             let faults = try reader.readList(bound: SetFault.page, SetFault.init(from:))
             self = .faults(faults, next: try reader.readCursor())
+        case 12: self = .archive(try reader.get())
         default: throw .invalid(field: "cell reply", value: UInt64(tag))
         }
     }

@@ -1,4 +1,4 @@
-// `martlet meta dump|verify|load|adopt`: metadata backup and restore (docs/decisions/0014).
+// `martlet meta`: metadata backup and restore (decisions 0014 and 0054).
 
 import ArgumentParser
 import Base
@@ -12,7 +12,10 @@ import Wire
 struct MetaCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "meta", abstract: "Back up and restore the metadata.",
-        subcommands: [MetaDump.self, MetaVerify.self, MetaLoad.self, MetaAdopt.self])
+        subcommands: [
+            MetaDump.self, MetaRecover.self, MetaVerify.self, MetaLoad.self, MetaAdopt.self,
+            MetaDiscard.self,
+        ])
 }
 
 struct MetaDump: ParsableCommand {
@@ -37,6 +40,60 @@ struct MetaDump: ParsableCommand {
         print("slot \(try backup.write(admin)) of cell \(target.cell): \(file)")
     }
 
+}
+
+struct MetaRecover: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "recover",
+        abstract: "Build a dump from the chunk servers, after the masters are lost.",
+        discussion: """
+            The leader keeps an archive of the metadata on the chunk servers. This command reads \
+            the archive and writes an ordinary dump for `martlet meta load`. It needs the cell \
+            key but no master, and changes nothing in the cell.
+            """)
+
+    @Argument(help: "The dump file to create.")
+    var file: String
+    @Argument(
+        help: """
+            All chunk servers, as HOST[:PORT]; the default port is 7421. The address of a \
+            server's first disk stands for all its disks. A cell folder supplies the default.
+            """)
+    var server: [String] = []
+    @Option(help: "The archive to read, if the disks hold several (default: the newest).")
+    var archive: String?
+    @Flag(help: "Replace the file if it exists.")
+    var force = false
+    @Flag(help: "Print JSON.")
+    var json = false
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        let servers = try servers()
+        // The key is enough, because no master is contacted.
+        if try cell.choice() == nil, CellOptions.keyPath(cell.key) != nil {
+            cell.cell = servers[0].network
+        }
+        let recovery = try MetadataRecovery(
+            to: file, replacing: force, from: servers, archive: archive, try cell.target(),
+            timeout: cell.interval)
+        for warning in recovery.warnings { Warnings.report(warning) }
+        print(recovery, asJSON: json)
+    }
+
+    private func servers() throws -> [PeerAddress] {
+        var found = try server.flatMap { $0.split(separator: ",") }.map {
+            PeerAddress(
+                network: try networkAddress(String($0), port: 7_421), socket: "", machine: "")
+        }
+        if found.isEmpty, case .folder(let folder, _)? = try cell.choice()?.address {
+            found = try folder.description().chunkServers.map(folder.address)
+        }
+        guard !found.isEmpty else {
+            throw MartletError(.usage, "name the chunk servers: meta recover FILE HOST[:PORT]...")
+        }
+        return found
+    }
 }
 
 struct MetaVerify: ParsableCommand {
@@ -154,12 +211,45 @@ struct MetaAdopt: ParsableCommand {
 
     @Flag(help: "Treat servers that are down as lost, and adopt every set with a replica left.")
     var withoutMissing = false
+    @Flag(help: "Do not look for newer metadata on the chunk servers.")
+    var ignoreArchive = false
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
         let admin = try cell.admin("meta adopt")
         defer { admin.close() }
+        if !ignoreArchive, let advice = try MetadataRestore.newerArchive(admin) {
+            Warnings.report(advice)
+        }
         print(
             try MetadataRestore.adopt(withoutMissing: withoutMissing, within: cell.interval, admin))
+    }
+}
+
+struct MetaDiscard: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "discard", abstract: "Delete the replica sets that a restore left behind.",
+        discussion: """
+            Restored masters do not know the replica sets that were created after their dump, and \
+            `martlet health` reports MASTERS_LOST_STATE. This command lists these sets and the \
+            metadata archives from before the restore. With --yes, it deletes them permanently. \
+            It refuses while an archive that is newer than the dump refers to the sets.
+            """)
+
+    @Flag(help: "Delete without asking.")
+    var yes = false
+    @Flag(help: "Also give up archives that are newer than the restored dump.")
+    var ignoreArchive = false
+    @OptionGroup var cell: CellOptions
+
+    mutating func run() throws {
+        let admin = try cell.admin("meta discard")
+        defer { admin.close() }
+        let plan = try DiscardPlan(admin, ignoresArchive: ignoreArchive, timeout: cell.interval)
+        for line in plan.lines { print(line) }
+        if let obstacle = plan.obstacle { throw obstacle }
+        guard !plan.isEmpty else { return print("there is nothing to discard") }
+        if !yes { try confirm("this deletes the listed sets and archives permanently") }
+        print(try plan.perform(admin))
     }
 }

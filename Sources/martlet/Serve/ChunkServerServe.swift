@@ -122,13 +122,14 @@ struct ChunkServerServe: ParsableCommand {
                 continue
             }
             let identity = PeerIdentity(cell: cell, role: .chunkServer, node: disk.id.rawValue)
-            let options = ChunkServer.Options(
+            var options = ChunkServer.Options(
                 name: disk.name, rack: rack, newDisk: DiskID(rawValue: random.next()),
                 segmentSize: server.segmentBytes,
                 scrub: ScrubConfiguration(
                     period: .seconds(Int64(scrubDays) * 86_400),
                     bytesPerSecond: UInt64(Amounts.bytes(scrubRate) ?? 1)),
                 index: index)
+            options.laterDisks = UInt8(disks.count - 1 - position)
             var configuration = server.configuration(
                 identity, keys, masters, disk: disk.path, position: position, told: address)
             configuration.host = host

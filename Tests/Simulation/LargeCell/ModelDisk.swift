@@ -102,6 +102,10 @@ final class ModelDisk: CellEndpoint {
     func receive(_ frame: Frame, from sender: Peer) {
         do throws(DecodeError) {
             if frame.kind == .linkProbe { return try forward(frame, from: sender) }
+            if frame.kind == .archiveWrite {
+                let reply = WriteReply(status: .done, epoch: .none, number: .none)
+                return network.send(reply.frame(request: frame.request), from: peer, to: sender)
+            }
             guard frame.kind == .orders, case .master(let master) = sender else { return }
             obey(try ServerOrders(frame), answering: frame.request, from: master)
         } catch {

@@ -1,0 +1,88 @@
+// Finds and deletes what a metadata restore leaves on the chunk servers: the replica sets that were
+// created after the dump, and the archives from before the restore (A6).
+
+package import Base
+package import MartletKit
+import Master
+import MasterState
+import Wire
+
+package struct DiscardPlan {
+    private let sets: [SetID]
+    private var archives: [ArchiveCatalog.Archive] = []
+    /// Archives that stay, because they are newer than the dump.
+    private var kept: [ArchiveCatalog.Archive] = []
+    /// Why the plan must not be carried out.
+    package private(set) var obstacle: MartletError?
+
+    /// With `ignoresArchive`, an archive that is newer than the dump is discarded too.
+    package init(_ admin: Admin, ignoresArchive: Bool, timeout: Interval) throws(MartletError) {
+        guard let status = try admin.archiveStatus() else { throw .olderMasters }
+        sets = try admin.operations().unknownSets
+        guard status.restoredFrom != nil else {
+            if sets.isEmpty { return }
+            refuse(
+                "the masters were not restored from a dump, so these sets may hold the cell's "
+                    + "files. Restore the metadata with martlet meta recover")
+            return
+        }
+        let survey = try ArchiveSurvey(admin, timeout: timeout)
+        let newer = ignoresArchive ? [] : survey.archives(newerThan: status)
+        kept = newer
+        archives = survey.catalog.archives.filter { archive in
+            archive.id != status.id && !newer.contains { $0.id == archive.id }
+        }
+        for archive in newer where try refers(archive, survey) {
+            refuse(
+                "archive \(archive.id) is newer than the restored dump, and refers to these sets. "
+                    + "Restore it with martlet meta recover --archive \(archive.id), or give it "
+                    + "up with --ignore-archive")
+        }
+        if !ignoresArchive, !isEmpty, !survey.failures.isEmpty {
+            refuse(
+                "a chunk server that does not answer may hold a newer archive ("
+                    + abridged(survey.failures, separator: "; ")
+                    + "). Start or remove the server, or add --ignore-archive")
+        }
+    }
+
+    /// An archive that cannot be read to its end may refer to any set.
+    private func refers(_ archive: ArchiveCatalog.Archive, _ survey: ArchiveSurvey)
+        throws(MartletError) -> Bool
+    {
+        guard !sets.isEmpty else { return false }
+        guard let found = try survey.recover(archive), found.slot >= archive.end else {
+            return true
+        }
+        let homes = Set(archive.locations.map(\.set))
+        return sets.contains { homes.contains($0) || found.state.cluster.set($0) != nil }
+    }
+
+    private mutating func refuse(_ reason: String) {
+        obstacle = obstacle ?? MartletError(.refusedAsUnsafe, reason + ". Nothing was changed")
+    }
+
+    package var isEmpty: Bool { sets.isEmpty && archives.isEmpty }
+
+    /// One line for each set and archive.
+    package var lines: [String] {
+        sets.map { "set \($0): unknown to the masters" }
+            + archives.map { "archive \($0.id): from before the restore, up to slot \($0.end)" }
+            + kept.map { "archive \($0.id) stays: it is newer than the restored dump" }
+    }
+
+    /// Returns the result as text. A repetition after an interruption finds what is left.
+    package func perform(_ admin: Admin) throws(MartletError) -> String {
+        if let obstacle { throw obstacle }
+        var (next, chunks) = (Leftovers(sets: sets), archives.flatMap(\.locations)[...])
+        repeat {
+            next.chunks = Array(chunks.prefix(Leftovers.limit))
+            try admin.perform(.discard(next), "meta discard")
+            (next, chunks) = (Leftovers(), chunks.dropFirst(Leftovers.limit))
+        } while !chunks.isEmpty
+        let hasMore = try !admin.operations().unknownSets.isEmpty
+        return "discarded replica sets: \(sets.count), archives: \(archives.count); the chunk "
+            + "servers delete them in the background"
+            + (hasMore ? "\nnext: further sets are unknown; run this command again" : "")
+    }
+}

@@ -1,0 +1,97 @@
+// The two producers of archive records: the copy of the log, and the copy of a checkpoint.
+
+import Base
+import Consensus
+import MasterState
+
+/// Copies consecutive entries, in rounds.
+struct LogCopy: Sendable {
+    /// With its last entry, a record of this size usually fits into one request.
+    private static let recordBytes = Limits.frameData / 4 * 3
+
+    /// The copy starts after this slot.
+    let origin: Slot
+    var stream = ArchiveStream()
+    /// The last slot that the stream has taken.
+    private(set) var position: Slot
+    /// The end of the current round.
+    private var target: ArchiveProgress?
+    /// The end of the last finished round, until the masters' log is told of it.
+    private var reached: ArchiveProgress?
+    /// The slot of the last checkpoint. A new chunk starts after it, so that the earlier entries
+    /// can be deleted together with the earlier checkpoint.
+    private var boundary = Slot.none
+
+    init(after slot: Slot) { (origin, position) = (slot, slot) }
+
+    var isBetweenRounds: Bool { target == nil }
+
+    mutating func beginRound(through slot: Slot, at time: Timestamp, isCheckpoint: Bool = false) {
+        if slot > position { target = ArchiveProgress(end: slot, time: time) }
+        if isCheckpoint { boundary = slot }
+    }
+
+    mutating func produce(for archive: ArchiveID, _ cell: ArchiveContext) {
+        guard stream.isIdle, let end = target?.end else { return }
+        guard position < end else {
+            reached = target.take()
+            return
+        }
+        guard position >= cell.paxos.start else { return }
+        let (bytes, last) = LogExcerpt.encode(
+            position.next...end, of: cell.paxos, limit: Self.recordBytes)
+        let place = ArchivePlace(first: position.next.rawValue)
+        stream.append(
+            ArchiveRecord(archive: archive, place: place, kind: .entries, content: bytes),
+            inNewChunk: position == boundary, now: cell.now)
+        position = last
+    }
+
+    /// The command that records a finished round, once the archive reaches the copy's origin.
+    mutating func takeResult(_ state: ArchiveState) -> ArchiveStep? {
+        guard origin <= state.through, var progress = reached.take() else { return nil }
+        progress.bytes = stream.takeBytes()
+        return .storedLog(after: origin, progress)
+    }
+}
+
+/// Encodes a copy-on-write copy of the state, a few items in each step.
+struct CheckpointCopy: Sendable {
+    var stream = ArchiveStream()
+    private var plan: SnapshotPlan
+    private let time: Timestamp
+    /// Nil once the stream has taken the plan.
+    private var encoder: SnapshotEncoder?
+
+    init(_ cell: ArchiveContext) {
+        let slot = cell.paxos.delivered
+        plan = SnapshotPlan(slot: slot, entry: cell.paxos.hash(at: slot), head: cell.masters.bytes)
+        (time, encoder) = (cell.logTime, SnapshotEncoder(cell.metadata))
+    }
+
+    var slot: Slot { plan.slot }
+
+    mutating func produce(for archive: ArchiveID, now: Instant) {
+        guard stream.isIdle else { return }
+        let place = ArchivePlace(checkpoint: slot, first: UInt64(plan.blocks.count))
+        switch encoder?.advance(items: Limits.snapshotItems) {
+        case .more, nil: break
+        case .block(let block):
+            plan.blocks.append(SnapshotPlan.Block(block))
+            stream.append(
+                ArchiveRecord(archive: archive, place: place, kind: .block, content: block),
+                now: now)
+        case .end:
+            encoder = nil
+            stream.append(
+                ArchiveRecord(archive: archive, place: place, kind: .plan, content: plan.bytes),
+                now: now)
+        }
+    }
+
+    /// The command that records the checkpoint, once all of it is stored.
+    mutating func takeResult() -> ArchiveStep? {
+        guard encoder == nil, stream.isIdle else { return nil }
+        return .storedCheckpoint(ArchiveProgress(end: slot, time: time, bytes: stream.takeBytes()))
+    }
+}

@@ -1,0 +1,141 @@
+// Chooses the replica sets of the archive's chunks, and judges those that it has.
+
+import Base
+import Consensus
+import FileTree
+import MasterState
+import Node
+import Wire
+
+/// What the leader knows in one step of the archiver.
+struct ArchiveContext {
+    let metadata: MasterState
+    let paxos: PaxosNode
+    let masters: KnownMasters
+    let sets: SetTable
+    let servers: ServerTable
+    let versions: [Peer: UInt16]
+    /// The cell's goal, and the highest goal of the cell or a volume.
+    let goal: (cell: Int, highest: Int)
+    /// The slot of this master's newest checkpoint.
+    let checkpoint: Slot
+    let logTime: Timestamp
+    let now: Instant
+
+    func server(of disk: DiskID) -> ServerRecord? {
+        metadata.cluster.disk(disk).flatMap { metadata.cluster.server($0.server) }
+    }
+
+    fileprivate func isFull(_ disk: DiskID) -> Bool {
+        server(of: disk).flatMap { server in
+            servers.read(server.id) { $0.disks.contains { $0.disk == disk && $0.refusesData } }
+        } ?? false
+    }
+}
+
+struct ArchivePlacement: Sendable {
+    /// The archive may take this fraction of a full disk, which is less than half of its reserve.
+    private static let reserveShare: UInt64 = 50
+    /// A set with this many chunks gets no more while another set is as good.
+    private static let chunksPerSet = 16
+    /// A set counts as lost when it has not served for this long. A primary that failed to answer
+    /// is avoided for the same time.
+    private static let outage = Interval.seconds(30)
+
+    /// The bytes of each chunk that were written while a member of its set was full.
+    private var borrowed: [ChunkID: UInt64] = [:]
+    private var failures: [(primary: DiskID, time: Instant)] = []
+
+    /// The configuration of a set, if the set can store this many bytes now.
+    func writable(_ id: SetID, bytes: Int, _ cell: ArchiveContext) -> SetConfiguration? {
+        guard let state = cell.sets[id], state.isServing, !Self.isLost(state, now: cell.now) else {
+            return nil
+        }
+        let set = state.record.configuration
+        let accepts = set.members.allSatisfy { disk in
+            cell.server(of: disk).flatMap { cell.versions[.server($0.id)] } ?? 0
+                >= Hello.withRecovery && (!cell.isFull(disk) || mayBorrow(bytes, on: disk, cell))
+        }
+        return accepts && set.members.count >= set.minMembers ? set : nil
+    }
+
+    /// Deletions and the cleaner need the rest of the reserve (A3).
+    private func mayBorrow(_ bytes: Int, on disk: DiskID, _ cell: ArchiveContext) -> Bool {
+        let cluster = cell.metadata.cluster
+        var total = UInt64(bytes)
+        for chunk in cell.metadata.archive.chunks {
+            guard let bytes = borrowed[chunk.id] else { continue }
+            if cluster.set(chunk.set)?.configuration.members.contains(disk) == true {
+                total += bytes
+            }
+        }
+        return total <= (cluster.disk(disk)?.capacity ?? 0) / Self.reserveShare
+    }
+
+    /// The best set for a new chunk; nil if none can store this many bytes.
+    func choose(bytes: Int = 0, _ cell: ArchiveContext) -> SetConfiguration? {
+        let used = cell.metadata.archive.chunks.map(\.set)
+        let counts = Dictionary(used.map { ($0, 1) }, uniquingKeysWith: +)
+        let hosts = cell.masters.membership.members.map(\.address)
+        var best: (set: SetConfiguration, cost: [Int])?
+        // The first of equal sets wins. Few sets are less likely to be hit by a failure.
+        for id in Set(used).sorted() + Array(cell.sets.open) {
+            guard let set = writable(id, bytes: bytes, cell) else { continue }
+            let cost = [
+                failures.count { $0.primary == set.primary && cell.now - $0.time < Self.outage },
+                -min(set.goal(or: cell.goal.cell), cell.goal.highest), -set.members.count,
+                set.members.count(where: cell.isFull),
+                set.members.count { disk in
+                    cell.server(of: disk).map { hosts.contains(where: $0.address.sharesHost) }
+                        ?? false
+                }, counts[id, default: 0] / Self.chunksPerSet,
+            ]
+            if best.map({ cost.lexicographicallyPrecedes($0.cost) }) ?? true { best = (set, cost) }
+        }
+        return best?.set
+    }
+
+    mutating func noteWrite(of bytes: Int, to chunk: ArchiveChunk, _ cell: ArchiveContext) {
+        let members = cell.metadata.cluster.set(chunk.set)?.configuration.members ?? []
+        guard members.contains(where: cell.isFull) else { return }
+        let live = Set(cell.metadata.archive.chunks.map(\.id))
+        borrowed = borrowed.filter { live.contains($0.key) }
+        borrowed[chunk.id, default: 0] += UInt64(bytes)
+    }
+
+    mutating func noteFailure(of set: SetID, _ cell: ArchiveContext) {
+        guard let primary = cell.metadata.cluster.set(set)?.configuration.primary else { return }
+        failures.removeAll { cell.now - $0.time >= Self.outage }
+        failures.append((primary, cell.now))
+    }
+
+    /// Whether one of the chunks may be unreadable.
+    func isLost(_ chunks: [ArchiveChunk], _ cell: ArchiveContext) -> Bool {
+        chunks.contains { cell.sets[$0.set].map { Self.isLost($0, now: cell.now) } ?? false }
+    }
+
+    /// Whether a set with a higher goal than that of one of the chunks is available.
+    func isWeak(_ chunks: [ArchiveChunk], _ cell: ArchiveContext) -> Bool {
+        let goals = chunks.compactMap {
+            cell.metadata.cluster.set($0.set)?.configuration.goal(or: cell.goal.cell)
+        }
+        guard let lowest = goals.min(), lowest < cell.goal.highest else { return false }
+        return choose(cell)?.goal(or: cell.goal.cell) ?? 0 > lowest
+    }
+
+    private static func isLost(_ state: SetState, now: Instant) -> Bool {
+        let set = state.record.configuration
+        return set.acceptsLoss || state.condition.isDamaged && set.members.count == 1
+            || state.idleSince.map { now - $0 >= outage } ?? false
+    }
+}
+
+extension PeerAddress {
+    /// The address of a master may lack its machine, so host names are compared too.
+    fileprivate func sharesHost(with other: PeerAddress) -> Bool {
+        func host(_ text: String) -> Substring {
+            text[..<(text.lastIndex(of: ":") ?? text.endIndex)]
+        }
+        return !machine.isEmpty && machine == other.machine || host(network) == host(other.network)
+    }
+}

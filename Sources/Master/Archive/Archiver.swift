@@ -1,0 +1,173 @@
+// The leader's part of the metadata archive (decision 0054). It decides when to copy entries and
+// when to start a checkpoint. This is soft state: a new leader continues from `ArchiveState`.
+//
+// Invariants:
+//  1. At most one command is undecided, and no step runs meanwhile.
+//  2. Entries are copied while a checkpoint is being written, so its size adds no lag.
+
+import Base
+import Consensus
+import FileTree
+import MasterState
+import Node
+import Wire
+
+struct Archiver: Sendable {
+    /// A change is copied after this time, or after the shorter one while deletions wait for it.
+    private static let delay = (usual: Interval.seconds(10), pinned: Interval.seconds(1))
+    /// The pause between two steps: while a checkpoint is being encoded, and otherwise.
+    private static let pause = (busy: Interval.milliseconds(1), idle: Interval.milliseconds(250))
+    /// The time between two examinations of the archive's sets.
+    private static let reviewPause = Interval.seconds(5)
+    /// Each leader adds a chunk to the log. A new checkpoint starts at this many surplus chunks.
+    private static let surplusChunks = 32
+
+    private let since: Instant
+    private var placement = ArchivePlacement()
+    private var log: LogCopy?
+    private var checkpoint: CheckpointCopy?
+    private var nextStep: Instant
+    private var nextReview: Instant
+    private var lastRound = Instant.zero
+    private var isProposing = false
+    private var lastRequest: UInt64
+
+    /// `time` is the log time. It keeps request numbers apart from those of earlier leaderships.
+    init(now: Instant, time: Timestamp) {
+        (since, nextStep, nextReview) = (now, now, now)
+        lastRequest = UInt64(truncatingIfNeeded: time.nanoseconds)
+    }
+
+    func isDue(now: Instant) -> Bool { !isProposing && now >= nextStep }
+    /// Nil while the leader's periodic rounds are frequent enough.
+    var wakeTime: Instant? { isProposing || checkpoint == nil ? nil : nextStep }
+
+    /// The last command was applied, or has failed.
+    mutating func resume(now: Instant) { (isProposing, nextStep) = (false, now) }
+
+    mutating func receive(_ reply: WriteReply, request: UInt64, now: Instant) {
+        log?.stream.receive(reply.status, request: request, now: now)
+        checkpoint?.stream.receive(reply.status, request: request, now: now)
+        nextStep = now
+    }
+
+    /// `leastLogBytes`: fewer bytes of entries are not worth a new checkpoint.
+    mutating func step(_ cell: ArchiveContext, leastLogBytes: UInt64) -> ArchiveEffects {
+        var effects = ArchiveEffects(lastRequest: lastRequest)
+        if let archive = cell.metadata.archive.id {
+            log?.stream.settle(&placement, cell)
+            checkpoint?.stream.settle(&placement, cell)
+            planCheckpoint(cell, leastLogBytes)
+            planRound(cell)
+            log?.produce(for: archive, cell)
+            checkpoint?.produce(for: archive, now: cell.now)
+            effects.command = takeResult(cell.metadata.archive)
+            log?.stream.send(&placement, cell, &effects)
+            checkpoint?.stream.send(&placement, cell, &effects)
+        } else if mayStart(cell) {
+            effects.command = .start
+        }
+        (isProposing, lastRequest) = (effects.command != nil, effects.lastRequest)
+        nextStep =
+            cell.now + (checkpoint?.stream.isIdle == true ? Self.pause.busy : Self.pause.idle)
+        return effects
+    }
+
+    private func mayStart(_ cell: ArchiveContext) -> Bool {
+        let restore = cell.metadata.restore
+        // A new archive would outrank the one that has what these masters lack (A5).
+        guard !restore.awaitsOperator, restore.count > 0 || cell.sets.unknown.isEmpty else {
+            return false
+        }
+        // A server that stays away does not delay the archive. It can store the chunks anyway.
+        let absent = cell.now - since < Limits.evictionGrace ? 0 : Hello.withRecovery
+        return cell.metadata.cluster.serverRecords.allSatisfy {
+            cell.versions[.server($0.id), default: absent] >= Hello.withRecovery
+        } && placement.choose(cell) != nil
+    }
+
+    private mutating func planCheckpoint(_ cell: ArchiveContext, _ leastLogBytes: UInt64) {
+        let state = cell.metadata.archive
+        if log == nil, !state.checkpoints.isEmpty { log = LogCopy(after: state.through) }
+        // A stalled checkpoint would keep its copy of the state in memory.
+        if checkpoint?.stream.isStalled == true { checkpoint = nil }
+        let lacksEntries = log.map { $0.position < cell.paxos.start } ?? true
+        if lacksEntries, let slot = checkpoint?.slot ?? state.checkpoints.last,
+            slot >= cell.paxos.start
+        {
+            log = LogCopy(after: max(slot, state.through))
+            return
+        }
+        guard checkpoint == nil else { return }
+        var isBroken = lacksEntries || log?.origin ?? .none > state.through
+        var isDue = state.logBytes > max(state.checkpointBytes, leastLogBytes)
+        if cell.now >= nextReview, let newest = state.checkpoints.last {
+            nextReview = cell.now + Self.reviewPause
+            let needed = state.chunks(from: newest)
+            let logChunks = needed.count(where: \.place.isLog)
+            isBroken = isBroken || placement.isLost(needed, cell)
+            isDue =
+                isDue || logChunks > needed.count - logChunks + Self.surplusChunks
+                || placement.isWeak(needed, cell)
+        }
+        guard isBroken || isDue && log?.isBetweenRounds == true, placement.choose(cell) != nil
+        else { return }
+        checkpoint = CheckpointCopy(cell)
+        if isBroken { log = LogCopy(after: cell.paxos.delivered) }
+        log?.beginRound(through: cell.paxos.delivered, at: cell.logTime, isCheckpoint: true)
+    }
+
+    private mutating func planRound(_ cell: ArchiveContext) {
+        let state = cell.metadata.archive
+        guard let position = log?.position, log?.isBetweenRounds == true, state.changed > position
+        else { return }
+        let delay = state.hasPins ? Self.delay.pinned : Self.delay.usual
+        let isDue = state.lag(at: cell.logTime) >= delay && cell.now - lastRound >= delay
+        // The masters will discard the entries before their own checkpoint (M16).
+        guard isDue || cell.checkpoint > position else { return }
+        lastRound = cell.now
+        log?.beginRound(through: state.changed, at: cell.logTime)
+    }
+
+    private mutating func takeResult(_ state: ArchiveState) -> ArchiveStep? {
+        if let step = log?.takeResult(state) { return step }
+        guard let step = checkpoint?.takeResult() else { return nil }
+        checkpoint = nil
+        return step
+    }
+}
+
+extension MasterCore {
+    mutating func advanceArchive() {
+        guard lead?.archiver.isDue(now: time.now) == true,
+            metadata.format >= CellFacts.recoveryFormat, let paxos
+        else { return }
+        let highest = max(goal, Int(lead?.conditions.volumeGoals.max() ?? 0))
+        let cell = ArchiveContext(
+            metadata: metadata, paxos: paxos, masters: masters, sets: sets, servers: servers,
+            versions: versions, goal: (goal, highest), checkpoint: snapshot.newestSlot,
+            logTime: logTime, now: time.now)
+        let effects = lead?.archiver.step(cell, leastLogBytes: configuration.archiveLogBytes)
+        for (server, frame) in effects?.writes ?? [] { send(.server(server), frame) }
+        if let step = effects?.command { submit(.archive(step), for: .archive) }
+    }
+
+    mutating func receiveArchiveReply(_ frame: Frame, from server: ServerID) {
+        do throws(DecodeError) {
+            let reply = try WriteReply(frame)
+            lead?.archiver.receive(reply, request: frame.request, now: time.now)
+        } catch {
+            report("invalid reply to an archive write from \(name(of: server)): \(error)")
+        }
+    }
+}
+
+extension ArchiveStatus {
+    init(_ metadata: MasterState, at time: Timestamp) {
+        let (archive, restore) = (metadata.archive, metadata.restore)
+        self.init(
+            id: archive.id, through: archive.through,
+            lagSeconds: restore.awaitsOperator ? 0 : archive.lag(at: time).wholeSeconds,
+            restoredFrom: restore.count > 0 ? archive.restoredFrom : nil)
+    }
+}

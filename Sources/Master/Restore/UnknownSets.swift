@@ -1,0 +1,58 @@
+// The replicas of sets that the log does not know. They are kept (S6) until an operator discards
+// them (A6). A disk remembers a discarded set as an empty replica of a set without real members.
+
+import Base
+import MasterState
+
+struct UnknownSets: Sendable {
+    /// Reports of further sets are ignored.
+    private static let limit = 65_536
+    /// A discard skips this many epochs, because a disk may have promised more than it reports.
+    private static let skippedEpochs: UInt64 = 1_024
+    /// The members of a discarded set.
+    static let nobody = [DiskID.none]
+
+    private var ids = SetIndex()
+    private var replicas: [SetID: [Replica]] = [:]
+    private var byDisk: [DiskID: SetIndex] = [:]
+
+    var isEmpty: Bool { ids.isEmpty }
+
+    /// The first sets that no operator has discarded.
+    func kept(_ restore: RestoreState, limit: Int) -> [SetID] {
+        Array(ids.lazy.filter { !restore.isDiscarded($0) }.prefix(limit))
+    }
+
+    /// Takes a report. Returns true for the first replica of a set.
+    mutating func put(_ replica: Replica, of set: SetID) -> Bool {
+        let (isNew, exists) = (!ids.contains(set), replica.members != Self.nobody)
+        guard !isNew || exists && ids.count < Self.limit else { return false }
+        let all =
+            (replicas[set] ?? []).filter { $0.disk != replica.disk } + (exists ? [replica] : [])
+        replicas[set] = all.isEmpty ? nil : all
+        ids.include(set, if: !all.isEmpty)
+        byDisk[replica.disk, default: SetIndex()].include(set, if: exists)
+        return isNew
+    }
+
+    /// The log has created a set with this identifier. The set stays listed, as evidence that the
+    /// masters have lost state.
+    mutating func takeReplicas(of set: SetID) -> [Replica] {
+        ids.isEmpty ? [] : replicas.removeValue(forKey: set) ?? []
+    }
+
+    /// The orders that empty the disk's replicas of discarded sets.
+    func discards(on disk: DiskID, after last: SetID, limit: Int, _ restore: RestoreState)
+        -> [SetConfiguration]
+    {
+        guard restore.hasDiscardedSets, let own = byDisk[disk] else { return [] }
+        let due = own.rotation(after: last, limit: own.count).filter(restore.isDiscarded)
+        return due.prefix(limit).compactMap { set in
+            replicas[set]?.map(\.epoch.rawValue).max().map { epoch in
+                SetConfiguration(
+                    set: set, epoch: Epoch(rawValue: epoch &+ Self.skippedEpochs), primary: .none,
+                    members: Self.nobody)
+            }
+        }
+    }
+}

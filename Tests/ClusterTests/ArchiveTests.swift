@@ -1,0 +1,108 @@
+// The metadata archive with real processes: recovery without a dump, and the leftovers of a restore.
+
+import Base
+import Glibc
+import Testing
+
+extension Cell {
+    fileprivate func metric(_ name: String) throws -> Int? {
+        let text = try run(["curl", "-s", "http://\(address(of: try leader()) ?? "")/metrics"])
+            .output
+        return text.split(separator: "\n").first { $0.hasPrefix("martlet_\(name) ") }?
+            .split(separator: " ").last.flatMap { Int($0) }
+    }
+
+    fileprivate func awaitArchive() throws {
+        try eventually("the archive has every change", limit: 60) {
+            try metric("archive_lag_seconds") == 0
+        }
+    }
+
+    fileprivate func killMasters() throws {
+        for master in members where master.hasPrefix("master-") { try kill(master) }
+    }
+
+    fileprivate func expectExit(_ status: Int32, _ words: [String], saying text: String) throws {
+        let outcome = try attempt(words)
+        let all = outcome.output + outcome.errors
+        #expect(
+            outcome.status == status && all.contains(text), "\(words): \(outcome.status) \(all)")
+    }
+
+    fileprivate func awaitHealth() throws {
+        try eventually("the cell is healthy") { try attempt(["health"]).status == 0 }
+    }
+}
+
+@Suite(.serialized) struct ArchiveTests {
+    @Test("Without masters and without a dump, files survive the removal of a snapshot")
+    func recovery() throws {
+        try Cell.with(["--disks", "2"]) { cell in
+            let (volume, file) = (cell.mount + "/v", cell.folder + "/recovered")
+            let contents = (0..<8).map { noise(200_000, seed: $0) }
+            try cell.martlet("volume", "create", "/v", "--yes")
+            for (name, content) in contents.enumerated() {
+                try writeFile("\(volume)/\(name)", content, sync: true)
+            }
+            try cell.martlet("snapshot", "create", "/v", "old")
+            try run(["sh", "-ec", "for f in \"$0\"/*; do echo >>\"$f\"; done", volume])
+            try cell.martlet("snapshot", "create", "/v", "new")
+            try cell.martlet("umount", cell.mount)
+            try cell.martlet("snapshot", "remove", "/v", "old")
+            try eventually("the old layers are merged and deleted") {
+                try cell.metric("frozen_chunks") == 0 && cell.metric("pending_drops") == 0
+            }
+            try cell.killMasters()
+            let servers = (1...3).compactMap { cell.address(of: "chunkserver-\($0)") }
+            let recover = ["meta", "recover", file]
+            let whole = try cell.attempt(recover + servers + ["--json"])
+            #expect(whole.status == 0 && whole.errors == "", "\(whole.errors)")
+            #expect(number("files", in: whole.output) == 8)
+            try cell.expectExit(9, recover, saying: "already exists")
+            try cell.expectExit(
+                8, recover + ["--force", "--archive", "7"], saying: "no archive '7'")
+            try cell.kill("chunkserver-1")
+            try cell.expectExit(6, recover + ["--force", servers[0]], saying: "no chunk server")
+            try cell.expectExit(0, recover + ["--force"], saying: "may hold newer metadata")
+
+            try cell.restoreMasters(from: file)
+            try cell.up(["--mount", cell.mount])
+            for (name, content) in contents.enumerated() {
+                #expect(readBytes("\(volume)/\(name)") == content + [10])
+                #expect(readBytes("\(volume)/.snapshots/new/\(name)") == content + [10])
+            }
+            try cell.awaitHealth()
+        }
+    }
+
+    @Test("After an old dump, the archive is recommended, and leftover sets can be discarded")
+    func leftovers() throws {
+        try Cell.with(mounted: false) { cell in
+            let dump = cell.folder + "/dump"
+            try cell.expectExit(0, ["meta", "discard"], saying: "nothing to discard")
+            try cell.martlet("meta", "dump", dump)
+            try cell.martlet("volume", "create", "/v", "--goal", "2", "--yes")
+            try cell.martlet("put", dump, "/v/late")
+            // A checkpoint of the masters makes the leader archive at once.
+            try cell.martlet("meta", "dump", dump + "-2")
+            try cell.awaitArchive()
+            try cell.killMasters()
+            try cell.restoreMasters(from: dump)
+            try cell.expectExit(0, ["meta", "adopt"], saying: "martlet meta recover")
+            try cell.expectExit(2, ["health"], saying: "martlet meta discard")
+            try cell.expectExit(9, ["meta", "discard", "--yes"], saying: "refers to these sets")
+            let discard = ["meta", "discard", "--ignore-archive"]
+            try cell.expectExit(9, discard, saying: "unknown to the masters")
+            try cell.expectExit(2, ["health"], saying: "MASTERS_LOST_STATE")
+            try eventually("the restored cell has an archive, and discards the old one") {
+                try cell.attempt(discard + ["--yes"]).status == 0
+            }
+            try cell.awaitHealth()
+            try eventually("the data is deleted") {
+                try cell.martlet("meta", "discard", "--yes").output
+                    == "there is nothing to discard\n"
+                    && number("logical", in: cell.martlet("status", "--json").output) == 0
+            }
+        }
+    }
+}
