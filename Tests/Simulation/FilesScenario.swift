@@ -144,7 +144,7 @@ final class FilesScenario: Scenario, WorldObserver {
     func sends(_ node: SimNode, _ frame: Frame, to peer: Peer) {}
     func fault(_ number: Int) { chaos.perform(number) }
     func halted(_ node: SimNode, _ reason: String) {
-        guard reason.contains("failed: "), reason.contains("disk(") else {
+        guard reason.contains("failed: "), reason.contains("disk error") else {
             return world.fail("halt", "\(node.name): \(reason)")
         }
         chaos.restart(node)

@@ -301,8 +301,8 @@ final class ReplicasScenario: Scenario, WorldObserver {
     func fault(_ number: Int) { chaos.perform(number) }
 
     func halted(_ node: SimNode, _ reason: String) {
-        let isBroken = reason.contains("failed: ") && reason.contains("disk(")
-        guard isBroken, !reason.contains("noSpace") else {
+        let isBroken = reason.contains("failed: ") && reason.contains("disk error")
+        guard isBroken else {
             return world.fail("halt", "\(node.name): \(reason)")
         }
         reached.insert("disk-broke")
