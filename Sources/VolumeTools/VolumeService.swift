@@ -163,10 +163,28 @@ package struct VolumeService: Sendable {
         return taken
     }
 
-    /// Takes a snapshot named `before-ACTION-DATETHHMMSS`, in UTC.
-    func takeSafetySnapshot(before action: String, of volume: VolumeStatus) throws(MartletError)
-        -> VolumeSnapshot
-    {
+    /// Lists a temporary snapshot under a name. With masters that cannot, it takes a manual one.
+    func keep(
+        _ temporary: VolumeSnapshot, of volume: VolumeStatus, as name: String,
+        origin: VolumeSnapshot.Origin = .init(.manual), identity: UInt64 = Host.random()
+    ) throws(MartletError) -> VolumeSnapshot {
+        let what = "snapshot '\(name)' of \(volume.path.name)"
+        let format = try attempt(what) { () throws(FileError) in
+            try fileSystem.admin.facts().format
+        }
+        guard format >= CellFacts.recoveryFormat else {
+            if origin.time != nil {
+                Warnings.report("\(what) loses its time and kind: upgrade the masters of its cell")
+            }
+            try perform(.removeSnapshot(temporary.id), what)
+            return try takeSnapshot(name, of: volume, identity: identity)
+        }
+        try perform(.keepSnapshot(temporary.id, name: name, origin, identity: identity), what)
+        return try snapshot(name, of: volume)
+    }
+
+    /// An unused snapshot name of the form `before-ACTION-DATETHHMMSS`, in UTC.
+    func safetyName(before action: String, in volume: VolumeStatus) throws(MartletError) -> String {
         let now = WallClock.now()
         let seconds = now.nanoseconds / 1_000_000_000 % 3_600
         let hour = VolumeSnapshot.name(of: .hourly, at: now).drop { $0 != "-" }
@@ -178,17 +196,22 @@ package struct VolumeService: Sendable {
             number += 1
             name = "\(stem)-\(number)"
         }
-        return try takeSnapshot(name, of: volume)
+        return name
+    }
+
+    /// Takes an unlisted snapshot, which the end of the session removes.
+    func takeTemporarySnapshot(of volume: VolumeStatus) throws(MartletError) -> VolumeSnapshot {
+        let name = "temporary-" + String(Host.random(), radix: 16)
+        return try takeSnapshot(name, of: volume, kind: .temporary)
     }
 
     /// Runs `body` with an unlisted snapshot of the volume's present state.
     func withTemporarySnapshot<Value>(
         of volume: VolumeStatus, _ body: (BarrierNumber) throws -> Value
     ) throws -> Value {
-        let name = "temporary-" + String(Host.random(), radix: 16)
-        let snapshot = try takeSnapshot(name, of: volume, kind: .temporary)
+        let snapshot = try takeTemporarySnapshot(of: volume)
         // If the removal fails, the end of the session removes it.
-        defer { try? perform(.removeSnapshot(snapshot.id), name) }
+        defer { try? perform(.removeSnapshot(snapshot.id), snapshot.name) }
         return try body(snapshot.id)
     }
 
@@ -216,29 +239,14 @@ package struct VolumeService: Sendable {
 }
 
 extension FileSystem {
-    /// The live object that a name refers to; nil if there is none.
+    /// The object that a name refers to; nil if there is none, or only a list of snapshots.
     func find(_ name: [UInt8], in parent: InodeID) throws(FileError) -> Attributes? {
         do throws(FileError) {
             let found = try lookup(parent, name)
-            return found.inode.isHistorical ? nil : found
+            return found.inode.isSnapshotList ? nil : found
         } catch {
             if error == .notFound { return nil }
             throw error
-        }
-    }
-
-    func remove(_ name: [UInt8], _ kind: FileKind, in parent: InodeID) throws(FileError) {
-        if kind == .directory { return try removeDirectory(parent, name) }
-        try unlink(parent, name)
-    }
-
-    /// Removes the entries of a directory whose subdirectories are empty.
-    func removeEntries(of directory: InodeID) throws {
-        while true {
-            let page = try readDirectory(
-                directory, after: 0, limit: Limits.directoryPage, withAttributes: false)
-            try concurrently(page.entries) { try self.remove($0.name, $0.kind, in: directory) }
-            if page.atEnd { return }
         }
     }
 
@@ -248,6 +256,18 @@ extension FileSystem {
         var changes = AttributeChanges()
         changes.flags = []
         _ = try setAttributes(object.inode, changes, size: nil)
+    }
+}
+
+extension [VolumeID: VolumeStatus] {
+    init(_ listing: VolumeService.Listing) {
+        self.init(listing.volumes.map { ($0.volume.id, $0) }) { $1 }
+    }
+
+    /// A volume and those that enclose it, innermost first.
+    func chain(_ id: VolumeID) -> [VolumeStatus] {
+        guard let first = self[id] else { return [] }
+        return Array(sequence(first: first) { self[$0.volume.parent] }.prefix(count))
     }
 }
 

@@ -90,7 +90,7 @@ func damagedStreams() {
         #expect(throws: StreamError.self) { try accept(damaged) }
     }
     #expect(throws: StreamError.foreign) { try accept(Array("a text file".utf8)) }
-    #expect(throws: StreamError.version(2)) { try accept(StreamFormat.magic + [2, 0, 0, 0]) }
+    #expect(throws: StreamError.version(3)) { try accept(StreamFormat.magic + [3, 0, 0, 0]) }
     #expect(throws: StreamError.self) { try accept(bytes + bytes) }
 }
 
@@ -159,4 +159,41 @@ func fuzzStreams(seed: UInt64) throws {
         } catch is StreamError {}
     }
     #expect((20..<480).contains(accepted))
+}
+
+@Test("Format 2 carries a valid time and kind")
+func streamWithTimes() throws {
+    func roundTrip(_ kind: VolumeSnapshot.Kind, _ time: Int64) throws {
+        var header = try StreamCatalog(sample[0]).header
+        header.origin = VolumeSnapshot.Origin(kind, time: Timestamp(nanoseconds: time))
+        let records = [.header(header)] + sample.dropFirst()
+        var encoder = StreamEncoder(withTimes: true)
+        for record in records { encoder.append(record) }
+        encoder.finish()
+        let accepted = try accept(encoder.take())
+        #expect(accepted == records)
+    }
+    try roundTrip(.monthly, 5)
+    #expect(throws: StreamError.self) { try roundTrip(.temporary, 5) }
+    #expect(throws: StreamError.self) { try roundTrip(.daily, .max) }
+}
+
+@Test("The error for a long name gives only its length")
+func longName() {
+    let long = name(1, String(repeating: "x", count: 1_000_000), new: 5)
+    #expect(throws: StreamError.invalid("a name has 1000000 bytes; the limit is 255")) {
+        try accept(encode(metadata + [long]))
+    }
+}
+
+@Test("The fingerprint follows the sender's inode numbers, but not the order of records")
+func fingerprints() throws {
+    func fingerprint(_ names: StreamRecord...) throws -> [UInt8] {
+        var catalog = try StreamCatalog(metadata[0])
+        for record in names { _ = try catalog.add(record) }
+        return catalog.fingerprint
+    }
+    let first = try fingerprint(name(1, "a", new: 2), name(1, "b", new: 3))
+    #expect(try fingerprint(name(1, "b", new: 3), name(1, "a", new: 2)) == first)
+    #expect(try fingerprint(name(1, "a", new: 3), name(1, "b", new: 2)) != first)
 }

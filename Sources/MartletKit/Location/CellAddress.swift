@@ -82,7 +82,7 @@ package enum CellAddress {
     case folder(CellFolder, key: String?)
     case hosts([String], key: String)
 
-    init(_ location: Cell.Location) throws(MartletError) {
+    package init(_ location: Cell.Location) throws(MartletError) {
         switch location {
         case .hosts(let hosts, let keyFile): self = .hosts(hosts, key: keyFile)
         case .folder(let path): self = .folder(CellFolder(path), key: nil)

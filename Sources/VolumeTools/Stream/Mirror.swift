@@ -6,7 +6,8 @@
 //   set        exists            is being changed; the staged snapshot has the state before that
 //
 // The incoming snapshot is taken when the live tree is complete. From then on only `conclude` is
-// left to do.
+// left to do. The base is the last received snapshot. While a forced stream replaces a volume that
+// had none, it is the snapshot of the previous state.
 
 package import Base
 import Client
@@ -26,6 +27,8 @@ package struct Mirror {
     var path: String { volume.path.name }
     var state: MirrorState { volume.volume.mirror ?? MirrorState() }
     var base: VolumeSnapshot? { snapshots.first { $0.id == state.base } }
+
+    var staged: VolumeSnapshot? { snapshots.first { $0.name == Self.stagedSnapshot } }
 
     package init(at path: RemotePath, _ service: VolumeService, _ progress: ToolProgress)
         throws(MartletError)
@@ -50,35 +53,45 @@ package struct Mirror {
         volume.volume.mirror = state
     }
 
-    /// Becomes the receiver of a mirror. If the incoming snapshot exists, it becomes the base.
-    mutating func claim() throws {
+    /// Becomes the receiver of a mirror. If the incoming snapshot exists, it becomes the base and
+    /// is returned.
+    @discardableResult mutating func takeOver() throws -> VolumeSnapshot? {
         try refresh()
-        guard volume.volume.mirror != nil else { return }
+        guard volume.volume.mirror != nil else { return nil }
         try save()
-        if let received = snapshots.first(where: { $0.identity == state.incoming }) {
-            try conclude(received)
-        }
+        let received = snapshots.first { $0.identity == state.incoming }
+        if let received { try conclude(received) }
+        return received
+    }
+
+    /// Whether the staged data came from a stream with this fingerprint.
+    func hasStaged(_ fingerprint: [UInt8]) throws -> Bool {
+        let root = volume.volume.root
+        return try state.position > .start
+            && StreamStaging.fingerprint(
+                in: staged.map { root.inSnapshot($0.id) } ?? root, service.fileSystem)
+                == fingerprint
     }
 
     /// Undoes the changes that an interrupted stream has made outside the staging directory.
     mutating func rewind() throws {
         try refresh()
-        guard let staged = snapshots.first(where: { $0.name == Self.stagedSnapshot }) else {
-            return
-        }
+        guard let staged else { return }
         try TreeRestore(volume, service, progress).reset(to: staged.id)
         try removeStagedSnapshot()
     }
 
     /// Makes the live tree equal to the base, or empty if there is none.
     mutating func discardIncoming() throws {
-        if state.base != .none, base == nil {
-            throw MartletError(.notFound, "the last received snapshot has been removed")
-        }
         try save { $0.position = .start }
-        try TreeRestore(volume, service, progress).reset(to: base?.id)
-        try removeStagedSnapshot()
-        try purgeStaged()
+        if state.base != .none, base == nil {
+            try rewind()
+            try service.fileSystem.removeStaging(
+                NamePlace(parent: volume.volume.root, name: StreamCatalog.stagingName))
+        } else {
+            try TreeRestore(volume, service, progress).reset(to: base?.id)
+            try removeStagedSnapshot()
+        }
     }
 
     /// Makes a received snapshot the base.
@@ -88,21 +101,14 @@ package struct Mirror {
             try service.setHold(Self.tag, on: old, false)
         }
         try removeStagedSnapshot()
-        try purgeStaged()
         try save { ($0.base, $0.incoming, $0.position) = (received.id, 0, .start) }
+        try refresh()
     }
 
     private mutating func removeStagedSnapshot() throws {
         try refresh()
-        for staged in snapshots where staged.name == Self.stagedSnapshot {
-            try service.perform(.removeSnapshot(staged.id), "snapshot '\(staged.name)'")
-        }
-    }
-
-    /// The volume keeps what is removed from the staging directory like any deleted file.
-    private func purgeStaged() throws {
-        let staging = try RemotePath(volume.path.appending(StreamCatalog.stagingName).text)
-        try DeletedFiles(service, at: staging).purge(ToolProgress())
+        guard let staged else { return }
+        try service.perform(.removeSnapshot(staged.id), "snapshot '\(staged.name)'")
     }
 
     /// Makes the volume writable, in the state of the snapshot that it returns.
@@ -112,15 +118,12 @@ package struct Mirror {
         }
         let path = path
         return try describing(path) {
-            try claim()
-            if state.incoming != 0, state.base != .none, base == nil {
-                try rewind()
-                Warnings.report("remove \(path)/\(Self.stagedSnapshot), an incomplete stream")
-            } else if state.incoming != 0 {
-                try discardIncoming()
+            try HeldClaim.with(.rewrite(volume.volume.id), service, progress) { _ in
+                try takeOver()
+                if state.incoming != 0 { try discardIncoming() }
+                try service.perform(.mirror(volume.volume.id, nil), "cannot promote")
+                return base
             }
-            try service.perform(.mirror(volume.volume.id, nil), "cannot promote")
-            return base
         }
     }
 }

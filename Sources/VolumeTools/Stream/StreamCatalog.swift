@@ -27,6 +27,9 @@ package struct StreamCatalog {
         guard header.identity != 0, header.identity != header.base,
             VolumeSnapshot.isName(header.name), Array(header.name.utf8) != Self.stagingName
         else { throw .invalid("its snapshot has no valid name or identity") }
+        guard header.origin?.isValid ?? true else {
+            throw .invalid("its snapshot has no valid kind or time")
+        }
         self.header = header
     }
 
@@ -59,11 +62,13 @@ package struct StreamCatalog {
 
     private func check(_ place: NamePlace) throws(StreamError) {
         let (name, dot) = (place.name, UInt8(ascii: "."))
-        guard (1...Limits.nameLength).contains(name.count), name != [dot], name != [dot, dot],
+        guard name.count <= Limits.nameLength else {
+            throw .invalid("a name has \(name.count) bytes; the limit is \(Limits.nameLength)")
+        }
+        guard !name.isEmpty, name != [dot], name != [dot, dot],
             !name.contains(where: { $0 == 0 || $0 == UInt8(ascii: "/") })
         else {
-            let text = String(name: name.prefix(Limits.nameLength))
-            throw .invalid("'\(text)' is not a name within a directory")
+            throw .invalid("'\(String(name: name))' is not a name within a directory")
         }
         guard place.parent != header.root || name != Self.stagingName else {
             throw .invalid("the name \(String(name: name)) in the volume's root is reserved")
@@ -115,6 +120,26 @@ package struct StreamCatalog {
             }
             rooted.formUnion(way)
         }
+    }
+
+    /// Identifies the snapshots and the sender's inode numbers. Staged objects and positions are
+    /// valid only for streams with the same fingerprint.
+    package var fingerprint: [UInt8] {
+        var sum = [UInt8](repeating: 0, count: 32)
+        // The order of the records does not matter.
+        func add(_ write: (inout ByteWriter) -> Void) {
+            var writer = ByteWriter()
+            write(&writer)
+            sum = zip(sum, Digest(sha256: writer.bytes).bytes).map { $0 ^ $1 }
+        }
+        add { $0.put(tag: 1, header.identity, header.base, header.root) }
+        for (id, location) in locations { add { $0.put(tag: 2, id, location.place) } }
+        for (id, image) in images {
+            let (size, changed) = (image.attributes.size, image.attributes.changed)
+            add { $0.put(tag: 3, id, size, changed, rewritten.contains(id)) }
+        }
+        for name in names { add { $0.put(tag: 4, name) } }
+        return sum
     }
 
     /// Checks a record that follows the metadata, and returns its position.

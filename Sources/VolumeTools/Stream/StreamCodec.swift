@@ -15,6 +15,8 @@ package struct StreamHeader: Hashable, Sendable {
     package var root: InodeID
     /// The stream omits the data before this position.
     package var start: StreamPosition
+    /// The snapshot's kind and time. Only format 2 has them.
+    package var origin: VolumeSnapshot.Origin?
 
     package init(
         identity: UInt64, base: UInt64, name: String, root: InodeID, start: StreamPosition
@@ -39,7 +41,9 @@ package enum StreamRecord: Hashable, Coded {
     package func encode(into writer: inout ByteWriter) {
         switch self {
         case .header(let header):
-            writer.put(tag: 1, header.identity, header.base, header.name, header.root, header.start)
+            writer.put(tag: header.origin == nil ? 1 : 7, header.identity, header.base, header.name)
+            writer.put(header.root, header.start)
+            if let origin = header.origin { writer.put(origin) }
         case .location(let inode, let place): writer.put(tag: 2, inode, place)
         case .inode(let image, let hasNewContent): writer.put(tag: 3, image, hasNewContent)
         case .name(let change): writer.put(tag: 4, change)
@@ -50,11 +54,12 @@ package enum StreamRecord: Hashable, Coded {
 
     package init(from reader: inout ByteReader) throws(DecodeError) {
         switch try reader.read(UInt8.self) {
-        case 1:
-            self = try .header(
-                StreamHeader(
-                    identity: reader.get(), base: reader.get(), name: reader.get(),
-                    root: reader.get(), start: reader.get()))
+        case let tag where tag == 1 || tag == 7:
+            var header = try StreamHeader(
+                identity: reader.get(), base: reader.get(), name: reader.get(), root: reader.get(),
+                start: reader.get())
+            if tag == 7 { header.origin = try VolumeSnapshot.Origin(from: &reader) }
+            self = .header(header)
         case 2: self = try .location(reader.get(), reader.get())
         case 3: self = try .inode(reader.get(), hasNewContent: reader.get())
         case 4: self = try .name(reader.get())
@@ -88,7 +93,8 @@ package enum StreamError: Error, Hashable, CustomStringConvertible {
 
 package enum StreamFormat {
     package static let magic = Array("MRTLSEND".utf8)
-    package static let version: UInt32 = 1
+    /// A stream has the lowest format that can express its header.
+    fileprivate static let versions: ClosedRange<UInt32> = 1...2
     /// The most bytes of file data in one record.
     package static let largestData = 1 << 20
     /// The many short extended attributes that one inode may have take more than their data.
@@ -111,9 +117,9 @@ package struct StreamEncoder {
     private var output = ByteWriter()
     private var sums = StreamSums()
 
-    package init() {
+    package init(withTimes: Bool = false) {
         output.append(StreamFormat.magic)
-        output.write(StreamFormat.version)
+        output.write(UInt32(withTimes ? 2 : 1))
     }
 
     /// The number of bytes that `take` would return.
@@ -142,7 +148,15 @@ package struct StreamEncoder {
     }
 }
 
-package struct StreamDecoder {
+/// The records of one stream, in their order.
+protocol RecordSource {
+    /// Nil at the end.
+    mutating func next() throws -> StreamRecord?
+    /// Allows the source to omit the data before a position.
+    mutating func skip(to position: StreamPosition)
+}
+
+package struct StreamDecoder: RecordSource {
     /// Returns the given number of bytes, or fewer at the end of the input.
     package typealias Input = (Int) throws -> [UInt8]
 
@@ -183,6 +197,9 @@ package struct StreamDecoder {
         }
     }
 
+    /// The final hash needs every record, so none is omitted.
+    func skip(to position: StreamPosition) {}
+
     private mutating func readPreamble() throws {
         let magic = try input(StreamFormat.magic.count)
         offset = UInt64(magic.count)
@@ -190,7 +207,7 @@ package struct StreamDecoder {
         guard magic == StreamFormat.magic else { throw StreamError.truncated(at: offset) }
         var reader = ByteReader(try read(4))
         let version = try reader.read(UInt32.self)
-        guard version == StreamFormat.version else { throw StreamError.version(version) }
+        guard StreamFormat.versions.contains(version) else { throw StreamError.version(version) }
     }
 
     private mutating func read(_ count: Int) throws -> [UInt8] {

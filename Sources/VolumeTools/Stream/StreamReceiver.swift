@@ -1,9 +1,9 @@
 // Receives a stream into a volume (V13).
 //
 // Invariants:
-//  1. A volume that is not a mirror becomes one only after the stream's metadata has been checked.
+//  1. Nothing changes before the stream's metadata is checked against its base and the quotas.
 //  2. Nothing outside the staging directory changes before the stream's final hash is verified.
-//  3. The stream's objects are found by names from the volume's root, and no link is followed.
+//  3. Staged data is used only by a stream with the fingerprint of the one that brought it.
 
 package import Base
 import Client
@@ -27,42 +27,35 @@ package struct StreamReceiver {
     private let progress: ToolProgress
     private let isForced: Bool
     private var mirror: Mirror
-    private var decoder: StreamDecoder
+    private var source: any RecordSource
+    /// The stream was admitted, and the mirror's position refers to it.
+    private(set) var isStarted = false
 
-    /// With `isForced`, the volume may go back to the stream's base from any other state.
+    /// With `isForced`, the volume may give up its present state for the stream's.
     package init(
         at path: RemotePath, isForced: Bool, _ service: VolumeService, _ progress: ToolProgress,
         input: @escaping StreamDecoder.Input
     ) throws(MartletError) {
-        (self.service, self.progress, self.isForced) = (service, progress, isForced)
-        mirror = try Mirror(at: path, service, progress)
-        decoder = StreamDecoder(input)
+        let mirror = try Mirror(at: path, service, progress)
+        self.init(StreamDecoder(input), into: mirror, isForced: isForced, service, progress)
+    }
+
+    init(
+        _ source: any RecordSource, into mirror: Mirror, isForced: Bool, _ service: VolumeService,
+        _ progress: ToolProgress
+    ) {
+        (self.source, self.mirror, self.isForced) = (source, mirror, isForced)
+        (self.service, self.progress) = (service, progress)
     }
 
     package mutating func receive() throws(MartletError) -> Result {
         let path = mirror.path
-        var isStarted = false
         do throws(MartletError) {
             return try describing(path) {
-                progress.begin("reading metadata")
-                var catalog = try StreamCatalog(try decoder.next())
-                try mirror.claim()
-                _ = try admit(catalog.header)
-                var record = try decoder.next()
-                while let next = record, try catalog.add(next) {
-                    progress.add(objects: 1)
-                    record = try decoder.next()
+                let catalog = try readHeader()
+                return try HeldClaim.with(.rewrite(mirror.volume.volume.id), service, progress) {
+                    try receive(catalog, $0)
                 }
-                try catalog.seal()
-                let safety = try begin(catalog.header)
-                isStarted = true
-                let difference = try match(catalog)
-                var staging = try StreamStaging(in: mirror.volume.volume.root, service, progress)
-                try staging.populate(difference, in: mirror.volume)
-                try receiveData(from: record, &catalog, staging)
-                try staging.setSizes(difference)
-                let snapshot = try commit(difference, staging, catalog.header)
-                return Result(snapshot: snapshot, objects: difference.entries.count, safety: safety)
             }
         } catch var error {
             if isStarted, mirror.state.incoming != 0, mirror.state.position > .start {
@@ -74,159 +67,128 @@ package struct StreamReceiver {
         }
     }
 
+    mutating func readHeader() throws -> StreamCatalog { try StreamCatalog(try source.next()) }
+
+    /// Receives the rest of the stream.
+    mutating func receive(_ start: StreamCatalog, _ claim: HeldClaim) throws -> Result {
+        progress.begin("reading metadata")
+        let (header, root) = (start.header, mirror.volume.volume.root)
+        if let finished = try mirror.takeOver(), finished.identity == header.identity {
+            // A sender fails if its stream is not read to the end.
+            while try source.next() != nil {}
+            return Result(snapshot: finished, objects: 0, safety: nil)
+        }
+        _ = try admit(header, isContinued: mirror.state.incoming == header.identity)
+        var (catalog, record) = (start, try source.next())
+        while let next = record, try catalog.add(next) {
+            progress.add(objects: 1)
+            record = try source.next()
+        }
+        try catalog.seal()
+        try mirror.refresh()
+        let fingerprint = catalog.fingerprint
+        let isContinued = try mirror.hasStaged(fingerprint)
+        let base = try admit(header, isContinued: isContinued).base
+        let difference = try reserve(for: catalog, on: base, claim)
+
+        var safety: VolumeSnapshot?
+        if isContinued { try mirror.rewind() } else { safety = try begin(header) }
+        isStarted = true
+        var staging = try StreamStaging(in: root, fingerprint: fingerprint, service, progress)
+        try staging.populate(difference)
+        try receiveData(from: record, &catalog, staging)
+        try staging.setSizes(difference)
+        let snapshot = try commit(catalog, on: base?.id, staging)
+        // The mirror's schedule may now expire the old base.
+        _ = try claim.fits(.rewrite(mirror.volume.volume.id))
+        try mirror.conclude(snapshot)
+        return Result(snapshot: snapshot, objects: difference.entries.count, safety: safety)
+    }
+
     // MARK: Admission
 
-    /// Returns the base of a stream, and whether the volume must give up another state for it.
-    private func admit(_ header: StreamHeader) throws -> (VolumeSnapshot?, isRollback: Bool) {
-        func refuse(_ reason: String) -> MartletError { MartletError(.refusedAsUnsafe, reason) }
-        let (state, volume) = (mirror.state, mirror.volume.volume)
-        if let same = mirror.snapshots.first(where: { $0.identity == header.identity }) {
-            throw refuse("the volume already has this snapshot, named '\(same.name)'")
-        }
-        if mirror.snapshots.contains(where: { $0.name == header.name }) {
-            throw refuse("the volume has another snapshot named '\(header.name)'; remove it first")
-        }
-        if let nested = try service.list().volumes.first(where: { $0.volume.parent == volume.id }) {
-            throw refuse("a volume with nested volumes cannot receive; it has \(nested.path.name)")
-        }
-        let base = mirror.snapshots.first { $0.identity == header.base }
-        let last = mirror.base.map { "; it last received '\($0.name)', so send --from \($0.name)" }
-        if header.base != 0, base == nil {
-            throw refuse("the volume lacks the snapshot that the stream is based on" + (last ?? ""))
-        }
-        let isContinued = state.incoming == header.identity && state.base == base?.id ?? .none
-        guard header.start <= (isContinued ? state.position : .start) else {
-            throw refuse(
-                "the stream omits data that the volume lacks; send it "
-                    + (isContinued ? "with --resume \(state.position.token)" : "without --resume"))
-        }
-        guard let base else {
-            let page = try service.fileSystem.readDirectory(
-                volume.root, after: 0, limit: 1, withAttributes: false)
-            guard page.entries.isEmpty || state.base == .none && state.incoming != 0 else {
-                throw refuse("a full stream needs an empty volume" + (last ?? ""))
-            }
-            return (nil, false)
-        }
-        let isRollback = volume.mirror == nil || state.base != base.id
-        guard isForced || !isRollback else {
-            throw refuse(
-                "the stream is based on '\(base.name)', and the volume "
-                    + (last.map { "is in a later state\($0)" } ?? "may have changed since")
-                    + ". With --force it returns to '\(base.name)' first, and a snapshot keeps its "
-                    + "present state")
-        }
-        return (base, isRollback)
+    private func admit(_ header: StreamHeader, isContinued: Bool) throws -> StreamAdmission {
+        try StreamAdmission(
+            header, to: mirror, isForced: isForced, isContinued: isContinued, service)
     }
 
-    /// Makes the live tree equal to the base, apart from the staged data of this stream.
-    private mutating func begin(_ header: StreamHeader) throws -> VolumeSnapshot? {
-        let wasMirror = mirror.volume.volume.mirror != nil
-        var (base, isRollback) = try admit(header)
-        if !wasMirror {
-            try mirror.save()
-            do {
-                // Other clients may have written before the volume became a mirror.
-                try mirror.refresh()
-                (base, isRollback) = try admit(header)
-            } catch {
-                try service.perform(.mirror(mirror.volume.volume.id, nil), "cannot promote")
-                throw error
-            }
-        }
-        let state = mirror.state
-        if state.incoming == header.identity, state.base == base?.id ?? .none,
-            state.position > .start
-        {
-            try mirror.rewind()
-            return nil
-        }
-        let safety =
-            isRollback ? try service.takeSafetySnapshot(before: "receive", of: mirror.volume) : nil
-        try mirror.save {
-            ($0.base, $0.incoming, $0.position) = (base?.id ?? .none, header.identity, .start)
-        }
-        if let base { try service.setHold(Mirror.tag, on: base, true) }
-        if isRollback || state.incoming != 0 { try mirror.discardIncoming() }
-        return safety
-    }
-
-    /// Finds the stream's objects in the live tree, and checks that its old names are there.
-    private func match(_ catalog: StreamCatalog) throws -> TreeDifference {
-        progress.begin("locating objects")
-        let (fileSystem, progress, volume) = (service.fileSystem, progress, mirror.volume.volume)
-        var live = [catalog.header.root: try fileSystem.attributes(volume.root)]
-        var taken: Set = [volume.root]
-        func mismatch(_ place: NamePlace) -> StreamError {
-            .invalid("the name '\(place.name.name)' does not match the volume")
-        }
-        func find(_ places: [NamePlace]) throws -> [Attributes?] {
-            let work = try places.map { place in
-                guard let parent = live[place.parent], parent.kind == .directory else {
-                    throw mismatch(place)
-                }
-                return NamePlace(parent: parent.inode, name: place.name)
-            }
-            return try concurrently(work) { place in
-                try progress.check()
-                progress.add(objects: 1)
-                return try fileSystem.find(place.name, in: place.parent)
-            }
-        }
-        for level in catalog.locations.ordered.grouped(by: \.value.depth) {
-            for ((id, location), found) in zip(level, try find(level.map(\.value.place))) {
-                guard let found, found.volume == volume.id, taken.insert(found.inode).inserted,
-                    catalog.images[id].map({ $0.attributes.kind == found.kind }) ?? true
-                else { throw mismatch(location.place) }
-                live[id] = found
-            }
-        }
-        let unchecked = catalog.names.filter { name in
-            catalog.isOld(name.place.parent)
-                && name.old.flatMap { catalog.locations[$0]?.place } != name.place
-        }
-        for (name, found) in zip(unchecked, try find(unchecked.map(\.place)))
-        where found?.inode != name.old.flatMap({ live[$0]?.inode }) {
-            throw mismatch(name.place)
-        }
-        var difference = TreeDifference(root: catalog.header.root, names: catalog.names)
-        for id in catalog.names.flatMap({ [$0.place.parent, $0.old] })
-            + catalog.images.keys.map({ $0 })
-        {
-            guard let id else { continue }
-            difference.entries[id] = TreeDifference.Entry(
-                old: live[id], new: catalog.images[id],
-                hasNewContent: catalog.rewritten.contains(id))
+    /// Matches the stream with its base, and reserves room for the result.
+    private func reserve(for catalog: StreamCatalog, on base: VolumeSnapshot?, _ claim: HeldClaim)
+        throws -> TreeDifference
+    {
+        let (fileSystem, live) = (service.fileSystem, mirror.volume.volume.root)
+        let root = base.map { live.inSnapshot($0.id) } ?? live
+        let difference = try TreeDifference.matching(catalog, below: root, fileSystem, progress)
+        let bound = difference.usage(after: base?.usage ?? VolumeUsage(files: 1))
+        try claim.reserve(atMost: bound, in: mirror.volume, reading: base?.id ?? .none) {
+            guard base != nil else { return bound }
+            return difference.usage(after: try fileSystem.usage(ofTree: root, progress))
         }
         return difference
+    }
+
+    /// Makes the volume a mirror that has staged nothing. Returns the snapshot of a state that the
+    /// stream will replace.
+    private mutating func begin(_ header: StreamHeader) throws -> VolumeSnapshot? {
+        let former = mirror
+        var safety: VolumeSnapshot?
+        try mirror.save()
+        do {
+            // Other clients may have written before the volume became a mirror.
+            let admission = try StreamAdmission(
+                header, to: former, isForced: isForced, isContinued: false, service)
+            if mirror.state.incoming != 0 { try mirror.discardIncoming() }
+            if admission.needsSafety {
+                let name = try service.safetyName(before: "receive", in: mirror.volume)
+                safety = try service.takeSnapshot(name, of: mirror.volume)
+            }
+        } catch {
+            if former.volume.volume.mirror == nil {
+                try service.perform(.mirror(mirror.volume.volume.id, nil), "cannot promote")
+            }
+            throw error
+        }
+        let present = mirror.base ?? safety
+        if let present { try service.setHold(Mirror.tag, on: present, true) }
+        try mirror.save {
+            ($0.base, $0.incoming, $0.position) = (present?.id ?? .none, header.identity, .start)
+        }
+        return safety
     }
 
     // MARK: Data
 
     /// Stages the data up to the end of the stream. After an error of the input, it keeps the
-    /// intact records, so that the stream can be resumed behind them.
+    /// intact records, so that the stream can be resumed behind them. Data that an earlier attempt
+    /// has staged is compared with the stream.
     private mutating func receiveData(
         from first: StreamRecord?, _ catalog: inout StreamCatalog, _ staging: StreamStaging
     ) throws {
         progress.begin("receiving")
         let durable = mirror.state.position
+        source.skip(to: durable)
         var (record, reached, savedAt) = (first, durable, BootClock.now())
         while record != nil {
             var window: [(id: InodeID, record: StreamRecord)] = []
-            var bytes = 0
+            var (bytes, repeated) = (0, 0)
             let reading = Swift.Result {
                 while let next = record, bytes < Self.windowSize, window.count < Self.windowRecords
                 {
                     let position = try catalog.position(of: next)
-                    if position >= durable {
-                        window.append((position.inode, next))
-                        if case .data(_, _, let data) = next { bytes += data.count }
-                        reached = position
-                    }
-                    record = try decoder.next()
+                    if position < durable { repeated += 1 } else { reached = position }
+                    window.append((position.inode, next))
+                    if case .data(_, _, let data) = next { bytes += data.count }
+                    record = try source.next()
                 }
             }
-            try staging.write(window)
+            let comparison = Swift.Result { try staging.contains(Array(window[..<repeated])) }
+            if (try? comparison.get()) != true {
+                try mirror.save { $0.position = .start }
+                _ = try comparison.get()
+                throw MartletError(
+                    .failed, "the staged data differs from the stream; send the whole stream again")
+            }
+            try staging.write(Array(window[repeated...]))
             let hasFailed = (try? reading.get()) == nil
             if hasFailed || BootClock.now() - savedAt >= Self.saveInterval {
                 try mirror.save { $0.position = reached }
@@ -239,12 +201,23 @@ package struct StreamReceiver {
     // MARK: Commit
 
     private mutating func commit(
-        _ difference: TreeDifference, _ staging: StreamStaging, _ header: StreamHeader
+        _ catalog: StreamCatalog, on base: BarrierNumber?, _ staging: StreamStaging
     ) throws -> VolumeSnapshot {
         try mirror.save { $0.position = .end }
         try progress.check()
+        // The stream may have taken hours, in which its name or the last free place was taken.
+        try mirror.refresh()
+        let (header, volume) = (catalog.header, mirror.volume)
+        _ = try admit(header, isContinued: true)
         let staged = try service.takeSnapshot(Mirror.stagedSnapshot, of: mirror.volume)
         do {
+            // From here on, finishing is quicker than undoing, so an interruption has to wait.
+            if mirror.state.base != base ?? .none {
+                try TreeRestore(volume, service, ToolProgress())
+                    .reset(to: base, sparing: staging.directory)
+            }
+            let difference = try TreeDifference.matching(
+                catalog, below: volume.volume.root, service.fileSystem, ToolProgress())
             try apply(difference, staging, staged.id)
         } catch {
             do {
@@ -254,10 +227,12 @@ package struct StreamReceiver {
             }
             throw error
         }
-        let received = try service.takeSnapshot(
-            header.name, of: mirror.volume, identity: header.identity)
-        try mirror.conclude(received)
-        return received
+        guard let origin = header.origin else {
+            return try service.takeSnapshot(header.name, of: volume, identity: header.identity)
+        }
+        return try service.keep(
+            try service.takeTemporarySnapshot(of: volume), of: volume, as: header.name,
+            origin: origin, identity: header.identity)
     }
 
     private func apply(
@@ -280,13 +255,18 @@ package struct StreamReceiver {
         try editor.attach(cloningFrom: nil)
         progress.begin("setting content and attributes")
         try service.clone(contents, progress)
-        try fileSystem.removeEntries(of: staging.directory)
-        try fileSystem.removeDirectory(volume.root, StreamCatalog.stagingName)
+        try fileSystem.removeStaging(
+            NamePlace(parent: volume.root, name: StreamCatalog.stagingName))
         let images = try difference.entries.ordered.compactMap { id, entry in
             try entry.new.map { ($0, try editor.object(id).inode, entry.old == nil) }
         }
         try concurrently(images, threads: 32) { image, inode, isFresh in
-            try fileSystem.apply(image, to: inode, isFresh: isFresh)
+            let found = try fileSystem.apply(image, to: inode, isFresh: isFresh)
+            let sent = image.attributes
+            guard (found.kind, found.size, found.links) == (sent.kind, sent.size, sent.links) else {
+                throw StreamError.invalid(
+                    "inode \(sent.inode) ends with another size or link count")
+            }
             progress.add(objects: 1)
         }
     }

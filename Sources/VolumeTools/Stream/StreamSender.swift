@@ -8,7 +8,7 @@ import Client
 package import MartletKit
 package import Wire
 
-package struct StreamSender: Sendable {
+package struct StreamSender: RecordSource, Sendable {
     package typealias Output = ([UInt8]) throws(MartletError) -> Void
 
     private struct File: Sendable {
@@ -34,12 +34,22 @@ package struct StreamSender: Sendable {
     private let snapshot: VolumeSnapshot
     private let base: VolumeSnapshot?
     private let reader: DifferenceReader
+    private let withTimes: Bool
     private var progress: ToolProgress { reader.progress }
+    /// The number of objects in the stream; nil before the first record.
+    private var objects: Int?
+    private var start = StreamPosition.start
+    /// The work that is left. Each of these queues is filled from the previous one.
+    private var files: ArraySlice<File> = []
+    private var chunks: ArraySlice<(file: File, index: UInt32)> = []
+    private var unread: ArraySlice<Piece> = []
+    private var ready: ArraySlice<StreamRecord> = []
 
     package init(
         _ snapshot: VolumeSnapshot, from base: VolumeSnapshot?, of volume: VolumeStatus,
-        _ service: VolumeService, _ progress: ToolProgress
+        withTimes: Bool = false, _ service: VolumeService, _ progress: ToolProgress
     ) {
+        self.withTimes = withTimes
         (self.snapshot, self.base, self.volume, self.service) = (snapshot, base, volume, service)
         reader = DifferenceReader(
             fileSystem: service.fileSystem, root: volume.volume.root,
@@ -55,17 +65,16 @@ package struct StreamSender: Sendable {
             for case let held? in [base, snapshot] { try service.setHold(tag, on: held, true) }
         }
         let count = try describing("snapshot '\(snapshot.name)' of \(volume.path.name)") {
-            var encoder = StreamEncoder()
-            func emit(_ record: StreamRecord) throws {
+            var (encoder, source) = (StreamEncoder(withTimes: withTimes), self)
+            source.skip(to: start)
+            while let record = try source.next() {
                 encoder.append(record)
+                if case .data(_, _, let data) = record { progress.add(bytes: data.count) }
                 if encoder.count >= StreamFormat.largestData { try output(encoder.take()) }
             }
-            let difference = try reader.difference()
-            try sendMetadata(difference, start, emit)
-            try sendData(difference, start, emit)
             encoder.finish()
             try output(encoder.take())
-            return difference.entries.count
+            return source.objects ?? 0
         }
         guard let tag, let base else { return count }
         for old in try service.snapshots(of: volume)
@@ -75,66 +84,78 @@ package struct StreamSender: Sendable {
         return count
     }
 
-    private func sendMetadata(
-        _ difference: TreeDifference, _ start: StreamPosition, _ emit: (StreamRecord) throws -> Void
-    ) throws {
-        let header = StreamHeader(
+    mutating func skip(to position: StreamPosition) {
+        start = position
+        files = files.drop { $0.id < position.inode }
+        chunks = chunks.drop { StreamPosition(inode: $0.file.id, chunk: $0.index) < position }
+        unread = unread.drop { StreamPosition($0.file.id, offset: $0.range.lowerBound) < position }
+    }
+
+    mutating func next() throws -> StreamRecord? {
+        if objects == nil { try begin() }
+        while ready.isEmpty {
+            try progress.check()
+            if !unread.isEmpty {
+                var bytes = 0
+                let window = unread.prefix { piece in
+                    let fits = bytes < Self.windowSize
+                    if !piece.isHole { bytes += piece.range.count }
+                    return fits
+                }
+                let batch = unread.take(window.count)
+                ready = ArraySlice(
+                    try concurrently(batch) { [self] in try records(of: $0) }.joined())
+            } else if !chunks.isEmpty {
+                let batch = chunks.take(Self.batch)
+                let found = try concurrently(batch) { [self] in try pieces(of: $0.file, $0.index) }
+                unread = ArraySlice(found.joined())
+            } else if !files.isEmpty {
+                let batch = files.take(Self.batch)
+                let found = try concurrently(batch) { [self] file in
+                    try changedChunks(of: file).map { (file: file, index: $0) }
+                }
+                chunks = ArraySlice(found.joined())
+                skip(to: start)
+                progress.add(objects: batch.count)
+            } else {
+                return nil
+            }
+        }
+        return ready.popFirst()
+    }
+
+    /// Compares the snapshots, and queues the metadata and the changed files.
+    private mutating func begin() throws {
+        let difference = try reader.difference()
+        objects = difference.entries.count
+        var header = StreamHeader(
             identity: snapshot.identity, base: base?.identity ?? 0, name: snapshot.name,
             root: difference.root, start: start)
-        try emit(.header(header))
+        if withTimes { header.origin = VolumeSnapshot.Origin(snapshot.kind, time: snapshot.taken) }
+        ready = [.header(header)]
         if let base {
             let places = try reader.places(
                 of: difference.entries.filter { $0.value.old != nil }.keys, in: base.id,
                 known: difference.names.places(of: \.old))
             let ordered = places.map { (depth: places.way(to: $1).count, id: $0, place: $1) }
                 .sorted { ($0.depth, $0.id) < ($1.depth, $1.id) }
-            for item in ordered { try emit(.location(item.id, item.place)) }
+            for item in ordered { ready.append(.location(item.id, item.place)) }
         }
         for id in difference.entries.keys.sorted() {
             guard let entry = difference.entries[id], var image = entry.new else { continue }
             image.attributes.volume = .none
             image.attributes.flags.formIntersection(.settable)
-            try emit(.inode(image, hasNewContent: entry.hasNewContent))
+            ready.append(.inode(image, hasNewContent: entry.hasNewContent))
         }
-        for name in difference.names { try emit(.name(name)) }
-    }
-
-    private func sendData(
-        _ difference: TreeDifference, _ start: StreamPosition, _ emit: (StreamRecord) throws -> Void
-    ) throws {
+        ready += difference.names.map { .name($0) }
         progress.begin("sending")
-        let files = difference.entries.compactMap { id, entry -> File? in
+        let changed = difference.entries.compactMap { id, entry -> File? in
             guard let new = entry.new?.attributes, new.kind == .file, new.size > 0,
                 entry.old == nil || entry.hasNewContent, id >= start.inode
             else { return nil }
             return File(id: id, size: new.size, oldSize: entry.old?.size)
         }.sorted { $0.id < $1.id }
-        for batch in files.batches(of: Self.batch) {
-            let chunks = try concurrently(batch) { file in
-                try changedChunks(of: file).map { (file: file, index: $0) }
-                    .filter { StreamPosition(inode: file.id, chunk: $0.index) >= start }
-            }
-            for group in Array(chunks.joined()).batches(of: Self.batch) {
-                var rest = try concurrently(group) { try pieces(of: $0.file, $0.index) }
-                    .flatMap { $0 }[...]
-                while !rest.isEmpty {
-                    try progress.check()
-                    var bytes = 0
-                    let window = rest.prefix { piece in
-                        let fits = bytes < Self.windowSize
-                        if !piece.isHole { bytes += piece.range.count }
-                        return fits
-                    }
-                    rest = rest.dropFirst(window.count)
-                    for record in try concurrently(Array(window), { try records(of: $0) }).joined()
-                    {
-                        try emit(record)
-                        if case .data(_, _, let data) = record { progress.add(bytes: data.count) }
-                    }
-                }
-            }
-            progress.add(objects: batch.count)
-        }
+        files = changed[...]
     }
 
     private func isReadWhole(_ file: File) -> Bool {
@@ -216,13 +237,28 @@ package struct StreamSender: Sendable {
         let (file, _) = try fileSystem.open(
             piece.file.id.inSnapshot(snapshot.id), options: OpenOptions(read: true))
         defer { fileSystem.release(file) }
-        var bytes = [UInt8](repeating: 0, count: piece.range.count)
+        return try fileSystem.read(piece.range, of: file)
+    }
+}
+
+extension ArraySlice {
+    /// Removes and returns at most `count` elements from the front.
+    fileprivate mutating func take(_ count: Int) -> [Element] {
+        defer { self = dropFirst(count) }
+        return Array(prefix(count))
+    }
+}
+
+extension FileSystem {
+    /// Reads a range within a file from the chunk servers.
+    func read(_ range: Range<UInt64>, of file: OpenFile) throws -> [UInt8] {
+        var bytes = [UInt8](repeating: 0, count: range.count)
         try bytes.withUnsafeMutableBytes { buffer in
             var done = 0
             while done < buffer.count {
                 let rest = buffer[done...].prefix(StreamFormat.largestData)
-                let count = try fileSystem.read(
-                    file, at: piece.range.lowerBound + UInt64(done),
+                let count = try read(
+                    file, at: range.lowerBound + UInt64(done),
                     into: UnsafeMutableRawBufferPointer(rebasing: rest), isDirect: true)
                 guard count > 0 else { throw FileError.io }
                 done += count

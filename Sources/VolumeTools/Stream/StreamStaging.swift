@@ -15,8 +15,23 @@ struct StreamStaging {
 
     static func name(of id: InodeID) -> [UInt8] { Array("\(id)".utf8) }
 
+    /// The extended attribute with the fingerprint of the staged stream.
+    private static let marker = Array("trusted.martlet.stream".utf8)
+
+    /// The fingerprint of the stream that is staged in a live or historical root, if there is one.
+    static func fingerprint(in root: InodeID, _ fileSystem: FileSystem) throws -> [UInt8]? {
+        do {
+            let directory = try fileSystem.lookup(root, StreamCatalog.stagingName)
+            return try fileSystem.extendedAttribute(directory.inode, marker)
+        } catch FileError.notFound, FileError.noAttribute {
+            return nil
+        }
+    }
+
     /// Opens or creates the directory.
-    init(in root: InodeID, _ service: VolumeService, _ progress: ToolProgress) throws {
+    init(in root: InodeID, fingerprint: [UInt8], _ service: VolumeService, _ progress: ToolProgress)
+        throws
+    {
         (self.service, self.progress) = (service, progress)
         let (fileSystem, name) = (service.fileSystem, StreamCatalog.stagingName)
         try fileSystem.clearFlags(of: try fileSystem.attributes(root))
@@ -26,9 +41,11 @@ struct StreamStaging {
             ?? fileSystem.makeNode(
                 root, name, kind: .directory, mode: 0o700, user: 0, group: 0, device: 0)).inode
         // Its entries must not inherit the root's group or default ACL.
+        let mark = ExtendedAttribute(name: Self.marker, value: fingerprint)
         let plain = Attributes(inode: directory, kind: .directory, mode: 0o700)
         try fileSystem.apply(
-            InodeImage(attributes: plain, extended: [], target: []), to: directory, isFresh: false)
+            InodeImage(attributes: plain, extended: [mark], target: []), to: directory,
+            isFresh: false)
         try forEachStaged { id, attributes in objects[id] = attributes.inode }
     }
 
@@ -41,8 +58,8 @@ struct StreamStaging {
         }
     }
 
-    /// Creates the objects that are missing.
-    mutating func populate(_ difference: TreeDifference, in volume: VolumeStatus) throws {
+    /// Creates the objects that are missing. The old objects of `difference` are in a snapshot.
+    mutating func populate(_ difference: TreeDifference) throws {
         progress.begin("creating objects")
         let (fileSystem, directory, progress) = (service.fileSystem, directory, progress)
         let missing = difference.entries.ordered.filter { objects[$0.key] == nil }
@@ -65,14 +82,10 @@ struct StreamStaging {
         let rewritten = missing.compactMap { id, entry in
             entry.old.flatMap { entry.hasNewContent ? (id: id, inode: $0.inode) : nil }
         }
-        guard !rewritten.isEmpty else { return }
-        let clones = try service.withTemporarySnapshot(of: volume) { snapshot in
-            let items = rewritten.map {
-                CloneItem(
-                    $0.inode.inSnapshot(snapshot), .create, directory, name: Self.name(of: $0.id))
-            }
-            return try service.clone(items, progress)
+        let items = rewritten.map {
+            CloneItem($0.inode, .create, directory, name: Self.name(of: $0.id))
         }
+        let clones = try service.clone(items, progress)
         for (file, inode) in zip(rewritten, clones) { objects[file.id] = inode }
     }
 
@@ -99,6 +112,19 @@ struct StreamStaging {
         }
     }
 
+    /// Whether the staged files already have the data of these records.
+    func contains(_ records: [(id: InodeID, record: StreamRecord)]) throws -> Bool {
+        let (fileSystem, objects) = (service.fileSystem, objects)
+        return try concurrently(records) { id, record in
+            guard case .data(_, let offset, let bytes) = record else { return true }
+            guard let inode = objects[id] else { return false }
+            let (file, attributes) = try fileSystem.open(inode, options: OpenOptions(read: true))
+            defer { fileSystem.release(file) }
+            let end = offset + UInt64(bytes.count)
+            return try end <= attributes.size && fileSystem.read(offset..<end, of: file) == bytes
+        }.allSatisfy { $0 }
+    }
+
     /// Gives each file its size, where the data has not done so.
     func setSizes(_ difference: TreeDifference) throws {
         var wrong: [(inode: InodeID, size: UInt64)] = []
@@ -117,7 +143,9 @@ struct StreamStaging {
 extension FileSystem {
     /// Gives a live inode the metadata of an image. One that `isFresh` already has the right owner,
     /// and no extended attributes.
-    func apply(_ image: InodeImage, to inode: InodeID, isFresh: Bool) throws {
+    @discardableResult func apply(_ image: InodeImage, to inode: InodeID, isFresh: Bool) throws
+        -> Attributes
+    {
         let new = image.attributes
         if !isFresh {
             // A change of the owner may clear privileges, so it comes first.
@@ -136,6 +164,6 @@ extension FileSystem {
         (changes.accessed, changes.modified) = (.at(new.accessed), .at(new.modified))
         if new.kind != .symlink { changes.mode = new.mode }
         if new.isFlagged { changes.flags = new.flags.intersection(.settable) }
-        _ = try setAttributes(inode, changes, size: nil)
+        return try setAttributes(inode, changes, size: nil)
     }
 }

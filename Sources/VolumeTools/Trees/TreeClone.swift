@@ -1,12 +1,12 @@
 // Clones a file or a directory tree from a snapshot. The clone shares all data with its source.
 //
 // A tree is built under a temporary name and then renamed, so the target is complete or absent.
+// That name depends only on the target, so a repetition removes what a killed command has left.
 // The memory is proportional to the number of directories and of files with hard links.
 
 import Base
 import Client
 package import MartletKit
-import Platform
 import Wire
 
 package struct TreeClone {
@@ -15,25 +15,14 @@ package struct TreeClone {
         package fileprivate(set) var directories = 0
         package fileprivate(set) var bytes: UInt64 = 0
     }
-    /// A directory whose entries after `cookie` are still to be cloned.
-    private struct Cursor: Sendable {
-        var source: InodeID
-        var target: InodeID
-        var cookie: UInt64 = 0
-    }
-    /// The directories that are read in one round.
-    private static let width = 128
 
     private let service: VolumeService
     private let progress: ToolProgress
     private var summary = Summary()
-    private var waiting: [Cursor] = []
-    /// Parents precede their children.
-    private var directories: [CloneItem] = []
-    /// The objects that are immutable or append-only.
-    private var flagged: [CloneItem] = []
-    /// The clones of files with several names.
-    private var linked: [InodeID: InodeID] = [:]
+    /// The directories, and the objects that are immutable or append-only.
+    private var unfinished: [CloneItem] = []
+    /// The clones of directories and of files with several names.
+    private var clones: [InodeID: InodeID] = [:]
 
     private init(_ service: VolumeService, _ progress: ToolProgress) {
         (self.service, self.progress) = (service, progress)
@@ -45,31 +34,60 @@ package struct TreeClone {
         _ progress: ToolProgress
     ) throws(MartletError) -> Summary {
         let found = try service.resolve(source)
-        let place = try freePlace(target, service)
+        let place = try freePlace(target, for: found.kind, service)
         var clone = TreeClone(service, progress)
         let what = "cannot clone \(source.text) to \(target.text)"
         if found.inode.isSnapshotList {
             throw MartletError(.usage, "\(what): name one of the snapshots in it")
         }
-        if found.inode.isHistorical {
-            return try describing(what) { try clone.run(found.inode, to: place) }
-        }
-        guard service.fileSystem.ownKey == nil else {
-            throw MartletError(
-                .denied, "\(what): a client key can clone only from a path in a snapshot")
-        }
-        guard let volume = try service.status(of: found.volume) else {
-            throw MartletError(
-                .failed, "\(what): the source must be in a volume (martlet volume create)")
-        }
-        return try describing(what) {
-            try service.withTemporarySnapshot(of: volume) {
-                try clone.run(found.inode.inSnapshot($0), to: place)
+        var volume: VolumeStatus?
+        if !found.inode.isHistorical {
+            guard service.fileSystem.ownKey == nil else {
+                throw MartletError(
+                    .denied, "\(what): a client key can clone only from a path in a snapshot")
+            }
+            volume = try service.status(of: found.volume)
+            guard volume != nil else {
+                throw MartletError(
+                    .failed, "\(what): the source must be in a volume (martlet volume create)")
             }
         }
+        func withSource(_ body: (Attributes) throws -> Void) throws {
+            guard let volume else { return try body(found) }
+            try service.withTemporarySnapshot(of: volume) {
+                try body(try service.fileSystem.attributes(found.inode.inSnapshot($0)))
+            }
+        }
+        try describing(what) {
+            guard found.kind == .directory else {
+                try withSource { top in
+                    try clone.create([(top, place)])
+                    try service.clone(clone.unfinished, progress)
+                }
+                return
+            }
+            try HeldClaim.with(.clone(place, need: .zero), service, progress) { claim in
+                // The previous holder of the claim may have finished the same clone.
+                _ = try freePlace(target, for: .directory, service)
+                try service.fileSystem.removeStaging(staging(for: place))
+                try withSource { top in
+                    try clone.check(top, at: place, claim)
+                    try clone.build(top, at: place)
+                }
+            }
+        }
+        return clone.summary
     }
 
-    private static func freePlace(_ target: RemotePath, _ service: VolumeService)
+    private static func staging(for target: NamePlace) -> NamePlace {
+        let number = Digest(sha256: target.name).bytes.prefix(8).reduce(0) { $0 << 8 | UInt64($1) }
+        let name = ".martlet-clone-" + String(number, radix: 16)
+        return NamePlace(parent: target.parent, name: Array(name.utf8))
+    }
+
+    private static func freePlace(
+        _ target: RemotePath, for kind: FileKind, _ service: VolumeService
+    )
         throws(MartletError) -> NamePlace
     {
         let parent = try service.resolve(RemotePath(names: target.names.dropLast()))
@@ -79,70 +97,74 @@ package struct TreeClone {
             guard !target.names.isEmpty,
                 try service.fileSystem.find(target.name, in: parent.inode) == nil
             else { throw .exists }
+            // An append-only directory would allow neither the rename nor the cleanup.
+            if kind == .directory, parent.isFlagged { throw .notPermitted }
         }
         return NamePlace(parent: parent.inode, name: target.name)
     }
 
-    private mutating func run(_ source: InodeID, to place: NamePlace) throws -> Summary {
-        progress.begin("cloning")
+    /// Finds what the masters would refuse halfway: a quota, or root's files under root squash.
+    private func check(_ top: Attributes, at place: NamePlace, _ claim: HeldClaim) throws {
         let fileSystem = service.fileSystem
-        let top = try fileSystem.attributes(source)
-        guard top.kind == .directory else {
-            try create([(top, place)])
-            try service.clone(flagged, progress)
-            return summary
+        let isSquashed = fileSystem.ownKey?.squashesRoot == true
+        guard try isSquashed || fileSystem.attributes(place.parent).volume != .none else { return }
+        let need = try fileSystem.usage(ofTree: top.inode, progress) {
+            if isSquashed, $0.user == 0 || $0.group == 0 || $0.device != 0 || $0.isFlagged {
+                throw FileError.notPermitted
+            }
         }
-        let name = Array(".martlet-clone-\(String(Host.random(), radix: 16))".utf8)
-        try create([(top, NamePlace(parent: place.parent, name: name))])
-        do {
-            while !waiting.isEmpty { try cloneRound() }
-            // Their mtimes changed when their entries were created.
-            let skipped = Set(flagged.map(\.target))
-            try service.clone(directories.filter { !skipped.contains($0.target) }, ToolProgress())
-            try fileSystem.rename(place.parent, name, place.parent, place.name, flags: .noReplace)
-        } catch {
-            discard(NamePlace(parent: place.parent, name: name))
-            throw error
+        guard try claim.fits(.clone(place, need: need)) else {
+            throw MartletError(noRoomFor: need, in: "the target's volume")
         }
-        // The flags would have prevented the rename and the cleanup.
-        try service.clone(flagged, ToolProgress())
-        return summary
     }
 
-    /// Clones the next page of several directories.
-    private mutating func cloneRound() throws {
-        try progress.check()
-        let fileSystem = service.fileSystem
-        let cursors = Array(waiting.suffix(Self.width))
-        waiting.removeLast(cursors.count)
-        let pages = try concurrently(cursors, threads: 8) { cursor in
-            try fileSystem.readDirectory(
-                cursor.source, after: cursor.cookie, limit: Limits.directoryPage,
-                withAttributes: true)
+    private mutating func build(_ top: Attributes, at place: NamePlace) throws {
+        progress.begin("cloning")
+        let (fileSystem, staging) = (service.fileSystem, Self.staging(for: place))
+        try create([(top, staging)])
+        // The flags of the top directory would prevent the rename.
+        let last = top.isFlagged ? exchange(&unfinished, with: []) : []
+        do {
+            var walk = TreeWalk(below: top.inode, fileSystem)
+            while let entries = try walk.next() {
+                try progress.check()
+                try add(entries)
+            }
+            try service.clone(unfinished, ToolProgress())
+            try fileSystem.rename(
+                place.parent, staging.name, place.parent, place.name, flags: .noReplace)
+        } catch {
+            progress.begin("removing the unfinished clone")
+            do {
+                try fileSystem.removeStaging(staging)
+            } catch {
+                Warnings.report("the unfinished clone remains as \(staging.name.name): \(error)")
+            }
+            throw error
         }
+        try service.clone(last, ToolProgress())
+    }
+
+    private mutating func add(_ entries: [TreeWalk.Entry]) throws {
         var objects: [(source: Attributes, place: NamePlace)] = []
         var links: [(source: InodeID, place: NamePlace)] = []
         var fresh = Set<InodeID>()
-        for (var cursor, page) in zip(cursors, pages) {
-            for entry in page.entries {
-                let source = try entry.attributes ?? fileSystem.attributes(entry.inode)
-                let place = NamePlace(parent: cursor.target, name: entry.name)
-                if source.kind != .directory, source.links > 1,
-                    linked[source.inode] != nil || !fresh.insert(source.inode).inserted
-                {
-                    links.append((source.inode, place))
-                } else {
-                    objects.append((source, place))
-                }
+        for entry in entries {
+            guard let parent = clones[entry.place.parent] else { throw FileError.stale }
+            let source = entry.attributes
+            let place = NamePlace(parent: parent, name: entry.place.name)
+            if source.hasHardLinks,
+                clones[source.inode] != nil || !fresh.insert(source.inode).inserted
+            {
+                links.append((source.inode, place))
+            } else {
+                objects.append((source, place))
             }
-            guard !page.atEnd, let last = page.entries.last else { continue }
-            cursor.cookie = last.cookie
-            waiting.append(cursor)
         }
         try create(objects)
-        try concurrently(links) { [linked] source, place in
-            guard let inode = linked[source] else { throw FileError.stale }
-            _ = try fileSystem.link(inode, place.parent, place.name)
+        try concurrently(links) { [clones, service] source, place in
+            guard let inode = clones[source] else { throw FileError.stale }
+            _ = try service.fileSystem.link(inode, place.parent, place.name)
         }
     }
 
@@ -151,31 +173,14 @@ package struct TreeClone {
             CloneItem($0.source.inode, .create, $0.place.parent, name: $0.place.name)
         }
         for ((source, _), inode) in zip(objects, try service.clone(items, progress)) {
-            let attributes = CloneItem(source.inode, .copyAttributes, inode)
-            if source.isFlagged { flagged.append(attributes) }
-            if source.kind == .directory {
-                directories.append(attributes)
-                waiting.append(Cursor(source: source.inode, target: inode))
-                summary.directories += 1
-            } else {
-                if source.links > 1 { linked[source.inode] = inode }
-                summary.files += 1
-                if source.kind == .file { summary.bytes += source.size }
+            let isDirectory = source.kind == .directory
+            // A new clone lacks its flags, and a directory's mtime changes with its entries.
+            if isDirectory || source.isFlagged {
+                unfinished.append(CloneItem(source.inode, .copyAttributes, inode))
             }
-        }
-    }
-
-    /// Removes an unfinished tree. Directories of a failed round are not listed, but are empty.
-    private func discard(_ top: NamePlace) {
-        progress.begin("removing the unfinished clone")
-        do {
-            for directory in directories.reversed() {
-                try service.fileSystem.removeEntries(of: directory.target)
-                progress.add(objects: 1)
-            }
-            try service.fileSystem.removeDirectory(top.parent, top.name)
-        } catch {
-            Warnings.report("the unfinished clone remains as \(top.name.name): \(error)")
+            if isDirectory || source.hasHardLinks { clones[source.inode] = inode }
+            if isDirectory { summary.directories += 1 } else { summary.files += 1 }
+            summary.bytes += source.usage.bytes
         }
     }
 }

@@ -25,6 +25,15 @@ struct TreeDifference: Sendable {
     var entries: [InodeID: Entry] = [:]
     var names: [NameChange] = []
 
+    /// Leaves a directory alone that only the old state has. Its subdirectories must be empty.
+    mutating func spare(_ directory: InodeID) {
+        func isSpared(_ name: NameChange) -> Bool {
+            name.old == directory || name.place.parent == directory
+        }
+        for id in names.filter(isSpared).compactMap(\.old) { entries[id] = nil }
+        names.removeAll(where: isSpared)
+    }
+
     /// The difference that removes everything which this one adds to an empty volume.
     var emptying: TreeDifference {
         var result = TreeDifference(root: root)

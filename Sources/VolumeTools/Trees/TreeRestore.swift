@@ -1,5 +1,6 @@
 // Returns a volume to the state of a snapshot by renames and clones, without copying data.
 //
+// Every obstacle is checked before the first change, and a claim keeps new ones away (V20).
 // The work is not atomic. A repetition starts from a new snapshot of whatever is there, so it also
 // removes the staging directories of an earlier attempt.
 
@@ -19,43 +20,80 @@ package struct TreeRestore {
 
     /// Restores a snapshot. Returns the snapshot that keeps the previous state.
     package func restore(_ target: VolumeSnapshot) throws(MartletError) -> VolumeSnapshot {
-        let path = volume.path.name
-        guard volume.volume.mirror == nil else {
-            throw MartletError(
-                .denied, "\(path) receives snapshots and is read-only (martlet volume promote)")
-        }
-        let safety = try service.takeSafetySnapshot(before: "restore", of: volume)
-        let plan: Plan
+        var safety: VolumeSnapshot?
         do throws(MartletError) {
-            plan = try describing("\(path) was not changed") {
-                try self.plan(from: safety.id, to: target.id)
+            return try describing(volume.path.name) {
+                let claim = VolumeClaim.rewrite(volume.volume.id, source: target.id)
+                return try HeldClaim.with(claim, service, progress) { claim in
+                    let (plan, kept) = try prepare(target, claim)
+                    safety = kept
+                    try apply(plan)
+                    return kept
+                }
             }
         } catch {
-            // If this fails too, the unneeded snapshot stays in the list.
-            try? service.perform(.removeSnapshot(safety.id), path)
-            throw error
-        }
-        do throws(MartletError) {
-            try describing(path) { try apply(plan) }
-        } catch {
+            guard let safety else {
+                throw MartletError(
+                    error.errno == FileError.quota.errno ? .refusedAsUnsafe : error.status,
+                    "\(error). The volume was not changed")
+            }
             throw MartletError(
                 .partlyDone,
                 "\(error). The restore is incomplete: stop the volume's writers and repeat it. "
                     + "Snapshot '\(safety.name)' has the previous state")
         }
-        return safety
     }
 
-    /// Restores a snapshot, or empties the volume, without keeping the present state.
-    func reset(to target: BarrierNumber?) throws {
-        try service.withTemporarySnapshot(of: volume) { try apply(try plan(from: $0, to: target)) }
+    /// Checks every obstacle, and then keeps the present state in a snapshot.
+    private func prepare(_ target: VolumeSnapshot, _ claim: HeldClaim) throws
+        -> (Plan, VolumeSnapshot)
+    {
+        guard try service.snapshots(of: volume).count < Limits.snapshots else {
+            throw MartletError(.refusedAsUnsafe, "\(Refusal(.tooManySnapshots, 0))")
+        }
+        func measure(_ directory: InodeID) throws -> VolumeUsage {
+            try service.fileSystem.usage(ofTree: directory.inSnapshot(target.id), progress)
+        }
+        let present = try service.takeTemporarySnapshot(of: volume)
+        do {
+            let (id, volumes) = (volume.volume.id, Dictionary(try service.list()))
+            for enclosing in volumes.chain(id) { try enclosing.checkWritable() }
+            var plan = try plan(from: present.id, to: target.id)
+            plan.roots = volumes.mapValues(\.volume.root)
+            let check = RestoreCheck(plan.difference, in: id, volumes)
+            try check.checkBoundaries()
+            try check.checkVolumes(measure: measure)
+            try claim.reserve(atMost: target.usage, in: volumes[id] ?? volume, reading: target.id) {
+                try measure(volume.volume.root)
+            }
+            try progress.check()
+            let name = try service.safetyName(before: "restore", in: volume)
+            return (plan, try service.keep(present, of: volume, as: name))
+        } catch {
+            // If the removal fails, the end of the session removes it.
+            try? service.perform(.removeSnapshot(present.id), present.name)
+            throw error
+        }
+    }
+
+    /// Returns a mirror to a snapshot, or empties it, without keeping the present state. The
+    /// caller holds the claim.
+    func reset(to target: BarrierNumber?, sparing staging: InodeID? = nil) throws {
+        try service.withTemporarySnapshot(of: volume) { present in
+            var plan = try plan(from: present, to: target)
+            if let staging { plan.difference.spare(staging) }
+            let volumes = Dictionary(try service.list())
+            plan.roots = volumes.mapValues(\.volume.root)
+            try RestoreCheck(plan.difference, in: volume.volume.id, volumes).checkBoundaries()
+            try apply(plan)
+        }
     }
 
     private struct Plan {
         var difference: TreeDifference
         var target: BarrierNumber?
         var stagingName: [UInt8]
-        var roots: [VolumeID: InodeID]
+        var roots: [VolumeID: InodeID] = [:]
     }
 
     private func plan(from present: BarrierNumber, to target: BarrierNumber?) throws -> Plan {
@@ -63,44 +101,9 @@ package struct TreeRestore {
         let found = try DifferenceReader(
             fileSystem: service.fileSystem, root: volume.volume.root, pair: pair, progress: progress
         ).difference()
-        let difference = target == nil ? found.emptying : found
-        let volumes = try service.list().volumes
-        try checkBoundaries(difference, volumes)
         return Plan(
-            difference: difference, target: target,
-            stagingName: Array(".martlet-restore-\(present)".utf8),
-            roots: Dictionary(volumes.map { ($0.volume.id, $0.volume.root) }) { $1 })
-    }
-
-    /// A volume that is newer than the snapshot can make a removal or a rename impossible.
-    private func checkBoundaries(_ difference: TreeDifference, _ volumes: [VolumeStatus]) throws {
-        let entries = difference.entries
-        func refuse(_ id: VolumeID, _ reason: String) -> MartletError {
-            let path = volumes.first { $0.volume.id == id }?.path.name ?? "\(id)"
-            return MartletError(
-                .refusedAsUnsafe,
-                "the nested volume \(path) \(reason); make it an ordinary directory first (martlet "
-                    + "volume remove)")
-        }
-        var enclosing: [InodeID: VolumeID] = [:]
-        for nested in volumes.map(\.volume) {
-            enclosing[nested.root] = nested.parent
-            if let entry = entries[nested.root], entry.new == nil {
-                throw refuse(nested.id, "is not in the snapshot")
-            }
-        }
-        let newPlaces = difference.names.places(of: \.new)
-        for name in difference.names {
-            guard let moved = name.new.flatMap({ entries[$0]?.old }) else { continue }
-            let from = enclosing[moved.inode] ?? moved.volume
-            let to = sequence(first: name.place.parent) { newPlaces[$0]?.parent }.lazy
-                .compactMap { entries[$0]?.old?.volume }.first
-            if let to, to != from {
-                throw refuse(
-                    from == volume.volume.id ? to : from,
-                    "would have to exchange '\(name.place.name.name)' with another volume")
-            }
-        }
+            difference: target == nil ? found.emptying : found, target: target,
+            stagingName: Array(".martlet-restore-\(present)".utf8))
     }
 
     private func apply(_ plan: Plan) throws {
@@ -136,10 +139,5 @@ package struct TreeRestore {
             items.append((volume, CloneItem(root.inSnapshot(target), .copyAttributes, root)))
         }
         for group in items.grouped(by: \.volume) { try service.clone(group.map(\.item), progress) }
-        for (volume, _) in stagings {
-            guard let path = try service.status(of: volume)?.path else { continue }
-            try DeletedFiles(service, at: RemotePath(path.appending(plan.stagingName).text))
-                .purge(ToolProgress())
-        }
     }
 }

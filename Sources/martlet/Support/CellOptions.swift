@@ -40,14 +40,17 @@ struct CellOptions: ParsableArguments {
     }
 
     /// Connects within the deadline; the caller closes the connection. With `forFiles`, a client
-    /// key is sufficient.
-    func admin(_ label: String, forFiles: Bool = false, usesJournal: Bool = false)
+    /// key is sufficient. `other` replaces the selected cell.
+    func admin(
+        _ label: String, at other: CellAddress? = nil, forFiles: Bool = false,
+        usesJournal: Bool = false
+    )
         throws(MartletError) -> Admin
     {
-        let address = try address()
+        let address = if let other { other } else { try self.address() }
         try address.resolveHosts(within: interval)
         // The key file may be a pipe, which can be read only once.
-        let target = forFiles ? try address.target() : try target()
+        let target = forFiles ? try address.target() : try target(at: address)
         KeyFile.follow(address.keyPath, target.keys, of: target.cell)
         var options = ClientOptions(
             label: "martlet \(label)", deadline: interval, usesJournal: usesJournal)
@@ -86,8 +89,8 @@ struct CellOptions: ParsableArguments {
     }
 
     /// The selected cell. Fails unless the key is the cell key.
-    func target() throws(MartletError) -> CellTarget {
-        let address = try address()
+    func target(at other: CellAddress? = nil) throws(MartletError) -> CellTarget {
+        let address = if let other { other } else { try self.address() }
         let target = try address.target()
         guard target.keys.current.grant == nil else {
             throw MartletError(

@@ -41,12 +41,13 @@ struct SnapshotArguments: ParsableArguments {
 
     /// Runs `body` with the snapshot. It returns the text to print, and the snapshot for --json.
     fileprivate func act(
-        _ label: String, _ body: (VolumeService, VolumeStatus) throws -> (String, VolumeSnapshot)
+        _ label: String, _ use: PathArgument.Use = .existing,
+        _ body: (VolumeService, VolumeStatus) throws -> (String, VolumeSnapshot)
     ) throws {
-        let path = try RemotePath(path)
+        let path = try PathArgument(path)
         _ = try snapshotName(name, "the snapshot name")
         try cell.withVolumes(label) { service in
-            let volume = try service.volume(at: path)
+            let volume = try service.volume(at: path.resolve(service, use))
             let (text, snapshot) = try body(service, volume)
             json ? print(SnapshotReport([snapshot], of: volume), asJSON: true) : print(text)
         }
@@ -82,7 +83,7 @@ struct SnapshotRemove: ParsableCommand {
     @OptionGroup var arguments: SnapshotArguments
 
     mutating func run() throws {
-        try arguments.act("snapshot remove") { service, volume in
+        try arguments.act("snapshot remove", .destroying) { service, volume in
             let snapshot = try service.snapshot(arguments.name, of: volume)
             let tags = snapshot.holds.isEmpty ? "" : " (tags: \(abridged(snapshot.holds, to: 8)))"
             try service.perform(.removeSnapshot(snapshot.id), "snapshot '\(snapshot.name)'" + tags)
@@ -119,7 +120,7 @@ struct SnapshotRelease: ParsableCommand {
 
     mutating func run() throws {
         let tag = try snapshotName(tag, "--tag")
-        try arguments.act("snapshot release") { service, volume in
+        try arguments.act("snapshot release", .destroying) { service, volume in
             var snapshot = try service.snapshot(arguments.name, of: volume)
             var holds: String {
                 snapshot.holds.isEmpty
@@ -148,17 +149,21 @@ struct SnapshotList: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let path = try RemotePath(path)
-        try cell.withVolumes("snapshot list") { print(try SnapshotReport(path, $0), asJSON: json) }
+        let path = try PathArgument(path)
+        try cell.withVolumes("snapshot list") {
+            print(try SnapshotReport(path.resolve($0), $0), asJSON: json)
+        }
     }
 }
 
 struct SnapshotSchedule: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "schedule", abstract: "Take snapshots every hour or every day.",
+        commandName: "schedule", abstract: "Take snapshots every hour, day, week or month.",
         discussion: """
             The masters take the snapshots and keep the given number of each kind. Held snapshots \
-            do not expire. Without options, the command shows the schedule.
+            do not expire. After a number is lowered, also to 0, the surplus expires at the end of \
+            the period. A mirror takes no snapshots: its schedule expires those that it receives. \
+            Without options, the command shows the schedule.
             """)
 
     @Argument(help: "The volume.")
@@ -167,21 +172,54 @@ struct SnapshotSchedule: ParsableCommand {
     var hourly: UInt16?
     @Option(help: "The number of daily snapshots to keep; 0 takes none.")
     var daily: UInt16?
+    @Option(help: "The number of weekly snapshots to keep; 0 takes none.")
+    var weekly: UInt16?
+    @Option(help: "The number of monthly snapshots to keep; 0 takes none.")
+    var monthly: UInt16?
+    @Option(help: "The age of a mirror above which health warns, or `none`. Default: 2d.")
+    var maxAge: String?
     @Flag(help: "Print JSON.")
     var json = false
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let path = try RemotePath(path)
+        let path = try PathArgument(path)
+        let age = try maxAge.map { $0 == "none" ? 0 : try Amounts.seconds($0, of: "--max-age") }
+        let counts = Array(zip(VolumeSnapshot.Kind.scheduled, [hourly, daily, weekly, monthly]))
         try cell.withVolumes("snapshot schedule") { service in
-            let volume = try service.volume(at: path)
-            var settings = volume.volume.settings
-            (settings.hourly, settings.daily) = (hourly ?? settings.hourly, daily ?? settings.daily)
-            guard Int(settings.hourly) + Int(settings.daily) < Limits.snapshots else {
+            let status = try service.volume(at: path.resolve(service))
+            var (volume, isLowered) = (status.volume, false)
+            for case (let kind, let count?) in counts {
+                isLowered = isLowered || count < volume.schedule.kept[kind] || volume.mirror != nil
+                volume.schedule.kept[kind] = count
+            }
+            if isLowered { _ = try path.resolve(service, .destroying) }
+            if let age { volume.schedule.maxAgeSeconds = age }
+            guard volume.schedule.isWithinLimit else {
                 throw MartletError(
                     .usage, "a schedule can keep at most \(Limits.snapshots - 1) snapshots in all")
             }
-            try service.configure(volume, settings, asJSON: json)
+            if volume.supplement != status.volume.supplement {
+                try service.perform(.schedule(volume.id, volume.schedule), status.path.name)
+            } else if volume.settings != status.volume.settings {
+                // Masters of older releases know this change too.
+                try service.perform(.configure(volume.id, volume.settings), status.path.name)
+            }
+            let changed = try service.status(of: volume.id) ?? status
+            try announceExpiry(in: changed, service)
+            print(VolumeReport([changed]), asJSON: json)
+        }
+    }
+
+    private func announceExpiry(in status: VolumeStatus, _ service: VolumeService) throws {
+        let snapshots = try service.snapshots(of: status).filter(\.holds.isEmpty)
+        for kind in VolumeSnapshot.Kind.scheduled
+        where status.volume.supplement.isRetiring[kind]
+            && snapshots.contains(where: { $0.kind == kind })
+        {
+            Warnings.report(
+                "the \(kind) snapshots expire at \(Amounts.local(status.volume.dueTimes[kind])); "
+                    + "martlet snapshot hold keeps one")
         }
     }
 }

@@ -12,7 +12,8 @@ struct SnapshotSend: ParsableCommand {
         commandName: "send", abstract: "Write a snapshot to standard output as a stream.",
         discussion: """
             Pipe the stream into `martlet snapshot receive` for another cell, or store it in a \
-            file. It is neither compressed nor encrypted. The summary goes to standard error.
+            file. It is neither compressed nor encrypted. The summary goes to standard error. \
+            For regular copies, use `martlet volume replicate`.
             """)
 
     @OptionGroup var arguments: SnapshotArguments
@@ -22,9 +23,11 @@ struct SnapshotSend: ParsableCommand {
     var hold: String?
     @Option(help: "Omit the data before this position, which an interrupted receive has printed.")
     var resume: String?
+    @Flag(help: "Include the snapshot's time and kind. Older releases cannot read such a stream.")
+    var withTimes = false
 
     mutating func run() throws {
-        let (path, name) = (try RemotePath(arguments.path), arguments.name)
+        let (path, name) = (try PathArgument(arguments.path), arguments.name)
         let tag = try hold.map { try snapshotName($0, "--hold") }
         guard let start = resume.map(StreamPosition.init(token:)) ?? .start else {
             throw MartletError(
@@ -35,10 +38,11 @@ struct SnapshotSend: ParsableCommand {
             throw MartletError(.usage, "the stream is binary; redirect it to a file or a pipe")
         }
         let (objects, bytes) = try arguments.cell.runTool("snapshot send") { service, progress in
-            let volume = try service.volume(at: path)
+            let volume = try service.volume(at: path.resolve(service))
             let sender = StreamSender(
                 try service.snapshot(name, of: volume),
-                from: try from.map { try service.snapshot($0, of: volume) }, of: volume, service,
+                from: try from.map { try service.snapshot($0, of: volume) }, of: volume,
+                withTimes: withTimes, service,
                 progress)
             let objects = try sender.send(from: start, holding: tag) {
                 (bytes) throws(MartletError) in
@@ -71,23 +75,24 @@ struct SnapshotReceive: ParsableCommand {
 
     @Argument(help: "The volume.")
     var path: String
-    @Flag(help: "Return the volume to the stream's base first. A snapshot keeps its present state.")
+    @Flag(help: "Accept an older base, or a full stream for a mirror. A snapshot keeps the state.")
     var force = false
     @Flag(help: "Print JSON.")
     var json = false
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let path = try RemotePath(path)
+        let argument = try PathArgument(path)
         guard isatty(0) != 1 else {
             throw MartletError(.usage, "standard input must be a stream of martlet snapshot send")
         }
-        let (result, bytes) = try cell.runTool("snapshot receive") { service, progress in
+        let (path, result, bytes) = try cell.runTool("snapshot receive") { service, progress in
+            let path = try argument.resolve(service, force ? .destroying : .existing)
             var input = StandardInput(progress: progress)
             var receiver = try StreamReceiver(at: path, isForced: force, service, progress) {
                 try input.read($0)
             }
-            return (try receiver.receive(), progress.state.bytes)
+            return (path, try receiver.receive(), progress.state.bytes)
         }
         if json {
             return print(json: [

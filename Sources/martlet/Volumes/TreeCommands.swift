@@ -25,10 +25,10 @@ struct CloneCommand: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let (source, target) = (try RemotePath(source), try RemotePath(target))
+        let (source, target) = (try PathArgument(source), try PathArgument(target))
         let start = BootClock.now()
         let summary = try cell.runTool("clone", forFiles: true) {
-            try TreeClone.clone(source, to: target, $0, $1)
+            try TreeClone.clone(source.resolve($0), to: target.resolve($0, .creating), $0, $1)
         }
         let seconds = (BootClock.now() - start).seconds
         if json {
@@ -62,9 +62,9 @@ struct SnapshotDiff: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let path = try RemotePath(path)
+        let path = try PathArgument(path)
         let changes = try cell.runTool("snapshot diff") { service, progress in
-            let volume = try service.volume(at: path)
+            let volume = try service.volume(at: path.resolve(service))
             return try PathChange.all(
                 in: volume, from: try service.snapshot(old, of: volume).id,
                 to: try new.map { try service.snapshot($0, of: volume).id }, service, progress)
@@ -84,11 +84,12 @@ struct SnapshotRestore: ParsableCommand {
     @OptionGroup var arguments: SnapshotArguments
 
     mutating func run() throws {
-        let (path, name) = (try RemotePath(arguments.path), arguments.name)
-        let safety = try arguments.cell.runTool("snapshot restore") { service, progress in
+        let (argument, name) = (try PathArgument(arguments.path), arguments.name)
+        let (path, safety) = try arguments.cell.runTool("snapshot restore") { service, progress in
+            let path = try argument.resolve(service, .destroying)
             let volume = try service.volume(at: path)
-            return try TreeRestore(volume, service, progress)
-                .restore(try service.snapshot(name, of: volume))
+            let target = try service.snapshot(name, of: volume)
+            return (path, try TreeRestore(volume, service, progress).restore(target))
         }
         if arguments.json {
             return print(json: ["volume": path.text, "snapshot": name, "previous": safety.name])

@@ -15,7 +15,7 @@ struct VolumeCommand: ParsableCommand {
         abstract: "Manage volumes: directories with a quota, a goal and snapshots.",
         subcommands: [
             VolumeCreate.self, VolumeSet.self, VolumeList.self, VolumeRemove.self,
-            VolumePromote.self,
+            VolumeReplicate.self, VolumePromote.self,
         ])
 }
 

@@ -1,0 +1,162 @@
+// Brings a mirror up to date with the snapshots of a volume (V21).
+//
+// Invariants:
+//  1. The source holds a snapshot from before it is sent until the mirror has a later one.
+//  2. The holds change only under the claim on the mirror, so two runs cannot interleave.
+
+package import Base
+import Client
+package import MartletKit
+import Wire
+
+package struct VolumeReplicator {
+    package struct Endpoint {
+        let service: VolumeService
+        let cell: CellID
+        let path: RemotePath
+
+        package init(_ path: RemotePath, in cell: CellID, _ service: VolumeService) {
+            (self.path, self.cell, self.service) = (path, cell, service)
+        }
+    }
+    /// The names of snapshots.
+    package struct Summary {
+        package fileprivate(set) var sent: [String] = []
+        package fileprivate(set) var expired: [String] = []
+        package fileprivate(set) var newest = ""
+        /// It keeps the state that a forced run has replaced.
+        package fileprivate(set) var safety: String?
+    }
+
+    private let source: VolumeService
+    private let target: VolumeService
+    private let volume: VolumeStatus
+    private let progress: ToolProgress
+    private var mirror: Mirror
+    private var summary = Summary()
+    /// The tag of the source's holds. Each mirror has its own.
+    package let tag: String
+
+    package init(from: Endpoint, to: Endpoint, _ progress: ToolProgress) throws(MartletError) {
+        (source, target, self.progress) = (from.service, to.service, progress)
+        let volume = try source.volume(at: from.path)
+        self.volume = volume
+        mirror = try describing("the mirror must be a volume (martlet volume create)") {
+            try Mirror(at: to.path, to.service, progress)
+        }
+        let place = Array("\(to.cell)".utf8) + mirror.volume.path
+        tag = "replicate-" + String(Checksum(of: place).value, radix: 16)
+        guard from.cell == to.cell else { return }
+        let enclosing = Dictionary(try source.list()).chain(mirror.volume.volume.id)
+        if enclosing.contains(where: { $0.volume.id == volume.volume.id }) {
+            throw MartletError(.usage, "the mirror must be outside \(volume.path.name)")
+        }
+    }
+
+    /// With `isForced`, the mirror may give up a state that the source does not have. With
+    /// `prunes`, it also loses the unscheduled snapshots that the source has removed.
+    package mutating func run(isForced: Bool, prunes: Bool) throws(MartletError) -> Summary {
+        let what = "cannot replicate \(volume.path.name) to \(mirror.path)"
+        return try describing(what) {
+            try HeldClaim.with(.rewrite(mirror.volume.volume.id), target, progress) { claim in
+                try mirror.takeOver()
+                let (plan, before) = (try plan(isForced: isForced), mirror.snapshots)
+                var base = plan.common
+                for snapshot in plan.missing {
+                    guard try send(snapshot, from: base, isForced: isForced, claim) else {
+                        continue
+                    }
+                    base = snapshot
+                    // A long backlog must not fill the mirror's list of snapshots.
+                    try expire(prunes: prunes)
+                }
+                guard let base, base.identity == mirror.base?.identity else {
+                    throw refuse("the source has no newer snapshot that it can send; take one")
+                }
+                try hold(only: [base])
+                try expire(prunes: prunes)
+                let left = Set(mirror.snapshots.map(\.name) + [Mirror.stagedSnapshot])
+                summary.expired = (before.map(\.name) + summary.sent).filter { !left.contains($0) }
+                summary.newest = base.name
+                return summary
+            }
+        }
+    }
+
+    private func refuse(_ reason: String) -> MartletError { MartletError(.refusedAsUnsafe, reason) }
+
+    private func plan(isForced: Bool) throws -> ReplicationPlan {
+        let snapshots = try source.snapshots(of: volume).filter { $0.name != Mirror.stagedSnapshot }
+        guard let newest = snapshots.last else {
+            throw MartletError(
+                .notFound, "it has no snapshots (martlet snapshot create or snapshot schedule)")
+        }
+        let plan = ReplicationPlan(source: snapshots, mirror: mirror.snapshots, base: mirror.base)
+        if !isForced, plan.common?.identity != mirror.base?.identity {
+            let cause =
+                mirror.base.map { "the source lacks '\($0.name)', the mirror's last snapshot" }
+                ?? "the target was promoted, and may have changed"
+            throw refuse(
+                "\(cause). With --force, "
+                    + (plan.common.map { "it returns to '\($0.name)'" }
+                        ?? "everything is sent again")
+                    + ", and a snapshot keeps its present state")
+        }
+        for snapshot in plan.conflicting {
+            let reason = "the mirror has another snapshot named '\(snapshot.name)'"
+            if snapshot.id == newest.id { throw refuse("\(reason); take one with a new name") }
+            Warnings.report("\(reason), so that one is skipped")
+        }
+        return plan
+    }
+
+    /// Returns false for a snapshot that has expired since the plan.
+    private mutating func send(
+        _ snapshot: VolumeSnapshot, from base: VolumeSnapshot?, isForced: Bool, _ claim: HeldClaim
+    ) throws -> Bool {
+        try progress.check()
+        let before = try source.snapshots(of: volume)
+        guard before.contains(where: { $0.id == snapshot.id }) else { return false }
+        let sender = StreamSender(
+            snapshot, from: base, of: volume, withTimes: true, source, progress)
+        var receiver = StreamReceiver(sender, into: mirror, isForced: isForced, target, progress)
+        do {
+            for case let held? in [base, snapshot] { try source.setHold(tag, on: held, true) }
+            let result = try describing("snapshot '\(snapshot.name)'") {
+                let catalog = try receiver.readHeader()
+                return try receiver.receive(catalog, claim)
+            }
+            summary.safety = summary.safety ?? result.safety?.name
+        } catch {
+            if !receiver.isStarted {
+                let held = before.filter { $0.holds.contains(tag) }
+                do { try hold(only: held) } catch { Warnings.report("a hold remains: \(error)") }
+            }
+            throw error
+        }
+        summary.sent.append(snapshot.name)
+        try mirror.refresh()
+        try hold(only: [snapshot])
+        return true
+    }
+
+    /// Sets the holds, and then releases all others with the tag.
+    private func hold(only kept: [VolumeSnapshot]) throws {
+        for snapshot in kept { try source.setHold(tag, on: snapshot, true) }
+        for old in try source.snapshots(of: volume)
+        where old.holds.contains(tag) && !kept.contains(where: { $0.id == old.id }) {
+            try source.setHold(tag, on: old, false)
+        }
+    }
+
+    private mutating func expire(prunes: Bool) throws {
+        try mirror.refresh()
+        let expired = ReplicationPlan.expired(
+            in: mirror.snapshots, mirror.volume.volume.schedule,
+            source: try source.snapshots(of: volume), volume.volume.schedule, prunes: prunes)
+        for old in expired where old.id != mirror.state.base {
+            try target.perform(.removeSnapshot(old.id), "snapshot '\(old.name)'")
+        }
+        try mirror.refresh()
+    }
+}

@@ -1,0 +1,81 @@
+// The obstacles that nested volumes put in the way of a restore.
+
+import Base
+import MartletKit
+import Wire
+
+struct RestoreCheck {
+    private let difference: TreeDifference
+    private let top: VolumeID
+    private let volumes: [VolumeID: VolumeStatus]
+    private let newPlaces: [InodeID: NamePlace]
+
+    init(_ difference: TreeDifference, in top: VolumeID, _ volumes: [VolumeID: VolumeStatus]) {
+        (self.difference, self.top, self.volumes) = (difference, top, volumes)
+        newPlaces = difference.names.places(of: \.new)
+    }
+
+    /// The volume that contains an object, or that will contain a new one.
+    private func volume(of id: InodeID) -> VolumeID {
+        sequence(first: id) { newPlaces[$0]?.parent }.lazy
+            .compactMap { difference.entries[$0]?.old?.volume }.first { _ in true } ?? top
+    }
+
+    /// A volume that is newer than the snapshot can forbid a removal, a rename or a link.
+    func checkBoundaries() throws(MartletError) {
+        func refuse(_ id: VolumeID, _ reason: String) -> MartletError {
+            MartletError(
+                .refusedAsUnsafe,
+                "the nested volume \(volumes[id]?.path.name ?? "\(id)") \(reason); make it an "
+                    + "ordinary directory first (martlet volume remove)")
+        }
+        var enclosing: [InodeID: VolumeID] = [:]
+        for nested in volumes.ordered.map(\.value.volume) {
+            enclosing[nested.root] = nested.parent
+            if let entry = difference.entries[nested.root], entry.new == nil {
+                throw refuse(nested.id, "is not in the snapshot")
+            }
+        }
+        for name in difference.names {
+            guard let id = name.new else { continue }
+            let (from, to) = (enclosing[id] ?? volume(of: id), volume(of: name.place.parent))
+            guard from != to else { continue }
+            throw refuse(
+                from == top ? to : from,
+                "would have to exchange '\(name.place.name.name)' with another volume")
+        }
+    }
+
+    /// Every changed volume must be writable and fit its quota. `measure` returns the usage of a
+    /// directory in the snapshot; the present usage may include removed files that are open.
+    func checkVolumes(measure: (InodeID) throws -> VolumeUsage) throws {
+        var changes: [VolumeID: (added: VolumeUsage, removed: VolumeUsage)] = [:]
+        for (id, entry) in difference.entries {
+            for status in volumes.chain(volume(of: id)).prefix(while: { $0.volume.id != top }) {
+                let sum = changes[status.volume.id] ?? (.zero, .zero)
+                changes[status.volume.id] = (
+                    sum.added + (entry.new?.attributes.usage ?? .zero),
+                    sum.removed + (entry.old?.usage ?? .zero)
+                )
+            }
+        }
+        for (id, change) in changes.ordered {
+            guard let status = volumes[id] else { continue }
+            try status.checkWritable()
+            let quota = status.volume.settings.quota
+            if quota.covers(status.used + change.added - change.removed) { continue }
+            let result = try measure(status.volume.root)
+            guard quota.covers(result) else {
+                throw MartletError(noRoomFor: result, in: status.path.name)
+            }
+        }
+    }
+}
+
+extension VolumeStatus {
+    func checkWritable() throws(MartletError) {
+        guard volume.mirror != nil else { return }
+        throw MartletError(
+            .denied, "\(path.name) receives snapshots and is read-only (martlet volume promote)")
+    }
+}

@@ -1,0 +1,92 @@
+// `martlet volume replicate`.
+
+import ArgumentParser
+import Base
+import Client
+import MartletAdmin
+import MartletKit
+import VolumeTools
+
+struct VolumeReplicate: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "replicate", abstract: "Send a volume's new snapshots to its mirror.",
+        discussion: """
+            The first run needs an empty volume, which becomes the mirror. Each run sends the \
+            snapshots that are newer than the mirror's last one, and resumes an interrupted run. \
+            The source holds that last snapshot until the mirror has confirmed the next. Scheduled \
+            snapshots expire by the mirror's schedule, or else by the source's. The command takes \
+            no snapshots; see `martlet snapshot schedule`.
+            """)
+
+    @Argument(help: "The volume.")
+    var path: String
+    @Option(help: ArgumentHelp("The mirror. CELL is as for --cell.", valueName: "CELL:PATH"))
+    var to: String
+    @Option(help: "The key file of the mirror's cell, if CELL is a list of hosts.")
+    var toKey: String?
+    @Flag(help: "Replace a state of the mirror that the source lacks. A snapshot keeps it.")
+    var force = false
+    @Flag(
+        help:
+            "Also remove the mirror's copies of unscheduled snapshots that the source has removed.")
+    var prune = false
+    @Flag(help: "Print JSON.")
+    var json = false
+    @OptionGroup var cell: CellOptions
+
+    /// Hosts and ports contain colons, but no colon that a slash follows.
+    private func destination() throws(MartletError) -> (CellAddress, RemotePath) {
+        guard let split = to.firstRange(of: ":/"), split.lowerBound > to.startIndex else {
+            throw MartletError(.usage, "--to '\(to)': expected CELL:PATH, such as backup:/home")
+        }
+        let path = try RemotePath("/" + to[split.upperBound...])
+        let name = String(to[..<split.lowerBound])
+        if let toKey { return (try CellChoice(name, from: "--to", key: toKey).address, path) }
+        // MARTLET_KEY is the key of the source.
+        if name.hasPrefix("/") || name.hasPrefix(".") || CellFolder(name).isCell {
+            return (try CellAddress(.folder(name)), path)
+        }
+        guard try CellFile.named(name) != nil else {
+            throw MartletError(
+                .usage,
+                "--to: '\(name)' is neither a cell folder nor the name of a configuration file "
+                    + "(martlet config). A list of hosts needs --to-key FILE")
+        }
+        return (try CellAddress(.configuration(name)), path)
+    }
+
+    mutating func run() throws {
+        let (argument, (address, mirror)) = (try PathArgument(path), try destination())
+        let (path, summary, tag, bytes) = try withProgress { progress in
+            let near = try cell.admin("volume replicate")
+            defer { near.close() }
+            let service = VolumeService(near.fileSystem)
+            let path = try argument.resolve(service)
+            let far: Admin
+            do throws(MartletError) {
+                far = try cell.admin("volume replicate", at: address)
+            } catch {
+                throw MartletError(error.status, "--to: \(error)")
+            }
+            defer { far.close() }
+            var replicator = try VolumeReplicator(
+                from: .init(path, in: near.target.cell, service),
+                to: .init(mirror, in: far.target.cell, VolumeService(far.fileSystem)), progress)
+            let summary = try replicator.run(isForced: force, prunes: prune)
+            return (path, summary, replicator.tag, progress.state.bytes)
+        }
+        if json {
+            return print(json: [
+                "volume": path.text, "mirror": to, "snapshot": summary.newest, "sent": summary.sent,
+                "expired": summary.expired, "bytes": bytes, "hold": tag, "previous": summary.safety,
+            ])
+        }
+        if !summary.sent.isEmpty {
+            print("sent \(abridged(summary.sent.map(\.shown))): \(Amounts.human(bytes)) of data")
+        }
+        if !summary.expired.isEmpty { print("expired \(abridged(summary.expired.map(\.shown)))") }
+        print(
+            "\(to.shown) is up to date with snapshot \(summary.newest.shown)"
+                + (summary.safety.map { "; snapshot \($0) has its previous state" } ?? ""))
+    }
+}
