@@ -75,7 +75,11 @@ extension FileTree {
         // The time of these writes is known, for instance because somebody set it after them.
         if new == old, file.end <= inodes[slot].size { return .done(attributes(slot)) }
         setSize(slot, max(inodes[slot].size, file.end))
-        if new > old || old - context.time > Limits.journalDrift { inodes[slot].modified = new }
+        // A writer that has set the time after its writes reports that same time.
+        let isReplaced =
+            isDatedAhead(slot)
+            ? file.modified != old : new > old || old - context.time > Limits.journalDrift
+        if isReplaced { inodes[slot].modified = new }
         noteWrite(slot, at: new)
         return .done(attributes(slot))
     }
