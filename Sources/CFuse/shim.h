@@ -70,6 +70,14 @@ static inline int martlet_set_io_flusher(void) {
 #include <sys/syscall.h>
 #include <unistd.h>
 
+// The id of the calling thread; gettid(2), which the C library hides.
+static inline int martlet_thread_id(void) { return (int)syscall(SYS_gettid); }
+
+// Requests a signal for the moment at which the parent thread exits.
+static inline int martlet_signal_on_parent_exit(int number) {
+    return prctl(PR_SET_PDEATHSIG, number, 0, 0, 0);
+}
+
 // Enters the mount namespace of an open file of /proc/PID/ns; setns(2), which is hidden, too.
 static inline int martlet_enter_mounts(int file) {
     return (int)syscall(SYS_setns, file, 0x00020000 /* CLONE_NEWNS */);

@@ -183,6 +183,9 @@ package final class FuseSession: Sendable {
         NamedThread.detach("read-ahead") { point.raiseReadAhead(toKiB: 1_024) }
         if let device = point.entry?.device {
             NamedThread.detach("umount-socket") { MountProcess.serve(device) }
+            if case let code = MountGuard.start(device: device, session), code != 0 {
+                log.warning("cannot start the mount's guard: \(String(cString: strerror(code)))")
+            }
         }
         NamedThread.detach("signals") { self.waitForSignal() }
         NamedThread.detach("malloc-trim") {

@@ -64,16 +64,7 @@ package struct MountEntry: Hashable, Sendable {
     /// Another mount of the same file system, such as a bind mount or the copy in a container's
     /// mount namespace, and a process that sees it. Only root can inspect all namespaces.
     package func findOtherMount() -> (path: String, process: String)? {
-        var processes = ["self"]
-        if let directory = opendir("/proc") {
-            defer { closedir(directory) }
-            while let item = readdir(directory) {
-                let name = withUnsafeBytes(of: &item.pointee.d_name) { bytes in
-                    String(decoding: bytes.prefix { $0 != 0 }, as: UTF8.self)
-                }
-                if Int(name) != nil { processes.append(name) }
-            }
-        }
+        let processes = ["self"] + numberedEntries(of: "/proc").map { "\($0)" }
         var namespaces: Set<ino_t> = []
         for process in processes {
             var namespace = stat()
@@ -120,6 +111,9 @@ package struct MountEntry: Hashable, Sendable {
 
 /// A directory that a cell is mounted on.
 package struct MountPoint: Hashable, Sendable {
+    /// O_PATH, which the C library hides behind _GNU_SOURCE.
+    private static let pathOnly: Int32 = 0x20_0000
+
     /// Absolute, without symbolic links.
     package let path: String
 
@@ -145,8 +139,7 @@ package struct MountPoint: Hashable, Sendable {
         let mount: Int
 
         init?(_ path: String) {
-            // O_PATH, which the C library hides behind _GNU_SOURCE.
-            let file = open(path, 0x20_0000 | O_CLOEXEC)
+            let file = open(path, MountPoint.pathOnly | O_CLOEXEC)
             guard file >= 0 else { return nil }
             defer { close(file) }
             var name = [CChar](repeating: 0, count: Int(PATH_MAX))
@@ -219,10 +212,21 @@ package struct MountPoint: Hashable, Sendable {
 
     /// Removes all stale mounts that are stacked here. SIGKILL of a mount process leaves one.
     package func clearStale() throws(MountError) {
+        if let entry { MountGuard.abortIfStuck(entry) }
         while isStale {
             let result = unmount(.lazily)
             guard result == 0 else { throw .system("unmounting the stale \(path)", result) }
         }
+    }
+
+    /// Fails all present and future calls on the mount. This needs root. The mount stays in place,
+    /// so that programs do not write to the directory below it.
+    func abort() {
+        let reference = open(path, Self.pathOnly | O_CLOEXEC)
+        guard reference >= 0 else { return }
+        defer { close(reference) }
+        // The reference makes the unmount fail with EBUSY, after it has aborted the connection.
+        umount2(path, Unmounting.byForce.flags)
     }
 
     /// The ways to unmount.

@@ -24,16 +24,21 @@ struct Unmount: ParsableCommand {
     var deadline: Double = 60
     @Flag(help: .hidden)
     var alone = false
+    /// Runs as the guard of this mount process. The argument is then the mount's device.
+    @Option(name: .customLong("guard"), help: .private)
+    var guarded: Int32?
 
     /// After this it says what it waits for.
     private static let patience = Interval.seconds(2)
 
     mutating func run() throws {
+        if let guarded { return MountGuard.watch(guarded, device: mountpoint) }
         let point = MountPoint(mountpoint)
         if alone { _exit(point.unmount(.wholly)) }
         guard let entry = point.entry, entry.type == "fuse.martlet" else {
             throw MartletError(.notFound, Self.absence(at: point))
         }
+        MountGuard.abortIfStuck(entry)
         let process = MountProcess(of: entry)
         let wait = Wait(point.path, process, deadline)
         // The mount process outlives this command if the file system is also mounted elsewhere.
