@@ -8,11 +8,12 @@ import Wire
 /// Requests locks from a delegated directory or from the masters.
 final class FileLocks: Sendable {
     /// A flock ends with the last close, which the kernel reports with a short delay.
-    private static let lateRelease = Interval.milliseconds(50)
+    static let lateRelease = Interval.milliseconds(50)
 
     private let metadata: MetadataClient
     private let data: DataPath
     private let recalls: RecallListener
+    private let inSnapshots = SnapshotLocks()
     private var delegations: DelegationCache { metadata.delegations }
     private var held: HeldLocks { data.locks }
 
@@ -74,6 +75,10 @@ final class FileLocks: Sendable {
     func lock(
         _ wish: FileLock, through file: OpenFile, waits: Bool, _ deadline: () -> Deadline
     ) throws(FileError) -> Bool {
+        if file.inode.isHistorical {
+            try inSnapshots.lock(wish, through: file, waits: waits, deadline())
+            return false
+        }
         if held.hasLost(file) { throw .io }
         let node = file.node
         try data.files.reopenIfExpired(node, deadline())
@@ -100,6 +105,7 @@ final class FileLocks: Sendable {
 
     /// Unlocking a range that is not locked is not an error.
     func unlock(_ range: FileLock, _ deadline: Deadline) throws(FileError) {
+        if range.inode.isHistorical { return inSnapshots.unlock(range) }
         guard let hold = held.willRelease(range) else { return }
         do throws(FileError) {
             try recalls.release([range], hold.node, hold.session, deadline)
@@ -131,6 +137,7 @@ final class FileLocks: Sendable {
 
     /// Releases the locks of a handle at its last close.
     func released(_ file: OpenFile) {
+        if file.inode.isHistorical { return inSnapshots.released(file) }
         let id = ObjectIdentifier(file)
         drop(held.remove(file.inode) { $0.file == id })
     }
@@ -171,9 +178,7 @@ extension FileSystem {
     package func lock(
         _ wish: FileLock, through file: OpenFile, waits: Bool, _ cancellation: Cancellation
     ) throws(FileError) -> Bool {
-        // Nothing can change a file in a snapshot, so all its locks succeed.
-        if file.inode.isHistorical { return false }
-        return try locks.lock(wish, through: file, waits: waits) { deadline(cancellation) }
+        try locks.lock(wish, through: file, waits: waits) { deadline(cancellation) }
     }
     /// Releases a range.
     package func unlock(

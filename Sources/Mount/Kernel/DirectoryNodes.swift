@@ -103,7 +103,10 @@ package struct DirectoryNodes: Sendable {
         if isExchange, let replaced { move(replaced, to: old) }
     }
 
-    private func knownNumbers(of inode: InodeID) -> [UInt64] {
+    /// The node number of a directory's parent, if the kernel has reached it by name.
+    package func parent(of number: UInt64) -> UInt64? { nodes[number]?.place?.parent }
+
+    package func knownNumbers(of inode: InodeID) -> [UInt64] {
         (nodes[inode.rawValue] == nil ? [] : [inode.rawValue]) + (aliases[inode] ?? [])
     }
 

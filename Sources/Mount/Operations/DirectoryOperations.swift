@@ -221,6 +221,8 @@ extension FuseOperations {
         _ cancellation: Cancellation
     ) throws(FileError) -> Bool {
         if handle.isFinished(at: offset) { return false }
+        // Nothing is renamed in a list of snapshots, and older masters report its size as 0.
+        if inode(number).isHistorical { return true }
         return try handle.hasMore(behind: offset) { () throws(FileError) in
             do throws(FileError) {
                 return try fileSystem.attributes(inode(number), cancellation).size
@@ -257,13 +259,14 @@ extension FuseOperations {
     /// Adds "." and ".." if they follow the offset. Returns the new offset.
     private func addDots(
         _ number: fuse_ino_t, from offset: UInt64,
-        _ add: ([UInt8], fuse_ino_t, UInt64) -> Bool
+        _ add: ([UInt8], InodeID, UInt64) -> Bool
     ) -> UInt64 {
         var offset = offset
         let dot = UInt8(ascii: ".")
-        if offset == 0, add([dot], number, 1) { offset = 1 }
-        if offset == 1, add([dot, dot], number, 2) { offset = 2 }
-        return offset
+        if offset == 0, add([dot], inode(number), 1) { offset = 1 }
+        guard offset == 1 else { return offset }
+        let parent = nodes.withLock { $0.parent(of: number) } ?? number
+        return add([dot, dot], inode(parent), 2) ? 2 : 1
     }
 }
 
@@ -274,9 +277,9 @@ extension fuse_entry_param {
         attr.st_ino = UInt(entry.inode.rawValue)
         attr.st_mode = entry.kind.typeBits
     }
-    fileprivate init(dots number: fuse_ino_t) {
+    fileprivate init(dots inode: InodeID) {
         self.init()
-        attr.st_ino = UInt(DirectoryNodes.inode(of: number).rawValue)
+        attr.st_ino = UInt(inode.rawValue)
         attr.st_mode = S_IFDIR
     }
 }
