@@ -57,10 +57,8 @@ extension FakeCell {
         let cell = try FakeCell()
         let one = try cell.client()
         let two = try cell.client()
-        let heard = Mutex<[InodeID]>([])
-        let thread = NamedThread("test") {
-            two.kernelCache.forEachInvalidation { inode in heard.withLock { $0.append(inode) } }
-        }
+        let kernel = FakeKernel()
+        let thread = NamedThread("test") { ReplyOrder(two, kernel).run() }
         let file = try one.make("a")
         try one.write(file, [1, 1, 1], at: 0)
         try one.flush(file)
@@ -72,11 +70,11 @@ extension FakeCell {
             #expect(try two.read(other, at: 0, count: 9) == [1, 1, UInt8(value)])
             usleep(500_000)
         }
-        #expect(heard.withLock { $0 } == [])
+        #expect(kernel.dropped == [])
         try one.write(file, [9], at: 0)
         try one.flush(file)
-        for _ in 0..<1_000 where heard.withLock({ $0.isEmpty }) { usleep(10_000) }
-        #expect(heard.withLock { $0 } == [file.inode])
+        for _ in 0..<1_000 where kernel.dropped.isEmpty { usleep(10_000) }
+        #expect(kernel.dropped == [file.inode])
         #expect(try two.read(other, at: 0, count: 9) == [9, 1, 4])
         one.close()
         two.close()

@@ -194,10 +194,7 @@ final class FileMetadata: Sendable {
         let start = BootClock.now()
         let kept = nodes.filter { node in
             !delegations.isLeased(node.inode)
-                && node.state.withLock { state in
-                    state.pages.deliverInvalidation()
-                    return state.pages.isCached
-                }
+                && node.state.withLock { $0.pages.isCached }
         }
         do throws(FileError) {
             try refresh(kept, Deadline(Limits.requestTimeout))

@@ -13,6 +13,11 @@ struct ChunkContextParts {
     let heardAt: Instant
 }
 
+extension Attributes {
+    /// Orders two states of one file. Under a delegation, a new size may keep the ctime.
+    func isOlder(than other: Attributes) -> Bool { (changed, size) < (other.changed, other.size) }
+}
+
 /// The state of an `OpenInode`, guarded by its lock.
 struct InodeState {
     /// For this long after a change by another client, a local change may hide a further one.
@@ -20,7 +25,9 @@ struct InodeState {
 
     /// The session of the file's opens and writes. When it ends, the file resumes in a new one.
     private(set) var session: ClientSession
-    private(set) var attributes: Attributes
+    private(set) var attributes: Attributes {
+        didSet { pages.order.noteAttributes(from: oldValue, to: attributes) }
+    }
     private(set) var map: FileMap
     /// The volume whose write lease the buffered writes need.
     private(set) var label: VolumeLabel
@@ -37,8 +44,7 @@ struct InodeState {
     var pages: PageCacheState
 
     init(
-        _ attributes: Attributes, _ layout: Layout, _ session: ClientSession, epoch: Int,
-        _ invalidations: InvalidationQueue
+        _ attributes: Attributes, _ layout: Layout, _ session: ClientSession, epoch: Int
     ) {
         self.session = session
         self.attributes = attributes
@@ -47,7 +53,7 @@ struct InodeState {
         // The replies to create and open contain the first chunk.
         map = FileMap(layout, first: 0, count: 1)
         validity = CacheValidity(attributes, truncation: layout.truncation)
-        pages = PageCacheState(of: attributes.inode, invalidations)
+        pages = PageCacheState(size: attributes.size)
     }
 
     /// Whether the file has buffered writes or can get some.
@@ -68,6 +74,7 @@ struct InodeState {
         if let modified = buffer.modified {
             shown.modified =
                 attributes.modified == writes.replacedTime
+                    || attributes.modified > attributes.changed
                 ? modified : max(shown.modified, modified)
             shown.changed = max(shown.changed, modified)
         }
@@ -140,7 +147,7 @@ struct InodeState {
     /// Applies attributes that came without a layout. `end` is given if they answer a local change,
     /// and is the minimum size after that change.
     mutating func adopt(_ new: Attributes, own end: UInt64? = nil) {
-        guard new.changed >= attributes.changed else { return }
+        guard !new.isOlder(than: attributes) else { return }
         let isSame = isContent(of: new) && new.changed == attributes.changed
         let isOwn =
             end.map { new.size == max(attributes.size, $0) }
@@ -173,6 +180,7 @@ struct InodeState {
         stamp = max(stamp, layout.stamp)
         writes.noteTruncation()
         if size == 0 { pages.markEmptied() }
+        let uncached = pages.isCached ? nil : pages
         if layout.truncation == map.truncation {
             adopt(new, own: size)
         } else {
@@ -180,6 +188,9 @@ struct InodeState {
             // The truncation was not a change by another client.
             validity.disregardChanges(since: seen)
         }
+        // The kernel applies its own truncation, so only cached pages need an invalidation.
+        if let uncached { pages = uncached }
+        pages.order.noteTruncation(to: self.size)
         return shown
     }
 

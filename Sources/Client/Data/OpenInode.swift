@@ -31,7 +31,7 @@ final class OpenInode: Sendable {
         flushList = data.flushList
         losses = data.losses
         state = Monitor(
-            InodeState(attributes, layout, session, epoch: epoch, data.invalidations), rank: .inode)
+            InodeState(attributes, layout, session, epoch: epoch), rank: .inode)
     }
 
     var session: ClientSession { state.withLock { $0.session } }

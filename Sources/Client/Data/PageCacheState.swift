@@ -9,80 +9,31 @@ import Platform
 
 /// The kernel's cache of one file.
 struct PageCacheState {
-    private let inode: InodeID
-    private let invalidations: InvalidationQueue
-    /// The kernel may have pages of the file.
+    var order: InvalidationOrder
+    /// The kernel may have current pages of the file.
     private(set) var isCached = false
-    /// The pages have been stale since this time, and the invalidation is not yet queued.
-    private var staleSince: Instant?
-    /// Reads of the kernel that have no reply yet.
-    private var reads = 0
-    /// The size in the last attributes that a caller got, and when it first got that size.
-    private(set) var reportedSize = (bytes: UInt64.max, at: Instant.zero)
-    /// An upper bound on the size that the kernel assumes.
-    private var largestSize: UInt64 = 0
-    /// Invalidations that the kernel is executing now, and the reads refused because of them.
-    private var drops = 0
-    private var refusedReads: [Range<UInt64>] = []
+    /// The last change that has outdated some pages.
+    private var lastStaleChange: UInt64 = 0
     private var scatter = Scatter()
     /// Ranges that are being fetched for a prefill.
     private var planned: [Range<UInt64>] = []
     /// Prefills that are writing to the page cache now.
     private(set) var prefills = 0
 
-    init(of inode: InodeID, _ invalidations: InvalidationQueue) {
-        self.inode = inode
-        self.invalidations = invalidations
-    }
+    init(size: UInt64) { order = InvalidationOrder(size: size) }
+
+    var hasStalePages: Bool { order.finished < lastStaleChange }
 
     mutating func markCached() { isCached = true }
     /// The kernel drops the pages of a file that it empties.
     mutating func markEmptied() { isCached = false }
-    mutating func noteReported(size: UInt64) {
-        if reportedSize.bytes != size { reportedSize = (size, BootClock.now()) }
-        largestSize = max(largestSize, size)
-    }
 
-    /// Makes the kernel drop its pages of the file.
+    /// Marks the kernel's pages and attributes as outdated.
     mutating func invalidate() {
-        if isCached { staleSince = staleSince ?? BootClock.now() }
+        order.noteChange()
+        if isCached { lastStaleChange = order.changes }
         isCached = false
         scatter.forgetGiven()
-        deliverInvalidation()
-    }
-    /// If an invalidation arrives during a read, the kernel treats a short reply as outdated: it
-    /// keeps the old size and fills it with zeros. An invalidation therefore waits for a moment
-    /// without reads, but no longer than the revalidation interval.
-    mutating func deliverInvalidation() {
-        guard let since = staleSince,
-            reads == 0 || BootClock.now() - since > FileMetadata.revalidationInterval
-        else { return }
-        staleSince = nil
-        invalidations.add(inode)
-    }
-    /// Whether a read may be about to get a short reply that an invalidation would void.
-    func hasShortReads(size: UInt64) -> Bool { reads > 0 && size < largestSize }
-    mutating func beginDrop() {
-        drops += 1
-        refusedReads = []
-    }
-    mutating func endDrop() { drops -= 1 }
-
-    /// Whether an invalidation may have overtaken a read that ends before the kernel's size. The
-    /// repetition of a refused read is safe, because it follows the invalidation.
-    func isOvertaken(_ read: Range<UInt64>, count: Int) -> Bool {
-        drops > 0 && count < read.count && read.lowerBound + UInt64(count) < largestSize
-            && !refusedReads.contains { $0.contains(read.lowerBound) }
-    }
-    mutating func refuse(_ read: Range<UInt64>) { refusedReads.append(read) }
-
-    mutating func beginRead(size: UInt64) {
-        reads += 1
-        largestSize = max(largestSize, size)
-    }
-    mutating func endRead() {
-        reads -= 1
-        deliverInvalidation()
     }
 
     /// Reserves the ranges to prefill after a read of `count` bytes.
@@ -101,12 +52,10 @@ struct PageCacheState {
     mutating func endPrefill() { prefills -= 1 }
 }
 
-/// The files whose pages the kernel must drop. Files add themselves while they are locked.
+/// The files whose invalidations are due.
 final class InvalidationQueue: Sendable {
     private struct State {
-        var inodes: [InodeID] = []
-        /// Files whose pages the kernel is dropping now.
-        var dropping: [InodeID] = []
+        var nodes: [OpenInode] = []
         var isFollowed = false
         var checkedAt = Instant.zero
         var isClosed = false
@@ -120,41 +69,39 @@ final class InvalidationQueue: Sendable {
     var checkedAt: Instant { state.withLock { $0.checkedAt } }
     func noteCheck(at time: Instant) { state.withLock { $0.checkedAt = time } }
 
-    func add(_ inode: InodeID) {
+    /// Requests the invalidation of a file's changes so far. Returns the number of the last one.
+    @discardableResult func request(_ node: OpenInode) -> UInt64 {
+        let (change, isDue) = node.state.withLock { state in
+            state.pages.order.request()
+            return (state.pages.order.changes, state.pages.order.isDue)
+        }
+        if isDue { add(node) }
+        return change
+    }
+    func add(_ node: OpenInode) {
         state.update { state in
-            guard state.isFollowed, !state.inodes.contains(inode) else { return }
-            state.inodes.append(inode)
+            guard state.isFollowed, !state.nodes.contains(where: { $0 === node }) else { return }
+            state.nodes.append(node)
         }
     }
     /// Waits for the next file. Returns nil after `close`.
-    func next() -> InodeID? {
+    func next() -> OpenInode? {
         state.withLock { $0.isFollowed = true }
-        while true {
-            let next = state.wait(atMost: .seconds(60)) { state -> InodeID?? in
-                if state.isClosed { return .some(nil) }
-                guard !state.inodes.isEmpty else { return nil }
-                state.dropping.append(state.inodes[0])
-                return .some(state.inodes.removeFirst())
-            }
-            if let next { return next }
-        }
-    }
-    func finish(_ inode: InodeID) {
-        state.update { state in
-            if let index = state.dropping.firstIndex(of: inode) { state.dropping.remove(at: index) }
+        return state.wait { state -> OpenInode?? in
+            if state.isClosed { return .some(nil) }
+            return state.nodes.isEmpty ? nil : .some(state.nodes.removeFirst())
         }
     }
 
-    /// Makes the kernel write and drop its pages of these files. The wait is bounded, because a
-    /// page can be locked by a call that waits for the caller.
-    func dropPages(of inodes: [InodeID]) {
-        for inode in inodes { add(inode) }
-        waitForDrops(of: Set(inodes))
-    }
-    /// Waits, equally bounded, until no invalidation of these files is queued or running.
-    func waitForDrops(of files: Set<InodeID>) {
-        state.wait(atMost: Limits.lockPark) {
-            files.isDisjoint(with: $0.inodes + $0.dropping) ? () : nil
+    /// Has the changes of these files invalidated. Returns false if that stalls: a page can be
+    /// locked by a read from a silent server, or by a call that waits for the caller.
+    @discardableResult func finish(_ nodes: [OpenInode]) -> Bool {
+        guard isFollowed else { return true }
+        let end = BootClock.now() + Limits.lockPark
+        return zip(nodes, nodes.map { request($0) }).allSatisfy { node, change in
+            node.state.wait(atMost: end - BootClock.now()) {
+                $0.pages.order.finished >= change ? true : nil
+            } ?? false
         }
     }
 

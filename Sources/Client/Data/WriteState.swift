@@ -30,6 +30,7 @@ struct WriteState {
     /// The file is in the `FlushList`.
     private var isListed = false
 
+    var hasCommitted: Bool { lastEnd != nil }
     var isSparse: Bool { tail.isSparse || isPunched }
 
     /// Whether the replica set can recover the file's end, and the mtime is that of the last write.

@@ -77,7 +77,7 @@ extension FileSystem {
     ) throws(FileError) -> (OpenFile, Attributes) {
         if inode.isHistorical, options.write || options.truncate { throw .readOnly }
         let deadline = deadline(cancellation)
-        let (file, shown) = try table.opening(inode) { () throws(FileError) in
+        let (file, shown) = try table.keeping(inode) { () throws(FileError) in
             try open(inode, options, deadline)
         }
         do throws(FileError) {
@@ -513,10 +513,12 @@ extension FileSystem {
         if changes.accessed != nil { accesses.forget(inode) }
         if changes != AttributeChanges() {
             let change = Change.setAttributes(inode, changes)
-            guard case .entry(let changed) = try self.change(change, deadline) else { throw .io }
-            attributes = changed
-            if let node = table.node(inode) {
-                attributes = node.state.update { state in
+            attributes = try table.keeping(inode) { () throws(FileError) -> Attributes in
+                guard case .entry(let changed) = try self.change(change, deadline) else {
+                    throw .io
+                }
+                guard let node = table.node(inode) else { return changed }
+                return node.state.update { state in
                     state.adopt(changed, own: 0)
                     if changes.modified != nil {
                         state.buffer.date(changed.modified)

@@ -9,25 +9,11 @@ import Synchronization
 import Wire
 
 extension FileSystem {
-    /// Applies this client's uncommitted writes and access times to attributes from the masters.
-    func overlaid(_ attributes: Attributes) -> Attributes {
-        let node = table.node(attributes.inode)
-        let shown = node?.state.update { state in
-            state.adopt(attributes)
-            state.pages.noteReported(size: state.size)
-            return state.shown
-        }
-        return accesses.overlaid(shown ?? attributes)
-    }
-
-    /// Like `overlaid(_:)`, for attributes from a delegated directory.
-    func overlaid(own attributes: Attributes) -> Attributes {
-        let node = table.node(attributes.inode)
-        let shown = node?.state.update { state in
-            state.adopt(attributes, own: attributes.size)
-            return state.shown
-        }
-        return accesses.overlaid(shown ?? attributes)
+    /// Applies this client's writes and access times to the reply to a request that began at `mark`.
+    private func overlaid(_ reply: Attributes, _ mark: OpenTable.Mark, isOwn: Bool = false)
+        -> Attributes
+    {
+        accesses.overlaid(table.shown(reply, since: mark, isOwn: isOwn))
     }
 
     /// Makes a change locally or at the masters.
@@ -73,14 +59,14 @@ extension FileSystem {
         }
     }
 
-    private func entry(_ outcome: Outcome) throws(FileError) -> Attributes {
+    private func entry(_ outcome: Outcome, _ mark: OpenTable.Mark) throws(FileError) -> Attributes {
         switch outcome {
         case .entry(let attributes):
             if attributes.kind == .directory { metadata.changedDirectories.update(attributes) }
-            return overlaid(attributes)
+            return overlaid(attributes, mark)
         case .created(let attributes, let layout), .opened(let attributes, let layout):
             data.routes.learn(layout.sets)
-            return overlaid(attributes)
+            return overlaid(attributes, mark)
         default: throw .io
         }
     }
@@ -121,14 +107,18 @@ extension FileSystem {
     ) throws(FileError) -> (attributes: Attributes, isCurrent: Bool) {
         try check(name)
         do throws(FileError) {
-            return try lookupEntry(parent, name, cancellation)
+            return try table.querying { (mark) throws(FileError) in
+                try lookupEntry(parent, name, mark, cancellation)
+            }
         } catch {
             // The masters have answered unless the directory is cached.
             guard error == .notFound, let volume = cachedVolume(of: parent), volume != .none,
                 try metadata.snapshotDirectories.name(in: volume, deadline(cancellation)) == name
             else { throw error }
             let query = MetadataQuery.lookup(parent: parent, name: name)
-            return (try entry(metadata.outcome(of: query, deadline(cancellation))), true)
+            return (
+                try entry(metadata.outcome(of: query, deadline(cancellation)), table.mark), true
+            )
         }
     }
 
@@ -144,32 +134,34 @@ extension FileSystem {
     }
 
     private func lookupEntry(
-        _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation?
+        _ parent: InodeID, _ name: [UInt8], _ mark: OpenTable.Mark, _ cancellation: Cancellation?
     ) throws(FileError) -> (attributes: Attributes, isCurrent: Bool) {
         if let own = try delegations.ask({ $0.lookup(parent, name, now: $1) }) {
             data.names.record(own, in: parent, name)
-            return (overlaid(own: own), true)
+            return (overlaid(own, mark, isOwn: true), true)
         }
         var result: Attributes?
         defer { data.names.recordLookup(result, in: parent, name) }
-        let found = try lookupShared(parent, name, deadline(cancellation))
+        let found = try lookupShared(parent, name, mark, deadline(cancellation))
         result = found.attributes
         data.names.record(found.attributes, in: parent, name)
         return found
     }
 
-    private func lookupShared(_ parent: InodeID, _ name: [UInt8], _ deadline: Deadline)
+    private func lookupShared(
+        _ parent: InodeID, _ name: [UInt8], _ mark: OpenTable.Mark, _ deadline: Deadline
+    )
         throws(FileError) -> (attributes: Attributes, isCurrent: Bool)
     {
-        if let known = try lookupCached(parent, name) { return (known, true) }
-        if delegator.load(name, into: parent), let known = try lookupCached(parent, name) {
+        if let known = try lookupCached(parent, name, mark) { return (known, true) }
+        if delegator.load(name, into: parent), let known = try lookupCached(parent, name, mark) {
             return (known, true)
         }
         var first: MetadataReply?
         switch name == [0x2E, 0x2E]
             ? .none : try delegator.lease(parent, for: .lookup(name), deadline)
         {
-        case .granted: if let known = try lookupCached(parent, name) { return (known, true) }
+        case .granted: if let known = try lookupCached(parent, name, mark) { return (known, true) }
         case .answered(let reply): first = reply
         case .none: break
         }
@@ -187,29 +179,35 @@ extension FileSystem {
                 return (directory, false)
             }
             guard case .outcome(let outcome) = reply else { throw .io }
-            let found = try entry(outcome)
-            if let found = delegations.amended([found])[0] { return (found, true) }
+            let found = try entry(outcome, mark)
+            if let amended = delegations.amended([found])[0] {
+                return (amended == found ? found : overlaid(amended, mark, isOwn: true), true)
+            }
             try delegations.confirm(found.inode, deadline)
         }
     }
     /// Resolves a name from delegations and leases. The name and its attributes may come from
     /// different ones.
-    private func lookupCached(_ parent: InodeID, _ name: [UInt8]) throws(FileError) -> Attributes? {
+    private func lookupCached(_ parent: InodeID, _ name: [UInt8], _ mark: OpenTable.Mark)
+        throws(FileError) -> Attributes?
+    {
         guard name != [0x2E, 0x2E], delegations.inspect({ $0.lacks(name, in: parent) }) != true
         else { return nil }
         let child = try known(about: parent) { (part) throws(FileError) in
             try part.lookup(parent, name).inode
         }
         guard let child else { return nil }
-        return try cachedAttributes(of: child)
+        return try cachedAttributes(of: child, mark)
     }
-    private func cachedAttributes(of inode: InodeID) throws(FileError) -> Attributes? {
+    private func cachedAttributes(of inode: InodeID, _ mark: OpenTable.Mark) throws(FileError)
+        -> Attributes?
+    {
         let own = try delegations.ask { $0.attributes(of: inode, now: $1) }
-        if let own { return overlaid(own: own) }
+        if let own { return overlaid(own, mark, isOwn: true) }
         let known = try metadata.leases.ask(about: inode) { (part) throws(FileError) in
             try part.attributes(of: inode)
         }
-        return known.map { overlaid($0) }
+        return known.map { overlaid($0, mark) }
     }
 
     /// The attributes that a shared directory had after a change of this client, if that was less
@@ -226,13 +224,18 @@ extension FileSystem {
     }
 
     func attributes(of inode: InodeID, _ deadline: Deadline) throws(FileError) -> Attributes {
-        if let known = try cachedAttributes(of: inode) { return known }
+        try table.querying { (mark) throws(FileError) in try attributes(of: inode, mark, deadline) }
+    }
+    private func attributes(of inode: InodeID, _ mark: OpenTable.Mark, _ deadline: Deadline)
+        throws(FileError) -> Attributes
+    {
+        if let known = try cachedAttributes(of: inode, mark) { return known }
         if case .granted = try delegator.lease(inode, for: .attributes, deadline),
-            let known = try cachedAttributes(of: inode)
+            let known = try cachedAttributes(of: inode, mark)
         {
             return known
         }
-        return try entry(metadata.outcome(of: .attributes(inode), deadline))
+        return try entry(metadata.outcome(of: .attributes(inode), deadline), mark)
     }
     /// The target of a symbolic link. Errors: invalid.
     package func readLink(
@@ -262,7 +265,7 @@ extension FileSystem {
     private func create(_ creation: Creation, _ cancellation: Cancellation?) throws(FileError)
         -> Attributes
     {
-        let made = try entry(change(.create(creation), deadline(cancellation)))
+        let made = try entry(change(.create(creation), deadline(cancellation)), table.mark)
         data.names.record(made, in: creation.parent, creation.name)
         return made
     }
@@ -286,10 +289,12 @@ extension FileSystem {
         try check(name)
         let change = Change.link(inode, parent: parent, name: name)
         let deadline = deadline(cancellation)
-        return try entry(
-            afterContent(of: change, deadline) { () throws(FileError) in
+        return try table.keeping(inode) { () throws(FileError) in
+            let outcome = try afterContent(of: change, deadline) { () throws(FileError) in
                 try self.change(change, deadline)
-            })
+            }
+            return try entry(outcome, table.mark)
+        }
     }
     /// Runs a namespace change after the content that must precede it is settled.
     private func afterContent(
@@ -340,7 +345,8 @@ extension FileSystem {
             try data.flusher.settleClosedFiles(before: nil, deadline)
             try data.flusher.settle(node, deadline)
         }
-        let isRetained = references.retainRemoved(doomed)
+        let isRetained = references.retainRemoved(
+            doomed, from: NamePlace(parent: parent, name: name))
         do throws(FileError) {
             try done(body(isRetained ? [masters.session(deadline).id] : []))
         } catch {
@@ -394,6 +400,7 @@ extension FileSystem {
         let deadline = deadline(cancellation)
         let remover = try masters.recordable(remover, deadline)
         let moved = target(parent, name).attributes
+        let exchanged = flags.contains(.exchange) ? target(newParent, newName).attributes : nil
         // Renaming a name to itself removes nothing.
         let isUnlinked = !flags.contains(.exchange) && (parent != newParent || name != newName)
         try replacing(newParent, newName, isUnlinked: isUnlinked, deadline) {
@@ -413,7 +420,13 @@ extension FileSystem {
                 }
             }
         }
-        if let moved { data.names.record(moved, in: newParent, newName) }
+        let (old, new) = (
+            NamePlace(parent: parent, name: name), NamePlace(parent: newParent, name: newName)
+        )
+        if let exchanged { references.rename(exchanged.inode, from: new, to: old) }
+        guard let moved else { return }
+        data.names.record(moved, in: newParent, newName)
+        references.rename(moved.inode, from: old, to: new)
     }
 
     /// A file with lost writes must not replace another file.
@@ -432,7 +445,9 @@ extension FileSystem {
         _ cancellation: Cancellation? = nil
     ) throws(FileError) -> (entries: [DirectoryEntry], atEnd: Bool) {
         let limit = UInt32(max(1, min(limit, Limits.directoryPage)))
-        let page = try readPage(inode, cookie, limit, withAttributes, deadline(cancellation))
+        let page = try table.querying { (mark) throws(FileError) in
+            try readPage(inode, cookie, limit, withAttributes, mark, deadline(cancellation))
+        }
         if delegations.isEnabled, !inode.isHistorical {
             let subdirectories = page.entries.filter { $0.kind == .directory }.map(\.inode)
             metadata.policy.withLock {
@@ -445,19 +460,21 @@ extension FileSystem {
     }
     private func readPage(
         _ inode: InodeID, _ cookie: UInt64, _ limit: UInt32, _ withAttributes: Bool,
-        _ deadline: Deadline
+        _ mark: OpenTable.Mark, _ deadline: Deadline
     ) throws(FileError) -> (entries: [DirectoryEntry], atEnd: Bool) {
         let own = try delegations.ask {
             $0.readDirectory(
                 inode, after: cookie, limit: limit, withAttributes: withAttributes, now: $1)
         }
-        if let own { return overlaid(own) { $0.map { $0.map(overlaid(own:)) } } }
+        if let own {
+            return overlaid(own) { $0.map { $0.map { overlaid($0, mark, isOwn: true) } } }
+        }
         for mayLease in [cookie == 0, false] {
             let known = try metadata.leases.ask {
                 $0.readDirectory(
                     inode, after: cookie, limit: limit, withAttributes: withAttributes, now: $1)
             }
-            if let known { return overlaid(known) { $0.map { $0.map { overlaid($0) } } } }
+            if let known { return overlaid(known) { $0.map { $0.map { overlaid($0, mark) } } } }
             guard mayLease, case .granted = try delegator.lease(inode, for: .listing, deadline)
             else {
                 break
@@ -469,8 +486,10 @@ extension FileSystem {
             case .directory(let entries, let atEnd) = try metadata.query(
                 query, deadline)
         else { throw .io }
-        return overlaid((entries, atEnd)) {
-            delegations.amended($0.map { $0.map { overlaid($0) } })
+        return overlaid((entries, atEnd)) { reported in
+            zip(reported, delegations.amended(reported)).map { old, new in
+                new.map { overlaid($0, mark, isOwn: $0 != old) }
+            }
         }
     }
     private func overlaid(

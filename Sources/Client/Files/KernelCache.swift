@@ -1,5 +1,5 @@
 // Controls the caches of the kernel in front of a mount: inode references, the TTL of attributes
-// and names, page invalidation, and prefill. After a small random read, a prefill gives the kernel
+// and names, page expiry, and prefill. After a small random read, a prefill gives the kernel
 // the rest of the fetched blocks, and larger ranges if much of the file is read that way.
 //
 // Invariants:
@@ -32,8 +32,6 @@ private struct ContentVersion: Equatable {
 
 /// The interface through which a mount keeps the kernel coherent.
 package final class KernelCache: Sendable {
-    /// The time that the kernel gets to apply a reply with a new size.
-    private static let replyTime = Interval.milliseconds(50)
     /// The kernel's pages are dropped if the leader has not confirmed them for this long.
     private static let pageAge = Interval.milliseconds(900)
     private static let maxPrefills = 32
@@ -56,9 +54,13 @@ package final class KernelCache: Sendable {
         self.references = references
     }
 
-    /// Counts a reference of the kernel to an inode other than a directory.
-    package func retain(_ inode: InodeID) { references.add(inode) }
-    /// Drops references that `retain` has counted.
+    /// Whether the kernel refers to an inode other than a directory.
+    package func isReferenced(_ inode: InodeID) -> Bool { references.contains(inode) }
+    /// The names under which the kernel may cache such an inode.
+    package func names(of inode: InodeID) -> [NamePlace] { references.names(of: inode) }
+    /// The names that may keep the kernel from forgetting files which this client has removed.
+    package func takeNamesOfRemoved() -> [NamePlace] { references.takeNamesOfRemoved() }
+    /// Drops references that `ReplyOrder.willSendEntry` has counted.
     package func forget(_ inode: InodeID, count: UInt64) {
         guard references.drop(inode, count: count) else { return }
         if let node = table.node(inode), delegations.isUnusedOrphan(inode) {
@@ -77,67 +79,18 @@ package final class KernelCache: Sendable {
         return reply(ttl)
     }
 
-    /// Calls `drop` for each file whose pages the kernel must drop, until the client closes. From
-    /// the first call on, open files are checked for changes of other clients.
-    package func forEachInvalidation(_ drop: (InodeID) -> Void) {
-        while let inode = data.invalidations.next() {
-            // An invalidation makes the kernel discard attributes that are on their way to it.
-            // A read would then end at the old size.
-            let node = table.node(inode)
-            if let reported = node?.state.withLock({ $0.pages.reportedSize.at }) {
-                try? Deadline(at: nil).pause(reported + Self.replyTime - BootClock.now())
-            }
-            let latest = BootClock.now() + FileMetadata.revalidationInterval
-            _ = node?.state.wait(atMost: .seconds(60)) { state -> Void? in
-                if state.pages.hasShortReads(size: state.size), BootClock.now() < latest {
-                    return nil
-                }
-                return state.pages.beginDrop()
-            }
-            drop(inode)
-            node?.state.update { $0.pages.endDrop() }
-            data.invalidations.finish(inode)
-        }
-    }
-
-    /// Wraps a read of the kernel and its reply, which delay invalidations.
-    package func serveRead(_ file: OpenFile, _ read: () -> Void) {
-        file.node.state.withLock { $0.pages.beginRead(size: $0.size) }
-        read()
-        file.node.state.update { $0.pages.endRead() }
-    }
-
-    /// Checks a reply of `count` bytes for the page cache. If an invalidation has overtaken the
-    /// request, the kernel would ignore the new end of the file and return zeros up to the old one
-    /// (`fuse_read_update_size`). Such a read fails, and the kernel repeats it page by page.
-    package func checkReply(of count: Int, to read: Range<UInt64>, of file: OpenFile)
-        throws(FileError)
-    {
-        guard count < read.count else { return }
-        // An invalidation that has overtaken the read cannot end: it waits for the read's pages.
-        let isSafe = file.node.state.wait(atMost: Self.replyTime) {
-            $0.pages.isOvertaken(read, count: count) ? nil : true
-        }
-        guard isSafe == nil else { return }
-        file.node.state.withLock { $0.pages.refuse(read) }
-        throw .interrupted
-    }
-
     /// Whether the file has been delegated to this client since its creation.
     package func isExclusive(_ file: OpenFile) -> Bool { delegations.isAlone(file.inode) }
     /// Records that the kernel caches the bytes of the next write.
     package func markCached(_ file: OpenFile) { file.node.state.withLock { $0.pages.markCached() } }
     /// Whether the kernel may have pages of the file.
     package func isCached(_ file: OpenFile) -> Bool {
-        file.node.state.withLock { $0.pages.isCached }
+        file.node.state.withLock { $0.pages.isCached || $0.pages.hasStalePages }
     }
-    /// Queues the file for `forEachInvalidation`.
-    package func invalidate(_ file: OpenFile) { data.invalidations.add(file.inode) }
-
-    /// Precedes the reply to a call after which the caller must see other clients' writes. A later
-    /// invalidation would make the kernel discard the new size, and a read would end early.
-    package func finishInvalidations(of inode: InodeID) {
-        data.invalidations.waitForDrops(of: [inode])
+    /// Has the kernel's pages of the file dropped in the background.
+    package func invalidate(_ file: OpenFile) {
+        file.node.state.withLock { $0.pages.order.noteChange() }
+        data.invalidations.request(file.node)
     }
 
     /// Whether the kernel may have dirty mapped pages of the file, which this client has not seen.
@@ -150,13 +103,25 @@ package final class KernelCache: Sendable {
         let oldest = BootClock.now() + Self.pageAge * -1
         guard data.invalidations.isFollowed, data.invalidations.checkedAt < oldest else { return }
         for node in table.nodes where !delegations.isLeased(node.inode) {
-            node.state.withLock { if $0.validity.validatedAt < oldest { $0.pages.invalidate() } }
+            node.state.withLock {
+                if $0.pages.isCached, $0.validity.validatedAt < oldest { $0.pages.invalidate() }
+            }
         }
+        dropStalePages(of: table.nodes)
     }
 
     /// Checks the files in the kernel's cache for changes by other clients.
     func revalidate() {
-        if data.invalidations.isFollowed { data.files.revalidateCached(table.nodes) }
+        guard data.invalidations.isFollowed else { return }
+        let nodes = table.nodes
+        data.files.revalidateCached(nodes)
+        dropStalePages(of: nodes)
+    }
+
+    private func dropStalePages(of nodes: [OpenInode]) {
+        for node in nodes where node.state.withLock({ $0.pages.hasStalePages }) {
+            data.invalidations.request(node)
+        }
     }
 
     /// Whether dirty mapped pages may exist that other clients must see once the owner of `lock`

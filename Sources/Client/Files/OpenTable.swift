@@ -1,15 +1,26 @@
 // The table of open files, and of closed files with unreported losses.
+//
+// Invariant (K24): a reply never replaces newer attributes. A query can overlap with the commit of a
+// file's size, after which the file leaves the table. The table therefore remembers the last
+// attributes of such files for the queries that began earlier.
 
 import Base
 import Caching
 import Platform
+import Synchronization
 import Wire
 
 final class OpenTable: Sendable {
+    /// The number of files that had left the table when a query began.
+    struct Mark {
+        fileprivate let departures: Int
+    }
     private struct State {
+        var departed = RecentTable<InodeID, (number: Int, attributes: Attributes)>(
+            generation: OpenTable.mostDeparted)
         var nodes: [InodeID: OpenInode] = [:]
-        /// The number of opens in progress for each file.
-        var opening: [InodeID: Int] = [:]
+        /// The number of `keeping` calls in progress for each file.
+        var kept: [InodeID: Int] = [:]
         /// Closed files with an unreported loss, oldest first.
         var lost: [InodeID] = []
 
@@ -21,6 +32,8 @@ final class OpenTable: Sendable {
         }
     }
     private static let mostLost = 4_096
+    private static let mostDeparted = 4_096
+    private let departures = Atomic(0)
     private let leases: LeaseCache
     private let known = Monitor(State(), rank: .table)
 
@@ -32,6 +45,31 @@ final class OpenTable: Sendable {
     /// All open files, by ascending inode.
     var nodes: [OpenInode] {
         known.withLock { Array($0.nodes.values) }.sorted { $0.inode < $1.inode }
+    }
+
+    var mark: Mark { Mark(departures: departures.load(ordering: .acquiring)) }
+    /// Runs a query that passes its attributes to `shown`. Repeats it if the table may have
+    /// forgotten a file that has left meanwhile.
+    func querying<Value>(_ query: (Mark) throws(FileError) -> Value) throws(FileError) -> Value {
+        while true {
+            let start = mark
+            let value = try query(start)
+            if mark.departures - start.departures <= Self.mostDeparted { return value }
+        }
+    }
+    /// Merges a reply with this client's writes. `isOwn`: it comes from a delegated directory.
+    func shown(_ reply: Attributes, since mark: Mark, isOwn: Bool) -> Attributes {
+        let (node, newest) = known.withLock { known -> (OpenInode?, Attributes) in
+            let node = known.nodes[reply.inode]
+            guard self.mark.departures > mark.departures, let last = known.departed[reply.inode],
+                last.number > mark.departures, reply.isOlder(than: last.attributes)
+            else { return (node, reply) }
+            return (node, last.attributes)
+        }
+        return node?.state.update { state in
+            state.adopt(newest, own: isOwn ? newest.size : nil)
+            return state.shown
+        } ?? newest
     }
 
     /// Returns whether a file has an unreported loss, and marks it as reported.
@@ -53,16 +91,16 @@ final class OpenTable: Sendable {
             known.lost.removeFirst(max(0, known.lost.count - Self.mostLost))
         }
     }
-    /// Runs `body`, which opens a file. The file's entry is kept meanwhile, because the reply may
-    /// be older than the cached state.
-    func opening<Value>(
+    /// Runs `body`, which opens or changes a file. The file's entry is kept meanwhile, because the
+    /// reply may be older than the cached state.
+    func keeping<Value>(
         _ inode: InodeID, _ body: () throws(FileError) -> Value
     ) throws(FileError) -> Value {
-        known.withLock { $0.opening[inode, default: 0] += 1 }
+        known.withLock { $0.kept[inode, default: 0] += 1 }
         defer {
             let node = known.withLock { known -> OpenInode? in
-                let count = known.opening[inode] ?? 1
-                known.opening[inode] = count > 1 ? count - 1 : nil
+                let count = known.kept[inode] ?? 1
+                known.kept[inode] = count > 1 ? count - 1 : nil
                 return known.nodes[inode]
             }
             if let node { release(node) }
@@ -106,10 +144,14 @@ final class OpenTable: Sendable {
         let opens = known.withLock { known -> Int in
             node.state.withLock { state -> Int in
                 guard state.handles.users == 0, state.buffer.isClean,
-                    known.opening[node.inode] == nil
+                    known.kept[node.inode] == nil
                 else { return 0 }
                 if known.nodes[node.inode] === node {
                     known.nodes[node.inode] = nil
+                    if state.writes.hasCommitted {
+                        let number = departures.add(1, ordering: .releasing).newValue
+                        known.departed.set(node.inode, to: (number, state.attributes))
+                    }
                     if state.hasUnreportedLoss {
                         known.lost.append(node.inode)
                         known.lost.removeFirst(max(0, known.lost.count - Self.mostLost))

@@ -2,6 +2,7 @@
 // that other clients are waiting for, and write leases. The same thread retries failed unlocks.
 
 import Base
+import Caching
 import FileTree
 import Platform
 import Wire
@@ -120,10 +121,12 @@ final class RecallListener: Sendable {
     /// its request for each file that is not confirmed.
     private func flush(_ inodes: [InodeID], _ session: ClientSession) {
         let deadline = nextDeadline
-        let mapped = inodes.filter { inode in
-            table.node(inode)?.state.withLock { $0.handles.mappers > 0 && $0.size > 0 } ?? false
+        let mapped = inodes.compactMap(table.node).filter { node in
+            node.state.withLock { $0.handles.mappers > 0 && $0.size > 0 }
         }
-        data.invalidations.dropPages(of: mapped)
+        // The kernel writes dirty pages before it drops them.
+        for node in mapped { node.state.withLock { $0.pages.order.noteChange() } }
+        data.invalidations.finish(mapped)
         let flushed = inodes.filter { inode in
             table.node(inode).map { (try? data.flusher.settle($0, deadline)) != nil } ?? true
         }

@@ -6,28 +6,106 @@ import Base
 import Synchronization
 
 final class InodeReferences: Sendable {
+    /// The kernel's copy of a file's attributes (K24).
+    struct Copy {
+        /// A hash of the last attributes that the kernel received; 0 if it may have other ones.
+        var digest: Int
+        /// An upper bound on the size that the kernel assumes.
+        var sizeBound: UInt64
+        /// While the kernel has the file open, its `InvalidationOrder` replaces this record.
+        var handles = 0
+    }
+    private struct Reference {
+        var count: UInt64 = 0
+        var copy: Copy
+        /// The last name under which the kernel received the file.
+        var name: NamePlace?
+    }
+    private static let mostNames = 256
+
     private struct State {
-        var counts: [InodeID: UInt64] = [:]
+        var references: [InodeID: Reference] = [:]
+        /// The kernel keeps a name that another client has removed until it looks that name up.
+        var earlierNames: [InodeID: [NamePlace]] = [:]
         var removed: Set<InodeID> = []
         var forgotten: [InodeID] = []
+
+        func names(of inode: InodeID) -> [NamePlace] {
+            (earlierNames[inode] ?? []) + (references[inode]?.name.map { [$0] } ?? [])
+        }
+        mutating func removeName(_ name: NamePlace, of inode: InodeID) {
+            if references[inode]?.name == name { references[inode]?.name = nil }
+            earlierNames[inode]?.removeAll { $0 == name }
+        }
+        mutating func addName(_ name: NamePlace, of inode: InodeID) {
+            removeName(name, of: inode)
+            if references[inode]?.name != nil {
+                earlierNames[inode] = names(of: inode).suffix(InodeReferences.mostNames)
+            }
+            references[inode]?.name = name
+        }
     }
     private let state = Mutex(State())
 
-    func add(_ inode: InodeID) { state.withLock { $0.counts[inode, default: 0] += 1 } }
+    /// Counts a reference. `update` runs under the lock.
+    func add(_ inode: InodeID, named name: NamePlace?, _ first: Copy, update: (inout Copy) -> Void)
+    {
+        state.withLock { state in
+            var reference = state.references[inode] ?? Reference(copy: first, name: name)
+            reference.count += 1
+            update(&reference.copy)
+            state.references[inode] = reference
+            if let name, reference.name != name { state.addName(name, of: inode) }
+        }
+    }
+    /// Runs `body` under the lock, if the kernel refers to the file.
+    func update(_ inode: InodeID, _ body: (inout Copy) -> Void) {
+        state.withLock { state in
+            guard let index = state.references.index(forKey: inode) else { return }
+            body(&state.references.values[index].copy)
+        }
+    }
+    func contains(_ inode: InodeID) -> Bool { state.withLock { $0.references[inode] != nil } }
 
     /// Returns true if this dropped the last reference to a removed file.
     func drop(_ inode: InodeID, count: UInt64) -> Bool {
         state.withLock { state in
-            let held = state.counts.removeValue(forKey: inode) ?? 0
-            if held > count { state.counts[inode] = held - count }
-            return held <= count && state.removed.remove(inode) != nil
+            if state.references[inode]?.count ?? 0 > count {
+                state.references[inode]?.count -= count
+                return false
+            }
+            state.references[inode] = nil
+            state.earlierNames[inode] = nil
+            return state.removed.remove(inode) != nil
+        }
+    }
+
+    /// The names under which the kernel may cache a file.
+    func names(of inode: InodeID) -> [NamePlace] { state.withLock { $0.names(of: inode) } }
+    func rename(_ inode: InodeID, from old: NamePlace, to new: NamePlace) {
+        state.withLock { state in
+            state.removeName(old, of: inode)
+            state.addName(new, of: inode)
+        }
+    }
+    /// Returns and forgets the names that may keep the kernel from forgetting removed files.
+    func takeNamesOfRemoved() -> [NamePlace] {
+        state.withLock { state in
+            var names: [NamePlace] = []
+            for inode in state.removed.sorted() {
+                names += state.names(of: inode)
+                state.references[inode]?.name = nil
+                state.earlierNames[inode] = nil
+            }
+            return names
         }
     }
 
     /// Marks a file that is about to lose its last name. Returns whether it must be retained.
-    func retainRemoved(_ inode: InodeID) -> Bool {
+    func retainRemoved(_ inode: InodeID, from name: NamePlace) -> Bool {
         state.withLock { state in
-            guard state.counts[inode] != nil else { return false }
+            guard state.references[inode] != nil else { return false }
+            state.removeName(name, of: inode)
             state.removed.insert(inode)
             return true
         }

@@ -45,6 +45,7 @@ extension FuseOperations {
             return (found, storedBytes(of: found, cancellation))
         }
         guard let (found, stored) = found else { return }
+        order.willSendAttributes(found)
         var answer = ByteWriter()
         // A TTL of zero, followed by spare fields.
         answer.appendZeros(32)

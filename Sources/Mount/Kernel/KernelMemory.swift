@@ -15,8 +15,10 @@ import Platform
 import Synchronization
 
 /// Invalidates and prefills the kernel's cached pages and attributes.
-final class KernelPages: Sendable {
+final class KernelPages: KernelNotifier {
     private let session = Mutex<SessionPointer?>(nil)
+    /// The threads that are in `dropPages`.
+    private let dropping = Mutex<[InodeID: pid_t]>([:])
 
     func begin(_ session: SessionPointer) { self.session.withLock { $0 = session } }
     /// Drops `count` bytes from an offset on, or all if `count` is 0. The kernel first writes the
@@ -29,6 +31,25 @@ final class KernelPages: Sendable {
     }
     /// Invalidates only the attributes. This is safe during a call on the same file.
     func dropAttributes(of inode: InodeID) { drop(inode, from: .max) }
+    func dropPages(of inode: InodeID) {
+        dropping.withLock { $0[inode] = martlet_thread_id() }
+        drop(inode)
+        dropping.withLock { $0[inode] = nil }
+    }
+    func isWaitingForPage(of inode: InodeID) -> Bool {
+        dropping.withLock { $0[inode] }.flatMap(ThreadState.init)?.isBlocked ?? false
+    }
+    /// `fuse_notify_store` extends the file to the end of the stored range, even an empty one.
+    func extend(_ inode: InodeID, to size: UInt64) {
+        if size > 0 { fill(inode, at: size, UnsafeRawBufferPointer(start: nil, count: 0)) }
+    }
+    /// Removes a cached name. This waits for the lock of the directory.
+    func drop(_ name: [UInt8], in parent: fuse_ino_t) {
+        guard let session = session.withLock({ $0 }) else { return }
+        let text = name.map { CChar(truncatingIfNeeded: $0) } + [0]
+        // An error means that the kernel does not cache the name.
+        _ = fuse_lowlevel_notify_inval_entry(session.raw, parent, text, name.count)
+    }
     /// Stores bytes in the page cache.
     func fill(_ inode: InodeID, at offset: UInt64, _ bytes: UnsafeRawBufferPointer) {
         guard let session = session.withLock({ $0 }) else { return }
@@ -118,23 +139,46 @@ extension FuseOperations {
         pages.begin(session)
         // Two threads, because one may block on a page whose read is stalled.
         for _ in 0..<2 {
-            NamedThread.detach("invalidate") { [self] in
-                fileSystem.kernelCache.forEachInvalidation { pages.drop($0) }
+            NamedThread.detach("invalidate") { [self] in order.run() }
+        }
+        NamedThread.detach("references") { [self] in
+            while true {
+                BootClock.sleep(.milliseconds(500))
+                contended.expire()
+                fileSystem.kernelCache.takeNamesOfRemoved().forEach(dropStaleName)
             }
         }
     }
 
-    /// Counts a reply that gives an inode to the kernel, and returns its node number. Without a
-    /// `request`, the result is nil for a directory that the kernel knows under another parent.
+    /// Drops a name that another client has taken from a file, so that the kernel can forget the file.
+    private func dropStaleName(_ place: NamePlace) {
+        // The kernel may have given the name to a new file, whose bind mounts a drop would detach.
+        if let found = try? fileSystem.lookupName(place.parent, place.name).attributes,
+            fileSystem.kernelCache.names(of: found.inode).contains(place)
+                || directories.find(found.inode).map({ NamePlace(parent: $0.parent, name: $0.name) }
+                ) == place
+        {
+            return
+        }
+        let parents =
+            place.parent == root
+            ? [fuse_ino_t(FUSE_ROOT_ID)] : nodes.withLock { $0.knownNumbers(of: place.parent) }
+        for parent in parents { pages.drop(place.name, in: parent) }
+    }
+
+    /// Counts a reply that gives an inode to the kernel, and returns its node number. A listing
+    /// passes no `request`. The result is then nil for a file with a pending invalidation, and for a
+    /// directory that the kernel knows under another parent.
     func retain(
-        _ found: Attributes, at place: @autoclosure () -> DirectoryNodes.Place?,
+        _ found: Attributes, at place: DirectoryNodes.Place?,
         for request: FuseRequest?
     ) -> fuse_ino_t? {
         guard found.kind == .directory else {
-            fileSystem.kernelCache.retain(found.inode)
+            guard request != nil || order.isCurrent(found.inode) else { return nil }
+            order.willSendEntry(
+                found, named: place.map { NamePlace(parent: inode($0.parent), name: $0.name) })
             return found.inode.rawValue
         }
-        let place = place()
         var number = nodes.withLock { $0.number(of: found.inode, at: place) }
         if number == nil, let request {
             // Several paths lead to a directory in a snapshot, and each keeps its own node.
@@ -153,6 +197,7 @@ extension FuseOperations {
     func forget(_ number: fuse_ino_t, count: UInt64) {
         if nodes.withLock({ $0.forget(number, count: count) }) { return }
         fileSystem.kernelCache.forget(inode(number), count: count)
+        contended.didForget(inode(number))
     }
 
     /// Runs a reply about a node with the time for which the kernel may cache it, if any.
@@ -208,7 +253,7 @@ extension FuseOperations {
     ) throws(FileError) -> Value {
         let asked = BootClock.now()
         do throws(FileError) {
-            return try body()
+            return try contended.watching(inode(number), body)
         } catch {
             guard error == .stale, var known = directories.find(inode(number)) else { throw error }
             // The caller may have used a cached name. The kernel repeats the path walk only once.
@@ -227,7 +272,9 @@ extension FuseOperations {
     ) throws(FileError) -> Attributes {
         let inode = inode(number)
         do throws(FileError) {
-            let found = try fileSystem.attributes(inode, cancellation)
+            let found = try contended.watching(inode) { () throws(FileError) in
+                try fileSystem.attributes(inode, cancellation)
+            }
             directories.note(found)
             return found
         } catch {

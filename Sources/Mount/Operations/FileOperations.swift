@@ -91,7 +91,9 @@ extension FuseOperations {
         let opened = request.attempt { (cancellation) throws(FileError) in
             try require(options.rights, on: number, request, cancellation)
             let inode = inode(number)
-            let (file, attributes) = try fileSystem.open(inode, options: options, cancellation)
+            let (file, attributes) = try contended.watching(inode) { () throws(FileError) in
+                try fileSystem.open(inode, options: options, cancellation)
+            }
             guard options.truncate else { return file }
             do throws(FileError) {
                 try dropPrivileges(request, inode, attributes, cancellation)
@@ -102,13 +104,12 @@ extension FuseOperations {
             return file
         }
         guard let opened else { return }
-        // The kernel blocks write-back during a truncating open, so an invalidation could not end.
-        if !options.truncate { fileSystem.kernelCache.finishInvalidations(of: opened.inode) }
+        order.willOpen(opened, isEmptied: options.truncate)
         handle(opened, options, info)
         if options.read, info.pointee.keep_cache == 0, info.pointee.flags & MARTLET_O_DIRECT == 0 {
             fileSystem.prefetchIfSmall(opened)
         }
-        if !request.reply(open: info) { fileSystem.release(FileHandle.take(from: info).file) }
+        if !request.reply(open: info) { releaseHandle(info) }
     }
 
     func create(
@@ -136,7 +137,10 @@ extension FuseOperations {
                     }
                     // Another client created the file after the kernel's lookup. ESTALE makes the
                     // kernel repeat the lookup and check permissions, but only once.
-                    if races.isFirst(request, directory, name) { return nil }
+                    if races.isFirst(request, directory, name) {
+                        contended.mark(NamePlace(parent: directory, name: name))
+                        return nil
+                    }
                     let found = try openFound(request, directory, name, options, cancellation)
                     if let found { return found }
                 }
@@ -146,12 +150,13 @@ extension FuseOperations {
         }
         guard let (file, attributes) = created else { return }
         handle(file, options, info)
-        fileSystem.kernelCache.retain(file.inode)
+        _ = retain(attributes, at: try? .init(parent, self.name(name)), for: request)
+        order.willOpen(file, isEmptied: attributes.size == 0)
         let isTaken = withCacheTTL(parent) {
             request.reply(created: attributes, ttl: $0, info)
         }
         if !isTaken {
-            fileSystem.release(FileHandle.take(from: info).file)
+            releaseHandle(info)
         }
     }
 
@@ -182,18 +187,19 @@ extension FuseOperations {
         let range = UInt64(offset)..<UInt64(offset) + UInt64(size)
         var count: Int?
         buffers.withBuffer { buffer in
-            fileSystem.kernelCache.serveRead(file) {
-                let room = UnsafeMutableRawBufferPointer(rebasing: buffer.prefix(size))
-                count = request.attempt { (cancellation) throws(FileError) in
-                    let count = try fileSystem.read(
-                        file, at: range.lowerBound, into: room, isDirect: !isCached, cancellation)
-                    if isCached {
-                        try fileSystem.kernelCache.checkReply(of: count, to: range, of: file)
-                    }
-                    return count
+            let room = UnsafeMutableRawBufferPointer(rebasing: buffer.prefix(size))
+            count = request.attempt { (cancellation) throws(FileError) in
+                let count = try fileSystem.read(
+                    file, at: range.lowerBound, into: room, isDirect: !isCached, cancellation)
+                func reply() {
+                    request.reply(bytes: UnsafeRawBufferPointer(rebasing: room[..<count]))
                 }
-                guard let count else { return }
-                request.reply(bytes: UnsafeRawBufferPointer(rebasing: room[..<count]))
+                if !isCached {
+                    reply()
+                } else if !order.sendRead(range, count: count, of: file, reply) {
+                    throw .interrupted
+                }
+                return count
             }
         }
         guard let count else { return }
@@ -348,8 +354,14 @@ extension FuseOperations {
         }
     }
 
+    private func releaseHandle(_ info: UnsafePointer<fuse_file_info>) {
+        let file = FileHandle.take(from: info).file
+        order.didClose(file)
+        fileSystem.release(file)
+    }
+
     func release(_ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) {
-        fileSystem.release(FileHandle.take(from: info).file)
+        releaseHandle(info)
         request.replyDone()
     }
 }

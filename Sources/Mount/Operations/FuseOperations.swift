@@ -39,6 +39,8 @@ final class FuseOperations: Sendable {
     let directories = KnownDirectories()
     let nodes = Mutex(DirectoryNodes())
     let races = LostRaces()
+    let order: ReplyOrder
+    let contended: ContendedNames
     let removals: RemovalTracker
     let options: SystemOptions
     /// The key maps this host's root user to nobody (SquashedRoot.swift).
@@ -48,6 +50,8 @@ final class FuseOperations: Sendable {
         self.fileSystem = fileSystem
         self.root = root
         self.options = options
+        order = ReplyOrder(fileSystem, pages)
+        contended = ContendedNames(fileSystem)
         removals = RemovalTracker(fileSystem)
         squashesRoot = fileSystem.ownKey?.squashesRoot ?? false
     }
@@ -65,42 +69,56 @@ final class FuseOperations: Sendable {
 
     func lookup(_ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>) {
         noteCall(request)
-        var isCurrent = true
-        let found = request.attempt { (cancellation) throws(FileError) -> Attributes? in
+        let found = request.attempt { (cancellation) throws(FileError) -> Entry? in
             do throws(FileError) {
-                return try inDirectory(parent, cancellation) { (directory) throws(FileError) in
-                    let name = try self.name(name)
+                return try inDirectory(parent, cancellation) { (_) throws(FileError) in
                     try require(.search, on: parent, request, cancellation)
-                    let found = try fileSystem.lookupName(directory, name, cancellation)
-                    directories.note(found.attributes, directory, name)
-                    isCurrent = found.isCurrent
-                    return found.attributes
+                    return try find(self.name(name), in: parent, request, cancellation)
                 }
             } catch {
-                guard error == .notFound else { throw error }
+                guard error == .notFound, !fileSystem.mayNameSnapshots(try self.name(name)) else {
+                    throw error
+                }
                 return nil
             }
         }
-        if let found { reply(request, found, named: name, in: parent, isCurrent: isCurrent) }
+        if let found { reply(request, found, in: parent) }
     }
 
-    /// Answers with the inode of a name, or with its absence. Unless `isCurrent`, the kernel
-    /// fetches the attributes before it uses them; it does not lock the parent then.
+    /// An inode whose reference is counted. Unless `isCurrent`, the kernel fetches the attributes
+    /// before it uses them; it does not lock the parent then.
+    private typealias Entry = (attributes: Attributes, number: fuse_ino_t, isCurrent: Bool)
+
+    private func find(
+        _ name: [UInt8], in parent: fuse_ino_t, _ request: FuseRequest, _ cancellation: Cancellation
+    ) throws(FileError) -> Entry {
+        let place = NamePlace(parent: inode(parent), name: name)
+        while true {
+            let (found, isCurrent) = try fileSystem.lookupName(place.parent, name, cancellation)
+            directories.note(found, place.parent, name)
+            let number = retain(found, at: .init(parent, name), for: request) ?? 0
+            var exists = found.kind == .directory
+            defer { if !exists { forget(number, count: 1) } }
+            if !exists { exists = try contended.hold(found.inode, named: place, cancellation) }
+            if exists { return (found, number, isCurrent) }
+        }
+    }
+
+    /// Answers with the inode of a new name.
     private func reply(
-        _ request: FuseRequest, _ found: Attributes?, named name: UnsafePointer<CChar>,
-        in parent: fuse_ino_t, isCurrent: Bool = true
+        _ request: FuseRequest, _ made: Attributes, named name: UnsafePointer<CChar>,
+        in parent: fuse_ino_t
     ) {
-        if found == nil, (try? fileSystem.mayNameSnapshots(self.name(name))) == true {
-            return request.fail(.notFound)
-        }
-        let number = found.flatMap {
-            retain($0, at: try? .init(parent, self.name(name)), for: request)
-        }
+        let number = retain(made, at: try? .init(parent, self.name(name)), for: request)
+        reply(request, (made, number ?? 0, true), in: parent)
+    }
+    /// Answers with the inode of a name, or with its absence.
+    private func reply(_ request: FuseRequest, _ found: Entry?, in parent: fuse_ino_t) {
         withCacheTTL(parent) { ttl in
             guard found != nil || ttl != nil else { return request.fail(.notFound) }
-            var entry = fuse_entry_param(found, ttl: ttl)
-            entry.ino = number ?? 0
-            if !isCurrent { entry.attr_timeout = 0 }
+            var entry = fuse_entry_param(found?.attributes, ttl: ttl)
+            entry.ino = found?.number ?? 0
+            if found?.isCurrent == false { entry.attr_timeout = 0 }
             request.reply(entry: entry)
         }
     }
@@ -116,6 +134,7 @@ final class FuseOperations: Sendable {
             return (found, storedBytes(of: found, cancellation))
         }
         if let (found, stored) = found {
+            order.willSendAttributes(found)
             withCacheTTL(number) {
                 request.reply(found, stored: stored, ttl: $0)
             }
@@ -159,6 +178,7 @@ final class FuseOperations: Sendable {
         }
         if let changed {
             directories.note(changed)
+            order.willSendChange(changed)
             let stored = fileSystem.storedBytes(of: changed)
             withCacheTTL(number) {
                 request.reply(changed, stored: stored, ttl: $0)
@@ -168,7 +188,9 @@ final class FuseOperations: Sendable {
 
     func readlink(_ request: FuseRequest, _ number: fuse_ino_t) {
         let target = request.attempt { (cancellation) throws(FileError) in
-            try fileSystem.readLink(inode(number), cancellation)
+            try contended.watching(inode(number)) { () throws(FileError) in
+                try fileSystem.readLink(inode(number), cancellation)
+            }
         }
         if let target { request.reply(target: target) }
     }
@@ -221,8 +243,10 @@ final class FuseOperations: Sendable {
             try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
                 removals.noteCreation(of: try self.name(name), in: directory, by: request)
-                return try fileSystem.link(
-                    inode(number), directory, try self.name(name), cancellation)
+                return try contended.watching(inode(number)) { () throws(FileError) in
+                    try fileSystem.link(
+                        inode(number), directory, try self.name(name), cancellation)
+                }
             }
         }
         if let linked { reply(request, linked, named: name, in: parent) }
@@ -319,17 +343,20 @@ extension FuseOperations {
     ) {
         let value = request.attempt { (cancellation) throws(FileError) in
             if strcmp(name, "security.capability") == 0 {
-                guard let found = try fileSystem.capability(inode(number), cancellation) else {
-                    throw .noAttribute
+                let found = try contended.watching(inode(number)) { () throws(FileError) in
+                    try fileSystem.capability(inode(number), cancellation)
                 }
+                guard let found else { throw .noAttribute }
                 return found
             }
             if isAccessList(name), hasNoAccessList(number) {
                 throw .noAttribute
             }
             do throws(FileError) {
-                return try fileSystem.extendedAttribute(
-                    inode(number), try check(name), cancellation)
+                return try contended.watching(inode(number)) { () throws(FileError) in
+                    try fileSystem.extendedAttribute(
+                        inode(number), try check(name), cancellation)
+                }
             } catch {
                 // A removed directory keeps its last attributes, without extended ones.
                 if error == .stale, directories.find(inode(number)) != nil { throw .noAttribute }

@@ -107,10 +107,7 @@ extension FuseOperations {
         }
         guard let isNews else { return }
         // The page cache may predate the writes of the previous holder.
-        if isNews {
-            fileSystem.kernelCache.finishInvalidations(of: wish.inode)
-            pages.drop(wish.inode)
-        }
+        if isNews { order.invalidateNow(FileHandle.of(info).file) }
         request.replyDone()
     }
 }

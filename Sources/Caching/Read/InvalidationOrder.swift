@@ -1,0 +1,88 @@
+// The order of replies and invalidations for one open file (K24, decision 0056).
+//
+// The kernel applies whichever of two concurrent replies it processes first, and discards the
+// attributes of the other. An invalidation discards those of all earlier requests. Each change by
+// another client therefore gets a number, and a reply follows the invalidation of that number.
+
+package import Base
+
+package struct InvalidationOrder: Sendable {
+    /// The number of the last change, and of the last one that a finished invalidation covers.
+    package private(set) var changes: UInt64 = 0
+    package private(set) var finished: UInt64 = 0
+    private var requested: UInt64 = 0
+    /// The change that the running invalidation covers.
+    private var running: UInt64?
+    /// An upper bound on the size that the kernel assumes.
+    package private(set) var sizeBound: UInt64
+    /// The file has shrunk or has new permissions. An invalidation cannot tell the kernel that.
+    private var needsReply = false
+    /// The reads that were refused since the last change and the start of the last invalidation.
+    private var refused: [Range<UInt64>] = []
+
+    package init(size: UInt64) { sizeBound = size }
+
+    package var isCurrent: Bool { finished == changes }
+    package var isRunning: Bool { running != nil }
+    package var hasRefusals: Bool { !refused.isEmpty }
+    /// Whether a requested invalidation can begin.
+    package var isDue: Bool { running == nil && finished < requested }
+
+    // MARK: Changes
+
+    /// The kernel's pages and attributes are outdated.
+    package mutating func noteChange() {
+        changes += 1
+        refused = []
+    }
+    package mutating func noteAttributes(from old: Attributes, to new: Attributes) {
+        sizeBound = max(sizeBound, new.size)
+        if new.size < old.size || (new.mode, new.user, new.group) != (old.mode, old.user, old.group)
+        {
+            needsReply = true
+        }
+    }
+    /// The kernel may assume a size from the time before the file was opened.
+    package mutating func noteEarlierSize(_ size: UInt64) {
+        if size > sizeBound { (sizeBound, needsReply) = (size, true) }
+    }
+    /// The kernel has truncated the file itself.
+    package mutating func noteTruncation(to size: UInt64) { sizeBound = size }
+
+    // MARK: Invalidations
+
+    /// Requests an invalidation of all changes so far.
+    package mutating func request() { requested = changes }
+    /// Returns false unless an invalidation is due.
+    package mutating func begin() -> Bool {
+        guard isDue else { return false }
+        (running, refused) = (changes, [])
+        return true
+    }
+    package mutating func end() { finished = exchange(&running, with: nil) ?? finished }
+
+    // MARK: Replies
+
+    /// Whether a reply to an attribute request must precede the invalidation, which would discard it.
+    package mutating func takeNeedForReply() -> Bool {
+        running == nil && exchange(&needsReply, with: false)
+    }
+
+    /// Whether a read that returns `count` bytes tells the kernel of a smaller size.
+    package func shrinks(_ read: Range<UInt64>, count: Int) -> Bool {
+        count < read.count && read.lowerBound + UInt64(count) < sizeBound
+    }
+    /// Returns false if the kernel could ignore the end of such a read, and fill it with zeros. An
+    /// invalidation waits for the pages of older reads, so a finished one has not overtaken it.
+    package mutating func admit(_ read: Range<UInt64>, count: Int, size: UInt64) -> Bool {
+        guard isCurrent || refused.contains(where: { $0.contains(read.lowerBound) }) else {
+            return false
+        }
+        sizeBound = max(size, min(sizeBound, read.lowerBound + UInt64(count)))
+        return true
+    }
+    /// The kernel has discarded all earlier replies, and will repeat this read.
+    package mutating func refuse(_ read: Range<UInt64>) { refused.append(read) }
+    /// The kernel has discarded all earlier replies, including those to repeated reads.
+    package mutating func noteDiscard() { refused = [] }
+}

@@ -1,0 +1,212 @@
+// Keeps the kernel from preferring an older reply to a newer one (K24, decision 0056).
+//
+// The rule: an invalidation precedes every reply that shows another client's change to a file.
+//
+//   file      a change is detected by       the invalidation
+//   closed    comparing with the last reply discards attributes; the replying thread sends it
+//   open      the client's `InodeState`     also drops pages and installs a larger size (K4)
+//
+// A reply that cannot wait does not show the change: a listing omits the attributes, and a short
+// read fails, so that the kernel repeats it. An attribute request is the only way to give the kernel
+// a smaller size or new permissions. That reply precedes the invalidation.
+
+package import Base
+import Caching
+import Platform
+
+/// The notifications that a mount sends to its kernel. Only `dropPages` can block.
+package protocol KernelNotifier: Sendable {
+    /// Discards the cached attributes, and those in the replies to all earlier requests.
+    func dropAttributes(of inode: InodeID)
+    /// Does the same, and then drops all pages. It waits for those that are being read.
+    func dropPages(of inode: InodeID)
+    /// Whether a `dropPages` call has discarded the attributes, and now waits for a page.
+    func isWaitingForPage(of inode: InodeID) -> Bool
+    /// Raises the kernel's size of the file, if that is smaller.
+    func extend(_ inode: InodeID, to size: UInt64)
+}
+
+package final class ReplyOrder: Sendable {
+    /// The interval at which a read checks whether an invalidation waits for it.
+    private static let poll = Interval(nanoseconds: 200_000)
+
+    private let kernel: any KernelNotifier
+    private let table: OpenTable
+    private let references: InodeReferences
+    private let queue: InvalidationQueue
+
+    package init(_ client: FileSystem, _ kernel: any KernelNotifier) {
+        self.kernel = kernel
+        (table, references, queue) = (client.table, client.references, client.data.invalidations)
+    }
+
+    // MARK: Invalidations
+
+    /// Sends invalidations until the client closes. From the first call on, open files are checked
+    /// for changes of other clients.
+    package func run() {
+        while let node = queue.next() {
+            let size = node.state.withLock { $0.pages.order.begin() ? $0.size : nil }
+            if let size { invalidate(node, size: size) }
+        }
+    }
+
+    /// Invalidates a file on this thread, for a call during which the kernel holds no page lock.
+    package func invalidateNow(_ file: OpenFile) {
+        let size = file.node.state.wait { state -> UInt64? in
+            guard !state.pages.order.isRunning else { return nil }
+            state.pages.order.noteChange()
+            state.pages.order.request()
+            return state.pages.order.begin() ? state.size : nil
+        }
+        invalidate(file.node, size: size)
+    }
+
+    private func invalidate(_ node: OpenInode, size: UInt64) {
+        // The old last page ends in zeros, so it must be gone before the file grows.
+        kernel.dropPages(of: node.inode)
+        let isDue = node.state.update { state in
+            // The lock keeps a local truncation from passing the notification.
+            if state.handles.users > 0 { kernel.extend(node.inode, to: min(size, state.size)) }
+            state.pages.order.end()
+            return state.pages.order.isDue
+        }
+        if isDue { queue.add(node) }
+    }
+
+    /// Returns once the kernel discards all replies that predate the file's known changes.
+    private func awaitInvalidation(of node: OpenInode) {
+        if node.state.withLock({ $0.pages.order.isCurrent }) || queue.finish([node]) { return }
+        node.state.withLock { state in
+            kernel.dropAttributes(of: node.inode)
+            state.pages.order.noteDiscard()
+        }
+    }
+
+    // MARK: Replies
+
+    /// Whether a listing may include the file's attributes.
+    package func isCurrent(_ inode: InodeID) -> Bool {
+        table.node(inode)?.state.withLock { $0.pages.order.isCurrent } ?? true
+    }
+
+    /// Precedes a reply that gives the kernel a reference to an inode other than a directory.
+    package func willSendEntry(_ file: Attributes, named name: NamePlace?) {
+        var isOpen = false
+        let new = InodeReferences.Copy(file)
+        references.add(file.inode, named: name, new) { copy in
+            isOpen = copy.handles > 0
+            if !isOpen { replace(&copy, with: new, of: file.inode) }
+        }
+        if isOpen, let node = table.node(file.inode) { awaitInvalidation(of: node) }
+    }
+
+    private func replace(
+        _ copy: inout InodeReferences.Copy, with new: InodeReferences.Copy, of inode: InodeID
+    ) {
+        guard copy.digest != new.digest else { return }
+        kernel.dropAttributes(of: inode)
+        (copy.digest, copy.sizeBound) = (new.digest, max(copy.sizeBound, new.sizeBound))
+    }
+
+    /// Precedes the reply to an attribute request.
+    package func willSendAttributes(_ file: Attributes) {
+        guard file.kind != .directory else { return }
+        var isOpen = false
+        let new = InodeReferences.Copy(file)
+        references.update(file.inode) { copy in
+            isOpen = copy.handles > 0
+            if copy.digest != new.digest { copy.digest = 0 }
+            copy.sizeBound = max(copy.sizeBound, file.size)
+        }
+        guard isOpen, let node = table.node(file.inode),
+            !node.state.withLock({ $0.pages.order.takeNeedForReply() })
+        else { return }
+        awaitInvalidation(of: node)
+    }
+
+    /// Precedes the reply to a change of attributes, which the kernel always applies.
+    package func willSendChange(_ file: Attributes) {
+        references.update(file.inode) { $0 = InodeReferences.Copy(file, handles: $0.handles) }
+    }
+
+    /// Precedes the reply that gives the kernel a handle. `didClose` must follow. If `isEmptied`,
+    /// the kernel sets the size itself, and blocks the write-back that an invalidation would need.
+    package func willOpen(_ file: OpenFile, isEmptied: Bool) {
+        let node = file.node
+        let size = node.state.withLock { state in
+            let new = InodeReferences.Copy(state.shown)
+            references.update(file.inode) { copy in
+                copy.handles += 1
+                guard copy.handles == 1, !isEmptied else { return }
+                replace(&copy, with: new, of: file.inode)
+                state.pages.order.noteEarlierSize(copy.sizeBound)
+            }
+            return state.size
+        }
+        guard !isEmptied else { return }
+        awaitInvalidation(of: node)
+        guard !file.isLocal else { return }
+        // The invalidations of a closed file may have discarded every reply with this size.
+        node.state.withLock { kernel.extend(node.inode, to: min(size, $0.size)) }
+    }
+
+    package func didClose(_ file: OpenFile) {
+        file.node.state.withLock { state in
+            var last = InodeReferences.Copy(state.shown)
+            last.sizeBound = max(last.sizeBound, state.pages.order.sizeBound)
+            if !state.pages.order.isCurrent { last.digest = 0 }
+            references.update(file.inode) { copy in
+                last.handles = max(0, copy.handles - 1)
+                copy = last
+            }
+        }
+    }
+
+    /// Calls `reply` for a read of `count` bytes into the page cache. Returns false instead if the
+    /// read must fail, because the kernel could ignore the new end (`fuse_read_update_size`).
+    package func sendRead(_ read: Range<UInt64>, count: Int, of file: OpenFile, _ reply: () -> Void)
+        -> Bool
+    {
+        let node = file.node
+        let (shrinks, isStale) = node.state.withLock {
+            ($0.pages.order.shrinks(read, count: count), $0.pages.hasStalePages)
+        }
+        guard shrinks else {
+            reply()
+            if isStale { queue.request(node) }
+            return true
+        }
+        let stalled = BootClock.now() + Limits.lockPark
+        while true {
+            // The lock keeps the next invalidation from starting before the reply.
+            let isSent = node.state.withLock { state -> Bool? in
+                if state.pages.order.admit(read, count: count, size: state.size) {
+                    reply()
+                    return true
+                }
+                guard kernel.isWaitingForPage(of: node.inode) || BootClock.now() > stalled else {
+                    return nil
+                }
+                if !state.pages.order.hasRefusals { kernel.dropAttributes(of: node.inode) }
+                state.pages.order.refuse(read)
+                return false
+            }
+            if let isSent { return isSent }
+            queue.request(node)
+            BootClock.sleep(Self.poll)
+        }
+    }
+}
+
+extension InodeReferences.Copy {
+    /// The digest omits the ctime, which also changes with renames through this mount.
+    fileprivate init(_ file: Attributes, handles: Int = 0) {
+        var hasher = Hasher()
+        hasher.combine(file.size)
+        hasher.combine(file.modified)
+        hasher.combine(UInt64(file.user) << 32 | UInt64(file.group))
+        hasher.combine(UInt64(file.links) << 32 | UInt64(file.mode))
+        self.init(digest: hasher.finalize() | 1, sizeBound: file.size, handles: handles)
+    }
+}

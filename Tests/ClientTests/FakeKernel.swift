@@ -1,0 +1,25 @@
+// Records the notifications that a client sends to its kernel.
+
+import Base
+import Client
+import Synchronization
+
+final class FakeKernel: KernelNotifier {
+    enum Notice: Equatable {
+        case attributes
+        case pages(InodeID)
+        case size(UInt64)
+    }
+    private let notices = Mutex<[Notice]>([])
+
+    /// The files whose pages were dropped.
+    var dropped: [InodeID] {
+        notices.withLock { $0.compactMap { if case .pages(let inode) = $0 { inode } else { nil } } }
+    }
+    func take() -> [Notice] { notices.withLock { exchange(&$0, with: []) } }
+
+    func dropAttributes(of inode: InodeID) { notices.withLock { $0.append(.attributes) } }
+    func dropPages(of inode: InodeID) { notices.withLock { $0.append(.pages(inode)) } }
+    func isWaitingForPage(of inode: InodeID) -> Bool { false }
+    func extend(_ inode: InodeID, to size: UInt64) { notices.withLock { $0.append(.size(size)) } }
+}
