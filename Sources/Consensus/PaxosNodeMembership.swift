@@ -48,6 +48,10 @@ extension PaxosNode {
         }
         return located
     }
+    /// Whether heartbeats have recently passed to and from another master.
+    package func isReached(_ id: MasterID, now: Instant) -> Bool {
+        election.isReached(id, now: now)
+    }
     /// Whether another master was heard since the start.
     package func hasHeard(_ id: MasterID) -> Bool {
         election.neighbours.contains { $0.id == id && $0.last != nil }

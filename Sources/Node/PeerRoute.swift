@@ -24,7 +24,9 @@ enum LaneName: Int, CaseIterable {
     case control = 0
     case bulk = 1
 
-    init(_ frame: Frame) { self = frame.kind == .replication ? .bulk : .control }
+    init(_ frame: Frame) {
+        self = frame.kind == .replication || frame.kind == .relayed ? .bulk : .control
+    }
 }
 
 /// One outbound connection.

@@ -88,8 +88,8 @@ import Testing
             try scenario.workload.progress(limit: 30)
             try network.heal()
             try network.cut([Network.desk], [try cell.leader()])
-            let health = try cell.attempt(["health", "--deadline", "3"]).output
-            #expect(health.contains("this host cannot reach the leader"), "\(health)")
+            let health = try cell.attempt(["health", "--deadline", "15"]).output
+            #expect(health.contains("CLIENT_CANNOT_REACH"), "\(health)")
             try network.heal()
         }
     }

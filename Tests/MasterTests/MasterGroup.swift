@@ -36,6 +36,7 @@ struct FakeServer {
     var fences = FenceList()
     var sendsReceipts = true
     var used: UInt64 = 1 << 30
+    var flushTime: UInt32 = 0
 
     /// How many disks it had before this one.
     var replaced: UInt64 = 0
@@ -61,7 +62,7 @@ struct FakeServer {
                 DiskReport(
                     disk: disk, incarnation: Incarnation(rawValue: incarnation),
                     capacity: 100 << 30, used: used, stored: 0, logical: 0, recentBytes: 0,
-                    hasFailed: false, scrub: scrub, space: space)
+                    flushTime: flushTime, hasFailed: false, scrub: scrub, space: space)
             ], sets: sets.keys.sorted().map { sets[$0]! }, dropped: dropped, cut: [],
             connections: connections, fences: fences.version)
     }

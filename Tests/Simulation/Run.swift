@@ -16,6 +16,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case gray
     /// Links between chunk servers that stay broken, plans, and changes of the goal.
     case links
+    /// Hosts that lose large packets or flap, and clients without a path to the leader.
+    case network
     /// Three disks with 20,000 sets (even seeds) or 5,000 sets (odd seeds).
     case sets
     /// Clients that have directories for themselves.
@@ -87,6 +89,7 @@ package func simulate(
         case .full: ReplicasScenario(isFull: true, random: &random)
         case .gray: GrayScenario(random: &random)
         case .links: LinksScenario(seed: seed, random: &random)
+        case .network: NetworkScenario(seed: seed, random: &random)
         case .sets: ManySetsScenario(count: seed % 2 == 0 ? 20_000 : 5_000, random: &random)
         case .rights: RightsScenario(random: &random)
         case .files: FilesScenario(random: &random)

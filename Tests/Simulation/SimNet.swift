@@ -60,13 +60,17 @@ struct Link {
     var generation: UInt32 = 0
     /// Frames of an older generation still arrive.
     var straysArrive = false
+    /// A larger frame stalls its connection, as on a path with a lower MTU.
+    var sizeLimit = Int.max
+    /// When the control connection and the bulk connection have stalled.
+    var stalledSince: [Instant?] = [nil, nil]
 
     /// Frames of one class keep their order in a stream: production has a connection for each.
     static func frameClass(_ kind: FrameKind) -> Int {
         switch kind {
         case .paxos, .report, .orders: 0
         case .replication: 1
-        case .metadataRequest, .metadataReply: 2
+        case .metadataRequest, .relayRequest, .metadataReply: 2
         default: 3
         }
     }

@@ -21,20 +21,23 @@ class StoryScenario: WorldObserver, @unchecked Sendable {
     var reached: Set<String> = []
 
     init(
-        title: String, isFull: Bool = false, clients: Int = 2, observerKey: UInt64? = nil,
+        title: String, masters: Int? = nil, servers: Int = StoryScenario.servers,
+        isFull: Bool = false, clients: Int = 2, observerKey: UInt64? = nil,
         snapshotEntries: UInt64 = Limits.snapshotEntries,
-        random: inout SeededRandom
+        random: inout SeededRandom, adjust: (inout ReplicasScenario.Sizes) -> Void = { _ in }
     ) {
         self.title = title
-        masters = random.chance(1, of: 2) ? 1 : 3
+        let masters = masters ?? (random.chance(1, of: 2) ? 1 : 3)
+        self.masters = masters
         var sizes = ReplicasScenario.Sizes(isFull: false, random: &random)
         (sizes.drift, sizes.segment, sizes.checkpoint) = (0, 512 << 10, 1 << 20)
         sizes.snapshotEntries = snapshotEntries
         sizes.scrub = ScrubConfiguration(
             period: Limits.scrubPeriod, bytesPerSecond: Limits.scrubRate)
         if isFull { (sizes.capacity, sizes.spaceHeadroom) = (10 << 20, 1 << 20) }
+        adjust(&sizes)
         var nodes = ReplicasScenario.masterNodes(masters, goal: 3, sizes, &random)
-        for number in 0..<Self.servers {
+        for number in 0..<servers {
             nodes.append(
                 ReplicasScenario.chunkServer(
                     number, place: nodes.count, masters: masters, sizes, &random
@@ -107,7 +110,7 @@ class StoryScenario: WorldObserver, @unchecked Sendable {
     func sends(_ node: SimNode, _ frame: Frame, to peer: Peer) {}
     func fault(_ number: Int) { chaos?.perform(number) }
     func halted(_ node: SimNode, _ reason: String) {
-        guard let chaos, reason.contains("disk(") else {
+        guard let chaos, reason.contains("disk error") else {
             return world.fail("halt", "\(node.name): \(reason)")
         }
         chaos.restart(node)

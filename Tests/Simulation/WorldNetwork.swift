@@ -66,6 +66,7 @@ extension World {
             }
             return
         }
+        if stalls(delivery) { return }
         if network.nature.loss > 0, network.random.chance(network.nature.loss, of: 1_000) {
             // A broken connection costs more than a lost datagram: break fewer of them.
             if ordered, network.random.chance(1, of: 10) {
@@ -84,6 +85,21 @@ extension World {
         }
     }
 
+    /// TCP delivers nothing behind a packet that is too large, until it gives the connection up.
+    private func stalls(_ delivery: Delivery) -> Bool {
+        let (from, to, frame) = (delivery.from, delivery.to, delivery.frame)
+        guard network[from, to].sizeLimit < .max else { return false }
+        let lane = frame.kind == .replication || frame.kind == .relayed ? 1 : 0
+        if let since = network[from, to].stalledSince[lane] {
+            if now - since >= Limits.unheardTime { breakLink(from, to, isTold: true) }
+            return true
+        }
+        guard frame.bodyLength > network[from, to].sizeLimit else { return false }
+        say("connection \(from) - \(to) stalls")
+        network[from, to].stalledSince[lane] = now
+        return true
+    }
+
     /// Breaks what connects two places: frames on their way get lost, mostly.
     package func breakLink(_ one: Int, _ other: Int, isTold: Bool) {
         let straysArrive = network.random.chance(1, of: 3)
@@ -91,6 +107,7 @@ extension World {
             network[from, to].generation += 1
             network[from, to].straysArrive = straysArrive
             network[from, to].held = []
+            network[from, to].stalledSince = [nil, nil]
         }
         for (place, peer) in [(one, other), (other, one)] where place < nodes.count {
             guard peer < nodes.count else {
@@ -174,7 +191,13 @@ extension World {
     /// Opens every link.
     package func healNetwork() {
         for from in 0..<nodes.count + clients {
-            for to in 0..<nodes.count + clients where from != to { block(from, to, false) }
+            for to in 0..<nodes.count + clients where from != to {
+                block(from, to, false)
+                network[from, to].sizeLimit = .max
+                if network[from, to].stalledSince != [nil, nil] {
+                    breakLink(from, to, isTold: true)
+                }
+            }
         }
     }
 }

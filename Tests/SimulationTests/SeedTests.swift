@@ -111,6 +111,13 @@ private func expectNoFailure(
             ])
     }
 
+    @Test("Clients keep writing while large packets are lost or links flap (C25 to C27)")
+    func network() async throws {
+        try await expectNoFailure(
+            "network", from: 0, count: 14,
+            probes: ["leaderHost", "flappingHost", "clientFromLeader"])
+    }
+
     @Test("A cell with thousands of sets on three disks restarts, and every message fits a frame")
     func manySets() async throws {
         // 5,000 sets already overflow one report. The full run has 20,000.

@@ -107,6 +107,13 @@ extension Coder<CellID> {
             read: { (reader) throws(DecodeError) in try reader.readCell() })
     }
 }
+extension Coder<Instant> {
+    package static var instant: Coder {
+        Coder(
+            shape: .integer(bits: 64), write: { $0.write($1.nanoseconds) },
+            read: { (reader) throws(DecodeError) in Instant(nanoseconds: try reader.read()) })
+    }
+}
 extension Timestamp: Coded {
     package func encode(into writer: inout ByteWriter) { writer.write(self) }
     package init(from reader: inout ByteReader) throws(DecodeError) {

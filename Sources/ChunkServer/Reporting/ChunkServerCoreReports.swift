@@ -33,11 +33,23 @@ extension ChunkServerCore {
             return alarm("invalid link probe from \(peer)")
         }
         if peer == .master(probe.leader), probe.from == configuration.server {
-            next.payload = ArraySlice(repeating: 0, count: LinkProbe.padding)
+            next.payload = Frame.padding
             effects.append(.address(.server(probe.to), probe.address))
             effects.append(.send(.server(probe.to), next))
         } else if peer == .server(probe.from), probe.to == configuration.server {
             effects.append(.send(.master(probe.leader), next))
+        }
+    }
+
+    /// Tests the paths to all masters on request, and confirms each echo (C25).
+    mutating func answerPathProbe(_ frame: Frame, from master: MasterID) {
+        let step = (try? PathProbe(frame))?.step
+        guard step == .request || step == .echo else {
+            return alarm("invalid path probe from master \(master)")
+        }
+        let next = PathProbe(step == .echo ? .passed : .test, server: configuration.server).frame()
+        for target in step == .echo ? [master] : reporter.voters {
+            effects.append(.send(.master(target), next))
         }
     }
 

@@ -18,6 +18,8 @@ struct LeaderContact: Sendable {
         fallback = masters[0]
     }
 
+    var voters: [MasterID] { membership.voters.map(\.id) }
+
     /// Leaves a silent master. Followers refer this server back to a leader that it cannot reach.
     /// It tries a different one each time, because only some may be able to tell the leader (C22).
     mutating func tryAnother() {

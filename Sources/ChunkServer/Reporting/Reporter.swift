@@ -42,6 +42,7 @@ package struct Reporter: Sendable {
     package init(masters: [MasterID]) { contact = LeaderContact(masters: masters) }
 
     package var target: MasterID { contact.target }
+    var voters: [MasterID] { contact.voters }
     package var wakeTime: Instant { schedule.next }
 
     // MARK: news

@@ -24,6 +24,8 @@ struct MasterDirectory {
     /// The presumed leader.
     var candidate: MasterTarget { targets[index] }
 
+    func target(_ id: MasterID) -> MasterTarget? { targets.first { $0.id == id } }
+
     /// Switches to the master `id`, or to the next one.
     mutating func turn(to id: MasterID?) {
         let known = id.flatMap { id in targets.firstIndex { $0.id == id } }

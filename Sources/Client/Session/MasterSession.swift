@@ -8,6 +8,7 @@
 
 import Base
 import Caching
+import Logging
 import Platform
 import Synchronization
 import Transport
@@ -21,6 +22,8 @@ final class MasterSession: Sendable {
         /// A thread is connecting to a master.
         var isConnecting = false
         var lastError: TransportError?
+        var detour = LeaderDetour()
+        var refusals = RefusalBackoff()
         var session: ClientSession?
         /// A thread is opening a session.
         var isOpening = false
@@ -29,6 +32,23 @@ final class MasterSession: Sendable {
         var leaderChanges = 0
         /// The leader's time, and when this client requested and received it.
         var time = (leader: Timestamp.zero, asked: Instant.zero, came: Instant.zero)
+
+        /// Nil if the presumed leader, or the follower that forwards to it, is not connected.
+        var path: Path? {
+            let master = masters.candidate
+            return connections[master].map {
+                Path(master: master, connection: $0, leader: detour.leader(behind: master))
+            }
+        }
+    }
+    /// Where requests are sent.
+    private struct Path {
+        let master: MasterTarget
+        let connection: any ServerConnection
+        /// The master to which they are forwarded, if any.
+        var leader: MasterID?
+
+        func address(_ frame: Frame) -> Frame { leader.map(frame.forwarded(to:)) ?? frame }
     }
     /// Without a leader an election is imminent, so retries are frequent.
     private static let electionPause = Interval.milliseconds(50)
@@ -122,11 +142,10 @@ final class MasterSession: Sendable {
         _ query: MetadataQuery, session: ClientSession, isUrgent: Bool = false,
         _ completion: @escaping @Sendable (MetadataReply?) -> Void = { _ in }
     ) {
-        let connection = state.withLock { $0.connections[$0.masters.candidate] }
-        guard let connection else { return completion(nil) }
+        guard let path = state.withLock({ $0.path }) else { return completion(nil) }
         let request = MetadataRequest(session: session.id, query: query)
-        connection.start(
-            request.frame(), timeout: Limits.requestTimeout, isUrgent: isUrgent,
+        path.connection.start(
+            path.address(request.frame()), timeout: Limits.requestTimeout, isUrgent: isUrgent,
             isLast: { _ in true },
             receive: { completion(try? self.decode($0.get(), in: session.id)) })
     }
@@ -257,15 +276,15 @@ extension MasterSession {
         }
         while true {
             try deadline.check()
-            let master: MasterTarget
-            let connection: any ServerConnection
+            let path: Path
             do throws(FileError) {
-                (master, connection) = try connect(deadline, &retry, logWait)
+                path = try connect(deadline, &retry, logWait)
             } catch {
                 // The sessions of a revoked key have expired.
                 guard error == .accessDenied, request.session != .none else { throw error }
                 return (.outcome(.sessionDead), isRepeated)
             }
+            let (master, connection) = (path.master, path.connection)
             guard connection.version >= request.version else { throw .notSupported }
             if request.isExtended != (connection.version >= Hello.withDiagnostics) {
                 request.isExtended.toggle()
@@ -276,7 +295,7 @@ extension MasterSession {
             defer { SlowRequests.note(frame, to: master.address, since: since) }
             let timeout = deadline.bounded(Limits.requestTimeout)
             do throws(TransportError) {
-                let answer = try call(request, frame, on: connection, timeout, deadline)
+                let answer = try call(request, frame, on: path, timeout, deadline)
                 reply = try decode(answer, in: request.session)
             } catch {
                 if error == .cancelled { throw .interrupted }
@@ -284,14 +303,14 @@ extension MasterSession {
                 if error != .overloaded { isRepeated = true }
                 if case .closed = error { connection.close() }
                 logWait(master, "\(error)")
-                fail(master, error)
+                fail(master, error, since: since)
                 try pause(&retry, deadline, atMost: Self.searchPause)
                 continue
             }
             noteReply(reply)
             switch reply {
             case .notLeader(let leader, let membership):
-                follow(leader, membership, from: master)
+                follow(leader, membership, from: path)
                 if leader == nil { logWait(master, "no leader is elected") }
                 let pause = leader == nil ? Self.electionPause : Limits.retryFirst
                 try deadline.pause(pause.jittered)
@@ -311,9 +330,10 @@ extension MasterSession {
     /// Makes one attempt. The leader may have parked a change, so a call that gives up withdraws
     /// it. A cancelled call then waits briefly, to learn whether the change was executed first.
     private func call(
-        _ request: MetadataRequest, _ frame: Frame, on connection: any ServerConnection,
+        _ request: MetadataRequest, _ frame: Frame, on path: Path,
         _ timeout: Interval, _ deadline: Deadline
     ) throws(TransportError) -> Frame {
+        let (connection, frame) = (path.connection, path.address(frame))
         guard request.isExtended, case .change = request.body, request.session != .none else {
             return try connection.call(frame, timeout: timeout) { deadline.isCancelled }
         }
@@ -322,7 +342,7 @@ extension MasterSession {
             withdrawnAt = BootClock.now()
             let notice = MetadataRequest(session: request.session, query: .withdraw(request.number))
             connection.start(
-                notice.frame(), timeout: Limits.requestTimeout, isUrgent: true,
+                path.address(notice.frame()), timeout: Limits.requestTimeout, isUrgent: true,
                 isLast: { _ in true }, receive: { _ in })
         }
         do throws(TransportError) {
@@ -379,31 +399,38 @@ extension MasterSession {
     /// Returns a connection to the presumed leader.
     private func connect(
         _ deadline: Deadline, _ retry: inout RetryPolicy, _ logWait: (MasterTarget, String) -> Void
-    ) throws(FileError) -> (MasterTarget, any ServerConnection) {
+    ) throws(FileError) -> Path {
+        if let leader = state.withLock({ $0.detour.takeProbe(now: BootClock.now()) }) {
+            probe(leader)
+        }
         while true {
             try awaitTurn(deadline)
             let (master, open) = try state.wait(deadline) {
-                state -> (MasterTarget, (any ServerConnection)?)? in
+                state -> (MasterTarget, Path?)? in
                 let master = state.masters.candidate
-                if let connection = state.connections[master] {
-                    if connection.isOpen { return (master, connection) }
+                if let path = state.path {
+                    if path.connection.isOpen { return (master, path) }
                     state.connections[master] = nil
                 }
                 if state.isConnecting { return nil }
                 state.isConnecting = true
                 return (master, nil)
             }
-            if let open { return (master, open) }
+            if let open { return open }
             defer { state.update { $0.isConnecting = false } }
+            let since = BootClock.now()
+            if state.withLock({ $0.refusals.isRefused(at: since) }) { throw .accessDenied }
             do throws(TransportError) {
                 let connection = try connector.open(
                     master.address, expects: { master.isMeant(by: $0) },
                     isCancelled: { deadline.isCancelled })
-                state.update { $0.connections[master] = connection }
-                return (master, connection)
+                state.update {
+                    ($0.connections[master], $0.refusals) = (connection, RefusalBackoff())
+                }
+                return Path(master: master, connection: connection)
             } catch {
                 if error == .cancelled { throw .interrupted }
-                fail(master, error)
+                fail(master, error, since: since)
                 if error == .revokedKey { throw .accessDenied }
                 logWait(master, "\(error)")
             }
@@ -412,24 +439,65 @@ extension MasterSession {
     }
 
     /// A master has not replied, so the next one is tried.
-    private func fail(_ master: MasterTarget, _ error: TransportError) {
+    private func fail(_ master: MasterTarget, _ error: TransportError, since: Instant) {
+        let now = BootClock.now()
         search.withLock { $0.fail(isRedirect: false) }
         state.update { state in
             state.lastError = error
+            state.detour.fail(master, since: since, now: now)
+            if error == .revokedKey { state.refusals.refuse(at: now) }
             state.leaderChanges += 1
             if state.masters.candidate == master { state.masters.turn(to: nil) }
         }
     }
     /// Follows the redirect of a master that does not lead.
-    private func follow(
-        _ leader: MasterID?, _ membership: Membership, from master: MasterTarget
-    ) {
-        state.update { state in
-            let isAsked = state.masters.candidate == master
+    private func follow(_ leader: MasterID?, _ membership: Membership, from path: Path) {
+        let (master, now) = (path.master, BootClock.now())
+        let canForward = path.connection.version >= Hello.withRecovery && path.leader != leader
+        let begun = state.update { state -> LeaderDetour.Route? in
+            // Another thread may have followed the same redirect already.
+            let isCurrent =
+                state.masters.candidate == master
+                && state.detour.leader(behind: master) == path.leader
             state.leaderChanges += 1
             state.masters.learn(membership)
-            if isAsked { state.masters.turn(to: leader) }
+            guard isCurrent else { return nil }
+            let offered = leader.flatMap(state.masters.target).map {
+                LeaderDetour.Route(follower: master, leader: $0)
+            }
+            if state.detour.redirect(offering: canForward ? offered : nil, now: now) {
+                return offered
+            }
+            state.masters.turn(to: leader)
+            return nil
         }
+        guard let begun else { return }
+        let (silent, follower) = (begun.leader.address.logText, master.address.logText)
+        clientLog.info("the leader at \(silent) does not answer: \(follower) forwards the requests")
+    }
+
+    /// Tests the direct path with large packets in the background, and returns to it if it works.
+    private func probe(_ leader: MasterTarget) {
+        @Sendable func test(_ connection: any ServerConnection) {
+            let frame = PathProbe(.test, server: ServerID(rawValue: 0)).frame()
+            connection.start(
+                frame, timeout: Limits.requestTimeout, isUrgent: true, isLast: { _ in true },
+                receive: { [self] echo in
+                    connection.close()
+                    guard case .success = echo else { return }
+                    state.update { if $0.detour.confirm(leader) { $0.masters.turn(to: leader.id) } }
+                })
+        }
+        connector.open(
+            leader.address, expects: { leader.isMeant(by: $0) },
+            result: { result in
+                guard case .success(let connection) = result else { return }
+                if connection.version >= Hello.withRecovery {
+                    test(connection)
+                } else {
+                    connection.close()
+                }
+            })
     }
 }
 

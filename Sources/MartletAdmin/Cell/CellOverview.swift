@@ -14,8 +14,9 @@ package struct CellOverview {
     let facts: CellFacts
     /// Empty if the leader runs an older release.
     let diagnostics: CellDiagnostics
-    /// Only `martlet health` fetches it.
+    /// Only `martlet health` fetches these.
     package var archive = ArchiveStatus()
+    package var gray = GrayFaults()
     /// Sorted by name.
     package let servers: [ServerStatus]
     /// The sets that were loaded, in ascending order. They may be more than were selected.
@@ -127,6 +128,12 @@ package struct CellOverview {
     /// The name of a server, with its ID if the name is ambiguous.
     func name(of server: ServerStatus) -> String {
         isDouble(server) ? "\(server.name) (\(server.id))" : server.name
+    }
+    /// The servers that are down while another one runs with their name and address.
+    var replacedServers: [ServerStatus] {
+        let doubles = status.servers.filter { isDouble($0) && !$0.address.network.isEmpty }
+        let running = Set(doubles.filter(\.isUp).map { [$0.name, $0.address.network] })
+        return doubles.filter { !$0.isUp && running.contains([$0.name, $0.address.network]) }
     }
     /// The argument that selects the server on a command line.
     func handle(of server: ServerStatus) -> String {

@@ -89,7 +89,7 @@ extension DiskObstacle {
         case .unknown: "is unknown"
         case .serverIsDown: "is on a server that is down"
         case .hasFailed: "has failed"
-        case .isGray: "has recently been too slow"
+        case .isGray: "has recently been too slow or flapping"
         case .isDraining: "is on a server that is being drained"
         case .isFull: "is full"
         }

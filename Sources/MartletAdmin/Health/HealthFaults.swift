@@ -39,6 +39,10 @@ struct HealthFault {
 extension CellOverview {
     /// The instances of a diagnostic finding; empty for other codes.
     func faults(_ code: HealthFinding.Code) -> [HealthFault] {
+        diagnosedFaults(code) + grayFaults(code)
+    }
+
+    private func diagnosedFaults(_ code: HealthFinding.Code) -> [HealthFault] {
         switch code {
         case .serverUnreachable:
             repair.unreachable.map { id in
@@ -167,7 +171,7 @@ extension ClientDetail {
         return ": " + lostPaths.map(printable).joined(separator: ", ")
             + (lostFiles > lostPaths.count ? " and others" : "")
     }
-    fileprivate var name: String {
+    var name: String {
         "client \(session) (\(printable(label))" + (address.isEmpty ? ")" : ", \(address))")
     }
 }

@@ -48,6 +48,7 @@ package struct HealthReport: PlainReport {
     package init(_ admin: Admin, withPaths: Bool) throws(MartletError) {
         var overview = try admin.overview(with: [])
         overview.archive = try admin.archiveStatus() ?? ArchiveStatus()
+        if case .grayFaults(let gray) = try admin.reply(to: .grayFaults) { overview.gray = gray }
         try self.init(
             overview, admin, try DamagedFile.all(overview, admin, withPaths: withPaths),
             try RestoreDamage(admin), Self.shortMasters(overview.status, admin.target))
@@ -119,7 +120,7 @@ package struct HealthReport: PlainReport {
             Line(
                 code: .noQuorum, severity: .critical, cause: error.message,
                 next: "start the masters that do not answer: " + HealthText.startCommand("master")
-                    + "; if they are running, check the firewalls and routes",
+                    + "; if they are running, check the firewalls, routes and MTU",
                 subjects: [])
         ]
     }
@@ -207,6 +208,9 @@ extension CellOverview {
         if archive.isBehind, !facts.isLeaderNew {
             facts.diagnosed.append(.diagnosed(.archiveBehind))
         }
+        facts.diagnosed += grayFindings.filter { [known = facts.diagnosed] in !known.contains($0) }
+        facts.replaced = Set(replacedServers.map(\.id))
+        facts.lost += replacedServers.flatMap(\.disks).map(\.disk)
         for server in down { facts.resting[server.id] = maintenanceLeft(of: server) }
         return facts
     }

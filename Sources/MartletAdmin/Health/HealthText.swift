@@ -134,6 +134,8 @@ struct HealthText {
         let disk = finding.disks.first.map { overview.name(of: $0) } ?? ""
         let set = finding.sets.first?.description ?? ""
         switch finding.code {
+        case .masterDown where finding.masters.allSatisfy(overview.gray.masters.contains):
+            return "the master is running: " + Self.linkAdvice
         case .noQuorum, .masterDown:
             return "start the master: " + Self.startCommand("master")
                 + "; if it is running, check its link to \(overview.leaderText)"
@@ -181,8 +183,14 @@ struct HealthText {
         case .copiesDisputed: return "martlet scrub status, and martlet verify PATH"
         case .serverUnreachable:
             return "open that port in the firewall, or correct the server's --listen address"
+                + "; if both are right, check the MTU"
         case .linkBroken, .clientCannotReach:
-            return "check the firewalls and routes between these hosts"
+            return Self.linkAdvice
+        case .serverFlapping:
+            return
+                "check that host's cable, switch port and MTU; restarting the server ends its pause"
+        case .diskSlow:
+            return "check the disk and its load; to replace it, run martlet chunkserver drain NAME"
         case .copyStalled:
             return
                 "martlet explain \(overview.repair.stalledCopies.first?.set.description ?? "SET")"
@@ -212,12 +220,17 @@ struct HealthText {
             : "run martlet fsck, and read the alarm in the masters' logs"
     }
 
+    private static let linkAdvice =
+        "check the firewalls and routes between these hosts, and that packets of the full MTU pass "
+        + "(ping -M do -s SIZE)"
+
     static func startCommand(_ service: String) -> String {
         "systemctl start martlet-\(service) on the host (martlet up DIR for a local cell)"
     }
 
     /// Suggests `remove` only for a server that no set needs.
     private func nextForDown(_ servers: [ServerID]) -> String {
+        if overview.hasLinkFaults(servers) { return "the server is running: " + Self.linkAdvice }
         let start = "start the server: " + Self.startCommand("chunkserver")
         let free = servers.compactMap { server($0) }.first {
             $0.neededBy == nil && overview.setCount(on: $0) == 0

@@ -17,7 +17,8 @@ struct BalanceSchedule: Sendable {
     private var lastCheck: Instant
     /// The time of the check that follows the end of a plan's moves.
     private var settled: Instant?
-    private var wasRunning = false
+    /// A new leader checks as soon as after a plan, so that elections cannot prevent all checks.
+    private var wasRunning = true
     private var draft: Draft?
 
     init(now: Instant) { lastCheck = now }

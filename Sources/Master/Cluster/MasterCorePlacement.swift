@@ -264,6 +264,8 @@ extension MasterCore {
         let now = time.now
         lead?.copysets.expire(now: now)
         guard hasLoadedSets, !proposals.isPending(.createSet) else { return }
+        // The open sets serve again in a moment. Replacing them at every outage would pile up sets.
+        guard !history.hasRelapse(now: now) else { return }
         createSets(fixed: 0)
         for fixed in lead?.conditions.volumeGoals ?? [] { createSets(fixed: fixed) }
     }
@@ -282,6 +284,9 @@ extension MasterCore {
         var counts = openCounts(among: allowed, fixed: fixed, view)
         var lacking = disks.preferring { !view.isSlow($0) }.map(\.id)
             .filter { counts[$0] ?? 0 < wanted }
+        if !view.sets.isEmpty {
+            lacking.removeAll { [history] in history.hasJustReturned($0, now: now) }
+        }
         lacking.shuffle(using: &random)
         for _ in 0..<min(Self.setsPerRound, Self.drawnDisks / max(1, view.disks.count) + 1) {
             lacking.removeAll { counts[$0] ?? 0 >= wanted }
@@ -322,6 +327,11 @@ extension MasterCore {
             let members = state.record.configuration.members
             guard members.allSatisfy(allowed.contains) else { return }
             for member in members { counts[member, default: 0] += 1 }
+            guard state.condition.isShort else { return }
+            // A returned disk is about to rejoin the set.
+            for replica in state.replicas where !members.contains(replica.disk) {
+                counts[replica.disk, default: 0] += 1
+            }
         }
         return counts
     }

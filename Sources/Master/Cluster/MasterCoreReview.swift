@@ -142,6 +142,8 @@ extension MasterCore {
         }
         watchDisks()
         watchDelays()
+        shareHistory()
+        watchReach()
         watchLinks()
         watchLostDisks()
         watchLostServers()
@@ -205,8 +207,12 @@ extension MasterCore {
                         state.disks.contains { $0.disk == disk.id && $0.isCrowded }
                     )
                 } ?? (false, false)
+            let (isUp, isUnheard) = (isUp(disk), !isKnown && isPatient)
+            if !isUnheard, history.observe(disk, isUp: isUp, now: time.now) {
+                report("\(name(of: disk.id)) keeps losing its connection", isAlarm: true)
+            }
             let change = disks.observe(
-                disk, isUp: isUp(disk), isExpected: !isKnown && isPatient,
+                disk, isUp: isUp, prospect: isUnheard ? .unheard : isUp ? nil : prospect(of: disk),
                 isDraining: metadata.cluster.draining.contains(disk.server), isCrowded: isCrowded,
                 now: time.now)
             if change == .all, !isFirst { queueSets(on: disk.id) }

@@ -136,6 +136,9 @@ package struct MasterCore: NodeCore, Sendable {
     /// What was last said and told of the others.
     var circle = MasterCircle()
     var cutOff = CutOffServers()
+    var paths = PeerPaths()
+    var relay: ClientRelay
+    var history: FaultHistory
     var witness = LogTimeWitness()
     /// The log's time before the latest election advanced it.
     var timeBeforeElection = Timestamp.zero
@@ -197,6 +200,8 @@ package struct MasterCore: NodeCore, Sendable {
         self.configuration = configuration
         masters = KnownMasters(configuration)
         uncheckedOptions = configuration.explicitOptions
+        relay = ClientRelay(run: configuration.seed)
+        history = FaultHistory(firstPause: configuration.grayPause)
         log = SegmentLog(
             LogConfiguration(
                 cell: configuration.cell, owner: .master(configuration.id),
@@ -230,6 +235,7 @@ package struct MasterCore: NodeCore, Sendable {
         self.time = time
         lead?.clock.advance(to: time)
         for event in inbox.admit(events) where !isHalted { take(event) }
+        for event in relay.expire(now: time.now) { take(event) }
         if paxos != nil, !isHalted { endTurn() }
         if !isHalted { carryOut(log.flush(now: time.now)) }
         defer { effects = [] }
@@ -273,8 +279,11 @@ package struct MasterCore: NodeCore, Sendable {
             if case .client(let connection) = peer {
                 guests[connection] = nil
                 lead?.forget(connection)
+                if let notice = relay.close(connection) { effects.append(notice) }
             }
-        case .connected(let peer, let version): versions[peer] = version
+        case .connected(let peer, let version):
+            versions[peer] = version
+            paths.noteHandshake(peer, now: time.now)
         case .guest(let connection, let grant): guests[connection] = grant
         case .measure: effects.append(.measured(measures))
         case .surroundings(let seen):
@@ -319,7 +328,9 @@ package struct MasterCore: NodeCore, Sendable {
         effects.append(.address(peer, address))
     }
     mutating func carryOut(_ effect: DiskEffect) { effects.append(.disk(effect)) }
-    mutating func send(_ peer: Peer, _ frame: Frame) { effects.append(.send(peer, frame)) }
+    mutating func send(_ peer: Peer, _ frame: Frame) {
+        effects.append(relay.route(frame, to: peer))
+    }
     mutating func report(_ text: String, isAlarm: Bool = false) {
         effects.append(.report(text, isAlarm: isAlarm))
     }
@@ -338,6 +349,10 @@ package struct MasterCore: NodeCore, Sendable {
         case (.paxos, .master(let master)): receivePaxos(frame, from: master)
         case (.snapshot, .master(let master)): receiveSnapshot(frame, from: master)
         case (.metadataRequest, _): receiveRequest(frame, from: peer)
+        case (.relayRequest, .client(let connection)): forward(frame, of: connection)
+        case (.relayed, .master(let master)): receiveRelayed(frame, from: master)
+        case (.faultNotice, .master(let master)): receiveFaultNotice(frame, from: master)
+        case (.pathProbe, _): receivePathProbe(frame, from: peer)
         case (.report, .server(let server)): receiveReport(frame, from: server)
         case (.linkProbe, .server(let server)): receiveProbe(frame, from: server)
         case (.linkProbe, .master(let master)): receiveCutOffNotice(frame, from: master)
@@ -345,6 +360,34 @@ package struct MasterCore: NodeCore, Sendable {
         case (.writeReply, .server(let server)): receiveArchiveReply(frame, from: server)
         case (.auditReply, .server(let server)): receiveAuditReply(frame, from: server)
         default: report("unexpected frame \(frame.kind) from \(peer)")
+        }
+    }
+
+    /// Forwards a request only to the leader that the client names, so that the client notices
+    /// every change of leader (K13, C27).
+    private mutating func forward(_ frame: Frame, of connection: ConnectionID) {
+        let (client, hint) = (Peer.client(connection), paxos?.leaderHint(now: time.now))
+        guard let leader = hint, leader != configuration.id, frame.isForwarded(to: leader),
+            versions[.master(leader), default: 0] >= Hello.withRecovery
+        else {
+            return reply(
+                .notLeader(hint, located), to: ReplyAddress(peer: client, request: frame.request))
+        }
+        effects.append(
+            relay.forward(
+                frame, of: connection, key: guests[connection] ?? 0,
+                version: versions[client] ?? Hello.versions.upperBound,
+                host: surroundings.clientHosts[connection] ?? "", to: leader))
+    }
+
+    private mutating func receiveRelayed(_ frame: Frame, from master: MasterID) {
+        guard let envelope = try? RelayEnvelope(of: frame) else {
+            return report("invalid relayed frame from master \(master)")
+        }
+        if envelope.content != .reply {
+            for event in relay.accept(frame, envelope, from: master, now: time.now) { take(event) }
+        } else if let reply = relay.deliver(frame, envelope) {
+            effects.append(reply)
         }
     }
 
@@ -488,7 +531,15 @@ package struct MasterCore: NodeCore, Sendable {
             case .send(let master, let message):
                 var writer = ByteWriter(capacity: 128)
                 message.encode(into: &writer)
-                send(.master(master), Frame(kind: .paxos, head: writer.bytes))
+                var frame = Frame(kind: .paxos, head: writer.bytes)
+                // Every release ignores the payload of this kind.
+                if case .heartbeat = message,
+                    let isReached = paxos?.isReached(master, now: time.now),
+                    paths.padsHeartbeat(to: master, isReached: isReached, now: time.now)
+                {
+                    frame.payload = Frame.padding
+                }
+                send(.master(master), frame)
             case .chosen(let entry): apply(entry)
             case .becameLeader(let ballot): startLeading(ballot)
             case .stoppedLeading: stopLeading()
@@ -512,6 +563,7 @@ package struct MasterCore: NodeCore, Sendable {
             shared: SharedDirectories(leader: ballot.mark, older: sessions, now: time.now),
             grantPause: configuration.grantPause, fences: metadata.sessions.fenceVersion)
         servers = ServerTable(metadata.cluster.serverRecords.map(\.id))
+        history.beginLeading(now: time.now)
         // Open sets come first, so that new chunks have a place before the table is complete.
         for set in metadata.cluster.openSetIDs.suffix(Limits.reportedSets) {
             reviews.add(set, isUrgent: true)

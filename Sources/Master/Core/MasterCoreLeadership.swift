@@ -166,7 +166,8 @@ struct Leadership: Sendable {
     var lastRegistration: Instant
     /// The links over which the sets replicate.
     var links = LinkMonitor()
-    var gray: [GrayDisk] = []
+    @Indirect var survey = ReachSurvey()
+    var flushes = SlowFlushes()
     /// Disks that delay the writes of a set, until the next round judges them.
     var slow: [ReplicaKey] = []
     var pacer = MovePacer()

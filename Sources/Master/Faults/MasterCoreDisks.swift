@@ -12,6 +12,7 @@
 //     were damaged.
 
 import Base
+import Consensus
 import MasterState
 import Node
 import Wire
@@ -27,6 +28,38 @@ extension MasterCore {
         return state.isUp && !state.disks.isEmpty && !state.isHeard(disk.id, heard)
     }
 
+    /// Whether repairs should expect a disk that is down to return.
+    func prospect(of disk: DiskRecord) -> DiskWatch.Prospect {
+        if isLost(disk) || isReplaced(disk.server) { return .lost }
+        // Its sets start their delay when they have dropped it.
+        let limit = repairDelay + Limits.evictionGrace
+        return history.downSince(disk.id).map { time.now - $0 >= limit } == true
+            ? .overdue : .awaited
+    }
+
+    /// Updates the history and sends it to the followers (C26).
+    mutating func shareHistory() {
+        history.needsFlappingDisks = needsFlappingDisks
+        guard history.isNoticeDue(time.now) else { return }
+        history.prune(to: metadata.cluster, now: time.now)
+        guard let frame = history.notice(copies: stalledCopies, now: time.now)?.frame() else {
+            return
+        }
+        for master in masters.membership.members
+        where master.id != configuration.id
+            && versions[.master(master.id), default: 0] >= Hello.withRecovery
+        {
+            send(.master(master.id), frame)
+        }
+    }
+
+    mutating func receiveFaultNotice(_ frame: Frame, from master: MasterID) {
+        guard let notice = try? FaultNotice(frame) else {
+            return report("invalid fault notice from master \(master)")
+        }
+        if paxos?.leaderHint(now: time.now) == master { history.adopt(notice, now: time.now) }
+    }
+
     /// Its disk is older than it is known, or a copy: nothing of it is used (S8).
     func isRefused(_ state: ServerState?) -> Bool {
         guard let state else { return false }
@@ -37,7 +70,7 @@ extension MasterCore {
     mutating func watchLostDisks() {
         guard !proposals.isPending(.operate) else { return }
         let lost = metadata.cluster.diskRecords.first { disk in
-            guard let since = disks.downSince(disk.id) else { return false }
+            guard let since = history.downSince(disk.id) else { return false }
             return time.now - since >= initialRepairDelay && isLost(disk)
                 && !metadata.cluster.holdsCopy(disk.id)
         }

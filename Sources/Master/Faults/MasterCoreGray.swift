@@ -13,7 +13,7 @@
 // Invariants:
 //  1. Disks are called gray only while they are fewer than a third, and enough others stay for
 //     new sets: a cell that is slow as a whole goes on.
-//  2. What is known of gray disks is soft: a new leader learns it anew.
+//  2. The disks of flapping servers are gray too, but only while the cell can do without them.
 
 import Base
 import MasterState
@@ -21,18 +21,10 @@ import Node
 import Placement
 import Wire
 
-/// Why, and for how long, a disk gets nothing new.
-struct GrayDisk: Hashable, Sendable {
-    var disk: DiskID
-    var until: Instant
-    /// How long it was called gray for.
-    var pause: Interval
-}
-
 extension MasterCore {
     /// Whether the disk was called gray, and its time is not over.
     func isGray(_ disk: DiskID) -> Bool {
-        lead?.gray.contains { $0.disk == disk && time.now < $0.until } ?? false
+        history.isPaused(disk, now: time.now)
     }
 
     /// Disks that one round judges. The sets of the others are watched, so they get their turn.
@@ -49,9 +41,10 @@ extension MasterCore {
     }
 
     mutating func watchDelays() {
-        // After a while without a fault the next pause is a short one again.
-        let now = time.now
-        lead?.gray.removeAll { now >= $0.until + $0.pause }
+        let (now, known) = (time.now, lead?.view.disks ?? [])
+        for disk in lead?.flushes.observe(known, now: now) ?? [] {
+            report("the flushes of \(name(of: disk)) are slow", isAlarm: true)
+        }
         for suspect in lead?.slow ?? [] where !isGray(suspect.disk) {
             guard let state = sets[suspect.set],
                 slowMembers(of: state).contains(where: { $0.disk == suspect.disk })
@@ -60,6 +53,24 @@ extension MasterCore {
             reviews.add(state)
         }
         lead?.slow = []
+    }
+
+    /// Whether too few other disks take data. If most disks flap, the fault is not theirs.
+    var needsFlappingDisks: Bool {
+        let flapping = Set(
+            history.impaired(now: time.now).filter { $0.cause == .flapping }.map(\.disk))
+        guard !flapping.isEmpty, let view = lead?.view else { return false }
+        let others = view.disks.filter { !flapping.contains($0.id) && view.obstacle($0.id) == nil }
+        let highest = max(goal, Int(lead?.conditions.volumeGoals.max() ?? 0))
+        return others.count < flapping.count
+            || Set(others.map(\.server.unit)).count < PlacementPolicy.minimum(goal: highest)
+    }
+
+    var impairedDisks: [ImpairedDisk] {
+        let paused = history.impaired(now: time.now)
+        let slow = Set(lead?.flushes.disks ?? []).subtracting(paused.map(\.disk)).sorted()
+        return paused
+            + slow.map { ImpairedDisk(disk: $0, cause: .slow, outages: 0, pauseSeconds: 0) }
     }
 
     /// Members, or a learner, that delay the writes of a set, if they are the exception.
@@ -80,14 +91,10 @@ extension MasterCore {
         }
         let gray = metadata.cluster.diskRecords.count { isGray($0.id) }
         guard gray * 3 < metadata.cluster.diskRecords.count(where: { isUp($0) }),
-            Set(others.map(\.server)).count >= PlacementPolicy.minimum(goal: goal)
+            Set(others.map(\.server)).count >= PlacementPolicy.minimum(goal: goal),
+            let record = metadata.cluster.disk(disk)
         else { return }
-        var pause = configuration.grayPause
-        if let old = lead?.gray.first(where: { $0.disk == disk }) {
-            pause = min(old.pause * 2, configuration.grayPause * 1 << Limits.grayDoublings)
-        }
-        lead?.gray.removeAll { $0.disk == disk }
-        lead?.gray.append(GrayDisk(disk: disk, until: time.now + pause, pause: pause))
+        let pause = history.pause(slow: record, now: time.now)
         report(
             "\(name(of: disk)) delays writes of set \(set): it gets nothing new for "
                 + "\(pause.nanoseconds / 1_000_000_000) s",

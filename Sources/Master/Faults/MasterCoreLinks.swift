@@ -129,18 +129,23 @@ extension MasterCore {
         for path in broken { callers[path.to.unit, default: 0] += 1 }
         let up = servers.states.filter(\.isUp).map(\.id)
         let peers = Set(up.map(\.unit)).count - 1
-        var copies: [StalledCopy] = []
-        var plan: UInt32 = 0
-        for state in sets.stalled.prefix(Limits.reportedSets).compactMap({ sets[$0] }) {
-            let stalled = state.watch.stalledTime
-            if repairs.openMove(of: state.id) != nil { plan = max(plan, stalled.wholeSeconds) }
-            guard let target = state.watch.lastFailure?.target else { continue }
-            copies.append(StalledCopy(set: state.id, target: target, seconds: stalled.wholeSeconds))
-        }
+        let copies = stalledCopies
+        let plan =
+            sets.stalled.prefix(Limits.reportedSets).filter { repairs.openMove(of: $0) != nil }
+            .compactMap { sets[$0]?.watch.stalledTime.wholeSeconds }.max() ?? 0
         return RepairDiagnostics(
             brokenLinks: broken.map { BrokenLink(from: $0.from, to: $0.to) } + cutOffLinks,
             unreachable: up.filter { callers[$0.unit] == peers }, stalledCopies: copies,
             planStalledSeconds: plan)
+    }
+
+    var stalledCopies: [StalledCopy] {
+        sets.stalled.prefix(Limits.reportedSets).compactMap { set in
+            guard let watch = sets[set]?.watch, let target = watch.lastFailure?.target else {
+                return nil
+            }
+            return StalledCopy(set: set, target: target, seconds: watch.stalledTime.wholeSeconds)
+        }
     }
 
     // MARK: Primaries

@@ -4,7 +4,7 @@ import Base
 import FileTree
 import MasterState
 import Node
-import Wire
+package import Wire
 
 extension MasterCore {
     /// Health warns this long before a client key expires.
@@ -13,6 +13,7 @@ extension MasterCore {
     func answer(_ query: CellQuery) -> CellReply {
         switch query {
         case .diagnostics: .diagnostics(diagnostics)
+        case .grayFaults: .grayFaults(grayFaults)
         case .clients(let last):
             .clients(metadata.clients(after: last).map { detail(of: $0.session, $0.label) })
         case .expiredKeys: .expiredKeys(metadata.keys.expiredKeys)
@@ -47,7 +48,7 @@ extension MasterCore {
             lead?.sessionVersions[session] = versions[address.peer, default: Hello.withVolumes]
         }
         guard case .client(let connection) = address.peer,
-            let host = surroundings.clientHosts[connection],
+            let host = surroundings.clientHosts[connection] ?? relay.host(of: connection),
             metadata.sessions.contains(session),
             metadata.keys.grant(of: session) == address.grant,
             lead?.sessionHosts.updateValue(host, forKey: session) == nil,
@@ -76,6 +77,26 @@ extension MasterCore {
             policy: effectivePolicy, repair: repairDiagnostics, rotation: keyRotation,
             expiringKeys: expiringKeys(usedBy: clients), clients: lost + blocked,
             volumes: volumeFaults)
+    }
+
+    package var grayFaults: GrayFaults {
+        let remotes = relay.active(now: time.now).prefix(CellDiagnostics.clientLimit)
+        let sessions = remotes.isEmpty ? [] : metadata.sessions.views
+        let clients = remotes.map { remote in
+            // A client could name the session of another key.
+            let session = sessions.first {
+                $0.id == remote.session && metadata.keys.grant(of: $0.id) == remote.envelope.key
+            }
+            let client = ClientDetail(
+                session: session?.id ?? SessionID.none, label: session?.label ?? "",
+                address: remote.envelope.host)
+            return RelayedClient(client: client, follower: remote.follower)
+        }
+        return GrayFaults(
+            masters: located.members.map(\.id).filter {
+                paths.isStalled(.master($0), now: time.now)
+            },
+            disks: impairedDisks, clients: clients)
     }
 
     private func detail(of session: SessionID, _ label: String) -> ClientDetail {

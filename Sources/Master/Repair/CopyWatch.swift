@@ -1,6 +1,7 @@
-// Progress of one set's repair, drain or move (C23). A new leader restarts the clocks.
+// Progress of one set's repair, drain or move (C23).
 
 import Base
+import Wire
 
 /// Detects a copy that makes no progress, and remembers the targets that failed.
 struct CopyWatch: Sendable {
@@ -51,6 +52,12 @@ struct CopyWatch: Sendable {
         failed = failed.suffix(Self.remembered - 1) + [target]
         lastFailure = (target, now)
         attempt = nil
+    }
+
+    /// Continues a stall that the previous leader has observed (C26).
+    mutating func resume(_ copy: StalledCopy, now: Instant) {
+        stalled = .seconds(Int64(copy.seconds))
+        abandon(copy.target, now: now)
     }
 
     /// Makes the failed targets eligible again once the retry delay has passed.

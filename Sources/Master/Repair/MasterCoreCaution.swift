@@ -57,7 +57,9 @@ extension MasterCore {
             .min()
         // It was silent before it had to leave.
         let before = Limits.serverSilence + Limits.eviction
-        return left.map { (logTime - $0 + before, false) } ?? (time.now - since, true)
+        if let left { return (logTime - left + before, false) }
+        let down = metadata.cluster.disks(of: server).compactMap { history.downSince($0.id) }.max()
+        return (time.now - min(down ?? since, since), true)
     }
 
     /// Why an operator's change is not taken up, unless it is forced; nil: it is.
@@ -125,14 +127,19 @@ extension MasterCore {
         let cluster = metadata.cluster
         let down = servers.states.lazy.filter { !$0.isUp }.compactMap { cluster.server($0.id) }
         let lost = down.first { old in
-            let successors = servers.named(old.name, in: cluster).compactMap(cluster.server)
-            return successors.contains { isUp($0.id) && $0.hasPlace(of: old) }
+            isReplaced(old.id)
                 && silence(of: old.id).length >= initialRepairDelay && !holdsCopy(old.id)
                 && neededSet(of: [old.id], isExact: true) == nil
         }
         guard let lost else { return }
         report("\(name(of: lost.id)) is forgotten: another server has its place and its copies")
         submit(.operate(.removeServer(lost.id)), for: .operate)
+    }
+    /// Whether a server is down and another one runs in its place, as after the loss of its folder.
+    func isReplaced(_ server: ServerID) -> Bool {
+        guard !isUp(server), let old = metadata.cluster.server(server) else { return false }
+        return servers.named(old.name, in: metadata.cluster).compactMap(metadata.cluster.server)
+            .contains { isUp($0.id) && $0.hasPlace(of: old) }
     }
     private func isUp(_ server: ServerID) -> Bool { servers[server]?.isUp ?? false }
 

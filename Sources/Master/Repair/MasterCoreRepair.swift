@@ -75,17 +75,20 @@ extension MasterCore {
         let move = repairs.openMove(of: state.id)
         let task = task(of: state, move)
         let members = UInt8(state.record.configuration.members.count)
+        let stall = history.takeStall(of: state.id)
         let isActive = task != nil || move != nil
         guard isActive || state.hasActivity || state.completeCount != members else { return state }
         var activity = state.activity
         if !isActive || task?.kind != activity.task?.kind { activity.watch = CopyWatch() }
         if isActive {
+            if let stall { activity.watch.resume(stall, now: time.now) }
             activity.watch.observe(
                 target: state.fill, learner: learner(of: state), isQueued: isQueued(state),
                 now: time.now)
         }
         activity.task = task
-        activity.lacksSince = task?.kind == .repair ? activity.lacksSince ?? time.now : nil
+        activity.lacksSince =
+            task?.kind == .repair ? activity.lacksSince ?? lastLoss(of: state) : nil
         if task == nil { (activity.fill, activity.waits) = (nil, nil) }
         // A replica that could not catch up has started over.
         if activity.fillKind == .catchUp, let fill = activity.fill,
@@ -98,6 +101,12 @@ extension MasterCore {
             if task?.kind != .repair { set.completeCount = members }
         }
         return updated ?? state
+    }
+
+    /// When the set lost a member. The log has the time, so an election does not change it (C26).
+    private func lastLoss(of state: SetState) -> Instant {
+        let left = state.record.memberLeft
+        return left > .zero ? time.now + min(left - logTime, .zero) : time.now
     }
 
     /// How many of the primary's records a replica lacks; nil if either has not reported.
@@ -311,12 +320,13 @@ extension MasterCore {
         if let awaited { return .queue(awaited, .copy) }
         var left = max(
             (state.activity.lacksSince ?? time.now) + repairDelay - time.now, rest(of: state))
-        if servers.awaitsInventory, state.record.memberLeft > .zero {
+        if servers.awaitsInventory || !disks.unheard.isEmpty, state.record.memberLeft > .zero {
             left = max(left, .seconds(1))
         }
         // Waiting is pointless if the disk is back but unusable, or if only the goal rose.
         let expectsDisk =
             (returned.isEmpty || !eligible.isEmpty) && current.members.count < state.completeCount
+            && (!eligible.isEmpty || mayRegainDisk(state))
         guard left > .zero, expectsDisk, current.members.count >= Int(current.minMembers) else {
             return draw(task, state, view, patience: nil)
         }
@@ -324,6 +334,17 @@ extension MasterCore {
         // A set that was made too small waits for nobody, if there is a place.
         if state.record.memberLeft > .zero { return .wait(patience) }
         return draw(task, state, view, patience: patience)
+    }
+
+    /// Whether a disk is away that could complete the set.
+    private func mayRegainDisk(_ state: SetState) -> Bool {
+        let set = state.record.configuration
+        guard state.record.memberLeft > .zero else {
+            return set.members.count + disks.awaited.count >= goal(of: set)
+        }
+        // A disk may have gone down since the last round.
+        return !disks.awaited.isEmpty || servers.awaitsInventory || rest(of: state) > .zero
+            || state.replicas.contains { disks.isUp($0.disk) && !isUsable($0.disk) }
     }
 
     /// Searches the cell for a target. `patience` is the reason to give if there is none.

@@ -8,12 +8,24 @@ struct DiskWatch: Sendable {
     /// Which sets of a disk need a review.
     enum Change { case none, strays, all }
 
+    /// Whether a disk that is not known to be up may still return.
+    enum Prospect: Sendable {
+        /// Its server has not had the time to find this leader.
+        case unheard
+        case awaited
+        /// It has been down for longer than the repair delay.
+        case overdue
+        /// Its server runs with another disk.
+        case lost
+    }
+
     private struct Status: Equatable, Sendable {
         var server: ServerID
         var incarnation: Incarnation
         var isUp: Bool
         var isDraining: Bool
         var isGone = false
+        var isLost = false
     }
     private struct Entry: Sendable {
         var status: Status
@@ -24,26 +36,37 @@ struct DiskWatch: Sendable {
     /// Rises whenever a disk changes.
     private(set) var generation: UInt64 = 0
 
+    /// The disks that are unheard, and those that are unheard or awaited.
+    private(set) var unheard: Set<DiskID> = []
+    private(set) var awaited: Set<DiskID> = []
+
     var isEmpty: Bool { entries.isEmpty }
     func isUp(_ disk: DiskID) -> Bool { entries[disk]?.status.isUp ?? false }
     /// It is so full that its stray replicas are not retained (C14).
     func isCrowded(_ disk: DiskID) -> Bool { entries[disk]?.isCrowded ?? false }
-    func downSince(_ disk: DiskID) -> Instant? { entries[disk]?.downSince }
+    func isLost(_ disk: DiskID) -> Bool { entries[disk]?.status.isLost ?? false }
     /// It has been down for so long that it leaves its sets.
     func isGone(_ disk: DiskID, now: Instant) -> Bool {
-        downSince(disk).map { now - $0 >= Limits.eviction } ?? false
+        entries[disk]?.downSince.map { now - $0 >= Limits.eviction } ?? false
     }
 
-    /// `isExpected`: the disk is down, but its server still has time to find this leader.
+    /// `prospect` is nil for a disk that has reported and is up.
     mutating func observe(
-        _ disk: DiskRecord, isUp: Bool, isExpected: Bool, isDraining: Bool, isCrowded: Bool,
+        _ disk: DiskRecord, isUp: Bool, prospect: Prospect?, isDraining: Bool, isCrowded: Bool,
         now: Instant
     ) -> Change {
         let old = entries[disk.id]
-        let downSince = isUp || isExpected ? nil : old?.downSince ?? now
+        if prospect != nil || !awaited.isEmpty {
+            unheard.remove(disk.id)
+            awaited.remove(disk.id)
+            if prospect == .unheard { unheard.insert(disk.id) }
+            if prospect == .unheard || prospect == .awaited { awaited.insert(disk.id) }
+        }
+        let downSince = isUp || prospect == .unheard ? nil : old?.downSince ?? now
         let status = Status(
             server: disk.server, incarnation: disk.incarnation, isUp: isUp, isDraining: isDraining,
-            isGone: downSince.map { now - $0 >= Limits.eviction } ?? false)
+            isGone: downSince.map { now - $0 >= Limits.eviction } ?? false,
+            isLost: prospect == .lost)
         entries[disk.id] = Entry(status: status, downSince: downSince, isCrowded: isCrowded)
         guard status != old?.status else { return isCrowded == old?.isCrowded ? .none : .strays }
         generation += 1
@@ -54,5 +77,7 @@ struct DiskWatch: Sendable {
     mutating func prune(to cluster: ClusterMap) {
         guard entries.count > cluster.diskCount else { return }
         entries = entries.filter { cluster.disk($0.key) != nil }
+        unheard.formIntersection(entries.keys)
+        awaited.formIntersection(entries.keys)
     }
 }

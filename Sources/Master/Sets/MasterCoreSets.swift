@@ -72,7 +72,7 @@ extension MasterCore {
         let isUp = state.condition.isUp
         let survivor = isUp ? nil : survivor(of: configuration)
         let old = state.activity
-        let aloneSince = survivor.map { _ in old.aloneSince ?? time.now }
+        let aloneSince = survivor.map { _ in old.aloneSince ?? lastEviction(in: configuration) }
         let needsOperator = old.needsOperator && survivor != nil
         if aloneSince != old.aloneSince || needsOperator != old.needsOperator {
             sets.update(state.id) { set in
@@ -88,7 +88,8 @@ extension MasterCore {
         } else if let left = membersLeft(of: state) {
             propose(left, for: state)
         } else if let survivor, let aloneSince,
-            time.now - aloneSince >= initialRepairDelay,
+            time.now - aloneSince >= initialRepairDelay
+                || configuration.members.allSatisfy({ $0 == survivor || disks.isLost($0) }),
             hasPlace(beside: configuration.members, from: survivor)
         {
             resume(state, from: survivor, isAlarmed: needsOperator)
@@ -101,6 +102,11 @@ extension MasterCore {
             propose(configuration.members, for: state)
         }
         return true
+    }
+
+    /// When the last of the members that are down was due to leave, under any leader (C26).
+    private func lastEviction(in set: SetConfiguration) -> Instant {
+        set.members.compactMap(history.downSince).max().map { $0 + Limits.eviction } ?? time.now
     }
 
     /// Proposes an epoch of the last survivor alone (decision 0010).

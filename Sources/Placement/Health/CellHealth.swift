@@ -97,6 +97,8 @@ package struct HealthFacts: Sendable {
     package var lost: [DiskID]
     /// In ascending order.
     package var sets: [FaultySet]
+    /// Servers that are down, and in whose place another one runs with an empty disk.
+    package var replaced: Set<ServerID> = []
     /// Some set is serving and accepts new chunks.
     package var hasOpenSet = false
     /// Sets that disks have and the masters don't know.
@@ -162,9 +164,11 @@ package struct HealthFinding: Hashable, Sendable {
         case serverDown = "SERVER_DOWN"
         case serverRefused = "SERVER_REFUSED"
         case serverUnreachable = "SERVER_UNREACHABLE"
+        case serverFlapping = "SERVER_FLAPPING"
         case linkBroken = "LINK_BROKEN"
         case diskFailed = "DISK_FAILED"
         case diskLost = "DISK_LOST"
+        case diskSlow = "DISK_SLOW"
         case diskWorn = "DISK_WORN"
         case diskFull = "DISK_FULL"
         case diskNearlyFull = "DISK_NEARLY_FULL"
@@ -247,8 +251,8 @@ package enum CellHealth {
         let said = Set(view.disks.filter(\.hasFailed).map(\.server))
         let failed = view.servers.filter { server in
             said.contains(server.id) || !server.isUp && living.contains(server.id.unit)
-        }.map(\.id)
-        let explained = Set(failed + facts.refused + facts.resting.keys)
+        }.map(\.id).filter { !facts.replaced.contains($0) }
+        let explained = Set(failed + facts.refused + facts.resting.keys).union(facts.replaced)
         let down = view.servers.filter { server in
             !server.isUp && !explained.contains(server.id)
         }.map(\.id)

@@ -7,7 +7,7 @@ extension Frame {
     /// none.
     package var busy: Frame? {
         switch kind {
-        case .metadataRequest: MetadataReply.outcome(.retry).frame(request: request)
+        case .metadataRequest, .relayRequest: MetadataReply.outcome(.retry).frame(request: request)
         case .writeRequest, .copyRequest, .fillRequest, .reserveRequest:
             WriteReply(status: .busy, epoch: .none, number: .none).frame(request: request)
         case .readRequest, .pageRequest:

@@ -25,6 +25,7 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case refused = 5
     case metadataRequest = 16
     case metadataReply = 17
+    case relayRequest = 18
     case writeRequest = 32
     case writeReply = 33
     case readRequest = 34
@@ -36,6 +37,9 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case replication = 48
     case paxos = 64
     case snapshot = 65
+    case relayed = 70
+    case faultNotice = 71
+    case pathProbe = 72
     case report = 80
     case orders = 81
     case permits = 82

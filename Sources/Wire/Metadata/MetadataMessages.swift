@@ -156,6 +156,7 @@ package struct MetadataRequest: Message {
     /// The version of the protocol that it came with.
     package var version: UInt16 {
         switch body {
+        case .query(.cell(.grayFaults)): Hello.withRecovery
         case .query(.facts), .query(.events): Hello.withFacts
         case .query(.keys), .query(.permits): Hello.withKeys
         case .query(.cell(.archive)): Hello.withRecovery

@@ -33,7 +33,7 @@ package enum RequestNames {
         case .readRequest, .pageRequest: return 1
         case .writeRequest, .fillRequest: return 2
         case .copyRequest: return 3
-        case .metadataRequest:
+        case .metadataRequest, .relayRequest:
             var tags = frame.head.dropFirst(MetadataRequest.tagOffset)
             if tags.first == MetadataRequest.extendedTag { tags.removeFirst() }
             guard let tag = tags.popFirst() else { return 0 }

@@ -5,6 +5,8 @@ package import Base
 /// A read request about the cell as a whole. The `CellReply` case of the same name answers it.
 package enum CellQuery: Hashable, Coded {
     case diagnostics
+    /// Needs protocol version 7.
+    case grayFaults
     /// One page of clients; an empty page is the last.
     case clients(after: SessionID)
     /// Client keys that have expired and can be renewed.
@@ -24,6 +26,7 @@ package enum CellQuery: Hashable, Coded {
     package func encode(into writer: inout ByteWriter) {
         switch self {
         case .diagnostics: writer.write(1 as UInt8)
+        case .grayFaults: writer.write(20 as UInt8)
         case .clients(let last):
             writer.write(2 as UInt8)
             writer.write(last)
@@ -50,6 +53,7 @@ package enum CellQuery: Hashable, Coded {
         let tag = try reader.read(UInt8.self)
         switch tag {
         case 1: self = .diagnostics
+        case 20: self = .grayFaults
         case 2: self = .clients(after: try reader.read())
         case 3: self = .expiredKeys
         case 4: self = .status(after: try reader.readCursor())
@@ -66,6 +70,7 @@ package enum CellQuery: Hashable, Coded {
 /// The leader's answer to a `CellQuery`. Every case fits into one frame.
 package enum CellReply: Hashable, Coded {
     indirect case diagnostics(CellDiagnostics)
+    case grayFaults(GrayFaults)
     case clients([ClientDetail])
     case expiredKeys([ClientKey])
     indirect case status(CellStatus, isLast: Bool)
@@ -92,6 +97,9 @@ package enum CellReply: Hashable, Coded {
         case .diagnostics(let diagnostics):
             writer.write(1 as UInt8)
             diagnostics.encode(into: &writer)
+        case .grayFaults(let faults):
+            writer.write(20 as UInt8)
+            faults.encode(into: &writer)
         case .clients(let clients):
             writer.write(2 as UInt8)
             writer.writeList(clients) { $1.encode(into: &$0) }
@@ -124,6 +132,7 @@ package enum CellReply: Hashable, Coded {
         let tag = try reader.read(UInt8.self)
         switch tag {
         case 1: self = .diagnostics(try CellDiagnostics(from: &reader))
+        case 20: self = .grayFaults(try GrayFaults(from: &reader))
         case 2:
             self = .clients(try reader.readList(bound: Limits.clientPage, ClientDetail.init(from:)))
         case 3:

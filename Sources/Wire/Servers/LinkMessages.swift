@@ -7,9 +7,6 @@ package import Base
 /// A follower sends a probe with equal ends to report a server that cannot reach the leader.
 package struct LinkProbe: Message, Listed {
     package static let kind = FrameKind.linkProbe
-    /// Payload bytes between the two servers. This exceeds a jumbo frame, so that a path that
-    /// drops only large packets fails the probe.
-    package static let padding = 10 << 10
 
     package var leader: MasterID
     package var from: ServerID

@@ -1,0 +1,62 @@
+// Requests that a follower forwards to the leader (C27).
+
+import Base
+import Master
+import Node
+import Testing
+import Wire
+
+@Suite struct RelayTests {
+    private let group = MasterGroup(masters: 3)
+    private let leader: Int
+    private var follower: Int { (leader + 1) % 3 }
+
+    init() throws {
+        group.run(milliseconds: 2_000)
+        leader = try #require(group.leader)
+    }
+
+    private func forward(_ request: UInt64, to master: Int) {
+        let frame = MetadataRequest(session: .none, query: .format).frame(request: request)
+        group.deliver(
+            frame.forwarded(to: MasterID(rawValue: UInt16(master + 1))),
+            from: .client(ConnectionID(rawValue: 5)), to: follower)
+        group.run(milliseconds: 50)
+    }
+
+    @Test("A follower forwards only to the leader that the client has named")
+    func namedLeader() {
+        forward(1, to: leader)
+        #expect(group.replies[1] == .format(CellFacts.newestFormat))
+        forward(2, to: (leader + 2) % 3)
+        guard case .notLeader(let hint, _)? = group.replies[2] else {
+            Issue.record("the request was forwarded")
+            return
+        }
+        #expect(hint == MasterID(rawValue: UInt16(leader + 1)))
+    }
+
+    @Test("A request that a later one has overtaken is dropped")
+    func order() {
+        group.holds = { $1.kind == .relayed && $1.request == 1 }
+        for request: UInt64 in [1, 2] { forward(request, to: leader) }
+        group.holds = { _, _ in false }
+        group.release()
+        group.run(milliseconds: 50)
+        #expect(Array(group.replies.keys) == [2])
+    }
+
+    @Test("A restarted follower does not give an old reply to a new client")
+    func restart() {
+        group.holds = { [follower] in $0 == follower && $1.kind == .relayed && $1.request == 1 }
+        forward(1, to: leader)
+        group.crash(follower)
+        group.start(follower)
+        group.run(milliseconds: 500)
+        forward(2, to: leader)
+        #expect(group.held.count == 1)
+        group.release()
+        group.run(milliseconds: 50)
+        #expect(Array(group.replies.keys) == [2])
+    }
+}
