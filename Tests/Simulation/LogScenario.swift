@@ -166,7 +166,7 @@ final class LogScenario: Scenario, WorldObserver, SimClient {
     func sends(_ node: SimNode, _ frame: Frame, to peer: Peer) {}
     func halted(_ node: SimNode, _ reason: String) {
         // A failed write stops the log (S4); so does a full one.
-        if reason.contains("full") { isFull = true }
+        if reason.contains("\(LogFailure.full)") { isFull = true }
         if !isFull { chaos.restart(node) }
     }
 
