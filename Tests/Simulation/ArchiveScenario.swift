@@ -300,9 +300,12 @@ final class ArchiveScenario: StoryScenario, Scenario, @unchecked Sendable {
     }
 
     private func recoveredDump() throws -> MetadataDump {
+        try Self.dump(of: StoppedCell(chunkServers).recover())
+    }
+
+    private static func dump(of state: RecoveredState?) throws -> MetadataDump {
         var bytes: [UInt8] = []
-        try StoppedCell(chunkServers).recover()?
-            .writeDump(of: ReplicasScenario.cell, at: .zero) { bytes += $0 }
+        try state?.writeDump(of: ReplicasScenario.cell, at: .zero) { bytes += $0 }
         return try MetadataDump(bytes: bytes)
     }
 
@@ -331,6 +334,9 @@ final class ArchiveScenario: StoryScenario, Scenario, @unchecked Sendable {
         var catalog = stopped.catalog
         let found = try catalog.archives.map { try RecoveredState($0, &catalog)?.archive.restores }
         expect(found == [1, 0], "restore", "the disks hold the archives \(found)")
+        // A dump of the old archive must skip the identifiers that the restored cell has used.
+        let old = try catalog.archives.last.flatMap { try RecoveredState($0, &catalog) }
+        expect(try Self.dump(of: old).state.restore.count == 1, "restore", "identifiers repeat")
     }
 
     // MARK: Checks

@@ -83,13 +83,15 @@ struct ArchivePlacement: Sendable {
             guard let set = writable(id, bytes: bytes, cell) else { continue }
             let cost = [
                 failures.count { $0.primary == set.primary && cell.now - $0.time < Self.outage },
-                -min(set.goal(or: cell.goal.cell), cell.goal.highest), -set.members.count,
+                max(0, cell.goal.highest - set.goal(or: cell.goal.cell)),
+                max(0, cell.goal.highest - set.members.count),
                 set.members.count(where: cell.isFull),
                 set.members.count { disk in
                     cell.server(of: disk).map { hosts.contains(where: $0.address.sharesHost) }
                         ?? false
                 }, counts[id, default: 0] / Self.chunksPerSet,
             ]
+            if cost.allSatisfy({ $0 == 0 }) { return set }
             if best.map({ cost.lexicographicallyPrecedes($0.cost) }) ?? true { best = (set, cost) }
         }
         return best?.set
