@@ -71,7 +71,7 @@ extension Cell {
         }
     }
 
-    @Test("A killed clone or restore finishes when it is repeated, within an exact quota")
+    @Test("A killed restore, clone or receive finishes when repeated, within an exact quota")
     func killedCommands() throws {
         try Cell.with(small) { cell in
             // Each level of directories takes a request of its own.
@@ -85,6 +85,16 @@ extension Cell {
             try cell.kill("clone /v /c/v", when: "[[ $(ls -A mnt/c) ]]")
             try cell.shell("m clone /v /c/v; diff -r mnt/v/.snapshots/s mnt/c/v")
             #expect(names(in: cell.mount + "/c") == ["v"])
+            // The kill comes while a forced stream removes the mirror's old tree.
+            try cell.shell(
+                """
+                m volume create /m --files 401; m snapshot send /v s | m snapshot receive /m
+                m volume create /w; echo new > mnt/w/f; m snapshot create /w t
+                m snapshot send /w t > t
+                """)
+            try cell.kill(
+                "snapshot receive /m --force < t", when: "ls -A mnt/m/.snapshots | grep -q martlet")
+            try cell.shell("m snapshot receive /m --force < t; diff -r mnt/w mnt/m")
             #expect(try cell.value("j['volumes'][0]['deleted_files']", of: "volume list /c") == "0")
         }
     }

@@ -95,6 +95,8 @@ package struct StreamReceiver {
         if isContinued { try mirror.rewind() } else { safety = try begin(header) }
         isStarted = true
         var staging = try StreamStaging(in: root, fingerprint: fingerprint, service, progress)
+        // An object that was created again would lack the data before the position.
+        if isContinued, !staging.isPopulated(difference) { try abandonStaging("is incomplete") }
         try staging.populate(difference)
         try receiveData(from: record, &catalog, staging)
         try staging.setSizes(difference)
@@ -181,12 +183,10 @@ package struct StreamReceiver {
                     record = try source.next()
                 }
             }
-            let comparison = Swift.Result { try staging.contains(Array(window[..<repeated])) }
-            if (try? comparison.get()) != true {
-                try mirror.save { $0.position = .start }
-                _ = try comparison.get()
-                throw MartletError(
-                    .failed, "the staged data differs from the stream; send the whole stream again")
+            switch Swift.Result(catching: { try staging.contains(Array(window[..<repeated])) }) {
+            case .success(true): break
+            case .success(false): try abandonStaging("differs from the stream")
+            case .failure(let error): try abandonStaging("cannot be read (\(error))")
             }
             try staging.write(Array(window[repeated...]))
             let hasFailed = (try? reading.get()) == nil
@@ -196,6 +196,12 @@ package struct StreamReceiver {
             }
             try reading.get()
         }
+    }
+
+    /// Makes the next attempt discard the staged data.
+    private mutating func abandonStaging(_ reason: String) throws -> Never {
+        try mirror.save { $0.position = .start }
+        throw MartletError(.failed, "the staged data \(reason); send the whole snapshot again")
     }
 
     // MARK: Commit

@@ -58,6 +58,13 @@ struct StreamStaging {
         }
     }
 
+    /// Whether every new or rewritten object is staged.
+    func isPopulated(_ difference: TreeDifference) -> Bool {
+        difference.entries.allSatisfy { id, entry in
+            objects[id] != nil || entry.old != nil && !entry.hasNewContent
+        }
+    }
+
     /// Creates the objects that are missing. The old objects of `difference` are in a snapshot.
     mutating func populate(_ difference: TreeDifference) throws {
         progress.begin("creating objects")
