@@ -19,7 +19,10 @@ final class FakeKernel: KernelNotifier {
     func take() -> [Notice] { notices.withLock { exchange(&$0, with: []) } }
 
     func dropAttributes(of inode: InodeID) { notices.withLock { $0.append(.attributes) } }
-    func dropPages(of inode: InodeID) { notices.withLock { $0.append(.pages(inode)) } }
+    func dropPages(of inode: InodeID, extendingTo size: UInt64) {
+        notices.withLock { $0.append(.pages(inode)) }
+        if size > 0 { extend(inode, to: size) }
+    }
     func isWaitingForPage(of inode: InodeID) -> Bool { false }
     func extend(_ inode: InodeID, to size: UInt64) { notices.withLock { $0.append(.size(size)) } }
 }

@@ -15,8 +15,10 @@ package struct InvalidationOrder: Sendable {
     private var running: UInt64?
     /// An upper bound on the size that the kernel assumes.
     package private(set) var sizeBound: UInt64
-    /// The file has shrunk or has new permissions. An invalidation cannot tell the kernel that.
+    /// The file has a new size or new permissions, which the kernel takes from a reply.
     private var needsReply = false
+    /// Another client has extended the file since the last invalidation began.
+    private var hasGrown = false
     /// The reads that were refused since the last change and the start of the last invalidation.
     private var refused: [Range<UInt64>] = []
 
@@ -42,30 +44,33 @@ package struct InvalidationOrder: Sendable {
             needsReply = true
         }
     }
+    package mutating func noteGrowth() { (hasGrown, needsReply) = (true, true) }
     /// The kernel may assume a size from the time before the file was opened.
     package mutating func noteEarlierSize(_ size: UInt64) {
         if size > sizeBound { (sizeBound, needsReply) = (size, true) }
     }
     /// The kernel has truncated the file itself.
-    package mutating func noteTruncation(to size: UInt64) { sizeBound = size }
+    package mutating func noteTruncation(to size: UInt64) { (sizeBound, hasGrown) = (size, false) }
 
     // MARK: Invalidations
 
     /// Requests an invalidation of all changes so far.
     package mutating func request() { requested = changes }
-    /// Returns false unless an invalidation is due.
-    package mutating func begin() -> Bool {
-        guard isDue else { return false }
+    /// Begins an invalidation if one is due. Returns the size to which it must extend the kernel's
+    /// file, or 0.
+    package mutating func begin(size: UInt64) -> UInt64? {
+        guard isDue else { return nil }
         (running, refused) = (changes, [])
-        return true
+        return exchange(&hasGrown, with: false) ? size : 0
     }
     package mutating func end() { finished = exchange(&running, with: nil) ?? finished }
 
     // MARK: Replies
 
-    /// Whether a reply to an attribute request must precede the invalidation, which would discard it.
-    package mutating func takeNeedForReply() -> Bool {
-        running == nil && exchange(&needsReply, with: false)
+    /// Whether the reply to an attribute request must precede the invalidation that would void it.
+    package mutating func precedesInvalidation() -> Bool {
+        if isCurrent { needsReply = false }
+        return needsReply && !isRunning
     }
 
     /// Whether a read that returns `count` bytes tells the kernel of a smaller size.

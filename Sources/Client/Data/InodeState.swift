@@ -153,6 +153,7 @@ struct InodeState {
             end.map { new.size == max(attributes.size, $0) }
             ?? writes.explains(new, after: attributes.size)
         let isShared = validity.changes > 0 && BootClock.now() - validity.changedAt < Self.sharing
+        if !isOwn, new.size > size { pages.order.noteGrowth() }
         attributes = new
         if isSame { return }
         if !isOwn {
@@ -168,6 +169,7 @@ struct InodeState {
         if layout.truncation == map.truncation {
             adopt(new)
         } else if isNews {
+            if new.size > size { pages.order.noteGrowth() }
             attributes = new
         }
         learn(layout, first: first, count: count)

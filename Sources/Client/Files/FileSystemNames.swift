@@ -9,7 +9,8 @@ import Synchronization
 import Wire
 
 extension FileSystem {
-    /// Applies this client's writes and access times to the reply to a request that began at `mark`.
+    /// Applies this client's writes and access times to the reply to a request that began at
+    /// `mark`.
     private func overlaid(_ reply: Attributes, _ mark: OpenTable.Mark, isOwn: Bool = false)
         -> Attributes
     {

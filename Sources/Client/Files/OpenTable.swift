@@ -1,7 +1,7 @@
 // The table of open files, and of closed files with unreported losses.
 //
-// Invariant (K24): a reply never replaces newer attributes. A query can overlap with the commit of a
-// file's size, after which the file leaves the table. The table therefore remembers the last
+// Invariant (K24): a reply never replaces newer attributes. A query can overlap with the commit of
+// a file's size, after which the file leaves the table. The table therefore remembers the last
 // attributes of such files for the queries that began earlier.
 
 import Base

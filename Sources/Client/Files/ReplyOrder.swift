@@ -7,20 +7,21 @@
 //   open      the client's `InodeState`     also drops pages and installs a larger size (K4)
 //
 // A reply that cannot wait does not show the change: a listing omits the attributes, and a short
-// read fails, so that the kernel repeats it. An attribute request is the only way to give the kernel
-// a smaller size or new permissions. That reply precedes the invalidation.
+// read fails, so that the kernel repeats it. The kernel does not repeat an attribute request, so a
+// reply to one with a new size or new permissions precedes the invalidation.
 
 package import Base
 import Caching
 import Platform
 
-/// The notifications that a mount sends to its kernel. Only `dropPages` can block.
+/// The notifications that a mount sends to its kernel. Only `dropAttributes` never blocks.
 package protocol KernelNotifier: Sendable {
     /// Discards the cached attributes, and those in the replies to all earlier requests.
     func dropAttributes(of inode: InodeID)
-    /// Does the same, and then drops all pages. It waits for those that are being read.
-    func dropPages(of inode: InodeID)
-    /// Whether a `dropPages` call has discarded the attributes, and now waits for a page.
+    /// Does the same, and then drops all pages. It waits for those that are being read. It then
+    /// calls `extend`: the old last page ends in zeros, so it must be gone before the file grows.
+    func dropPages(of inode: InodeID, extendingTo size: UInt64)
+    /// Whether `dropPages` has discarded the attributes, and now waits for a page.
     func isWaitingForPage(of inode: InodeID) -> Bool
     /// Raises the kernel's size of the file, if that is smaller.
     func extend(_ inode: InodeID, to size: UInt64)
@@ -46,7 +47,7 @@ package final class ReplyOrder: Sendable {
     /// for changes of other clients.
     package func run() {
         while let node = queue.next() {
-            let size = node.state.withLock { $0.pages.order.begin() ? $0.size : nil }
+            let size = node.state.withLock { $0.pages.order.begin(size: $0.size) }
             if let size { invalidate(node, size: size) }
         }
     }
@@ -57,18 +58,25 @@ package final class ReplyOrder: Sendable {
             guard !state.pages.order.isRunning else { return nil }
             state.pages.order.noteChange()
             state.pages.order.request()
-            return state.pages.order.begin() ? state.size : nil
+            return state.pages.order.begin(size: state.size)
         }
         invalidate(file.node, size: size)
     }
 
     private func invalidate(_ node: OpenInode, size: UInt64) {
-        // The old last page ends in zeros, so it must be gone before the file grows.
-        kernel.dropPages(of: node.inode)
-        let isDue = node.state.update { state in
-            // The lock keeps a local truncation from passing the notification.
-            if state.handles.users > 0 { kernel.extend(node.inode, to: min(size, state.size)) }
-            state.pages.order.end()
+        kernel.dropPages(of: node.inode, extendingTo: size)
+        node.state.update { $0.pages.order.end() }
+        didExtend(node, to: size)
+    }
+
+    /// Queues the next invalidation. One is also needed if a truncation has passed the extension.
+    private func didExtend(_ node: OpenInode, to size: UInt64) {
+        let isDue = node.state.withLock { state in
+            if state.size < size {
+                state.pages.order.noteEarlierSize(size)
+                state.pages.order.noteChange()
+                state.pages.order.request()
+            }
             return state.pages.order.isDue
         }
         if isDue { queue.add(node) }
@@ -107,6 +115,7 @@ package final class ReplyOrder: Sendable {
         guard copy.digest != new.digest else { return }
         kernel.dropAttributes(of: inode)
         (copy.digest, copy.sizeBound) = (new.digest, max(copy.sizeBound, new.sizeBound))
+        copy.mayLackSize = true
     }
 
     /// Precedes the reply to an attribute request.
@@ -120,7 +129,7 @@ package final class ReplyOrder: Sendable {
             copy.sizeBound = max(copy.sizeBound, file.size)
         }
         guard isOpen, let node = table.node(file.inode),
-            !node.state.withLock({ $0.pages.order.takeNeedForReply() })
+            !node.state.withLock({ $0.pages.order.precedesInvalidation() })
         else { return }
         awaitInvalidation(of: node)
     }
@@ -134,9 +143,11 @@ package final class ReplyOrder: Sendable {
     /// the kernel sets the size itself, and blocks the write-back that an invalidation would need.
     package func willOpen(_ file: OpenFile, isEmptied: Bool) {
         let node = file.node
+        var mayLackSize = false
         let size = node.state.withLock { state in
             let new = InodeReferences.Copy(state.shown)
             references.update(file.inode) { copy in
+                defer { mayLackSize = copy.mayLackSize }
                 copy.handles += 1
                 guard copy.handles == 1, !isEmptied else { return }
                 replace(&copy, with: new, of: file.inode)
@@ -146,9 +157,10 @@ package final class ReplyOrder: Sendable {
         }
         guard !isEmptied else { return }
         awaitInvalidation(of: node)
-        guard !file.isLocal else { return }
-        // The invalidations of a closed file may have discarded every reply with this size.
-        node.state.withLock { kernel.extend(node.inode, to: min(size, $0.size)) }
+        guard mayLackSize, !file.isLocal else { return }
+        kernel.extend(node.inode, to: size)
+        references.update(node.inode) { $0.mayLackSize = false }
+        didExtend(node, to: size)
     }
 
     package func didClose(_ file: OpenFile) {
@@ -158,6 +170,7 @@ package final class ReplyOrder: Sendable {
             if !state.pages.order.isCurrent { last.digest = 0 }
             references.update(file.inode) { copy in
                 last.handles = max(0, copy.handles - 1)
+                last.mayLackSize = copy.mayLackSize
                 copy = last
             }
         }
@@ -201,7 +214,7 @@ package final class ReplyOrder: Sendable {
 
 extension InodeReferences.Copy {
     /// The digest omits the ctime, which also changes with renames through this mount.
-    fileprivate init(_ file: Attributes, handles: Int = 0) {
+    fileprivate init(_ file: Attributes, handles: Int32 = 0) {
         var hasher = Hasher()
         hasher.combine(file.size)
         hasher.combine(file.modified)

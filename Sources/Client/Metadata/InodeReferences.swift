@@ -13,7 +13,9 @@ final class InodeReferences: Sendable {
         /// An upper bound on the size that the kernel assumes.
         var sizeBound: UInt64
         /// While the kernel has the file open, its `InvalidationOrder` replaces this record.
-        var handles = 0
+        var handles: Int32 = 0
+        /// An invalidation may have discarded every reply with the present size.
+        var mayLackSize = false
     }
     private struct Reference {
         var count: UInt64 = 0

@@ -2,8 +2,9 @@
 //
 // The kernel looks a name up, and then opens or queries the inode in a second request. If the inode
 // is gone by then, that request fails with ESTALE, and the kernel repeats both, but only once. The
-// first failure therefore marks the name. A lookup of a marked name opens the file before it replies.
-// The file stays open until the kernel forgets it, which it cannot do during a call on the file.
+// first failure therefore marks the name. A lookup of a marked name opens the file before it
+// replies. The file stays open until the kernel forgets it, which it cannot do during a call on the
+// file.
 
 import Base
 import Client
@@ -41,8 +42,8 @@ final class ContendedNames: Sendable {
         }
     }
 
-    /// Keeps the result of a lookup alive if its name is marked. The caller has counted the kernel's
-    /// reference. Returns false if the file is gone already.
+    /// Keeps the result of a lookup alive if its name is marked. The caller has counted the
+    /// kernel's reference. Returns false if the file is gone already.
     func hold(_ inode: InodeID, named name: NamePlace, _ cancellation: Cancellation)
         throws(FileError) -> Bool
     {

@@ -31,17 +31,32 @@ final class KernelPages: KernelNotifier {
     }
     /// Invalidates only the attributes. This is safe during a call on the same file.
     func dropAttributes(of inode: InodeID) { drop(inode, from: .max) }
-    func dropPages(of inode: InodeID) {
+    func dropPages(of inode: InodeID, extendingTo size: UInt64) {
         dropping.withLock { $0[inode] = martlet_thread_id() }
         drop(inode)
+        extend(inode, to: size)
         dropping.withLock { $0[inode] = nil }
     }
     func isWaitingForPage(of inode: InodeID) -> Bool {
         dropping.withLock { $0[inode] }.flatMap(ThreadState.init)?.isBlocked ?? false
     }
-    /// `fuse_notify_store` extends the file to the end of the stored range, even an empty one.
+    /// `fuse_notify_store` extends the file before it copies the data, but ignores an empty range.
+    /// This stores the last byte from a null pointer, so that the copy fails and changes no page.
     func extend(_ inode: InodeID, to size: UInt64) {
-        if size > 0 { fill(inode, at: size, UnsafeRawBufferPointer(start: nil, count: 0)) }
+        guard size > 0, let session = session.withLock({ $0 }) else { return }
+        let (length, notifyStore): (UInt32, UInt32) = (41, 4)
+        // A fuse_out_header and a fuse_notify_store_out. libfuse would log the expected EFAULT.
+        var head = ByteWriter()
+        for word in [length, notifyStore] { head.write(word) }
+        for word in [0, inode.rawValue, size - 1, 1] { head.write(word) }
+        var bytes = head.bytes
+        bytes.withUnsafeMutableBytes { head in
+            let parts = [
+                iovec(iov_base: head.baseAddress, iov_len: head.count),
+                iovec(iov_base: nil, iov_len: 1),
+            ]
+            _ = writev(fuse_session_fd(session.raw), parts, 2)
+        }
     }
     /// Removes a cached name. This waits for the lock of the directory.
     func drop(_ name: [UInt8], in parent: fuse_ino_t) {
@@ -150,7 +165,8 @@ extension FuseOperations {
         }
     }
 
-    /// Drops a name that another client has taken from a file, so that the kernel can forget the file.
+    /// Drops a name that another client has taken from a file, so that the kernel can forget the
+    /// file.
     private func dropStaleName(_ place: NamePlace) {
         // The kernel may have given the name to a new file, whose bind mounts a drop would detach.
         if let found = try? fileSystem.lookupName(place.parent, place.name).attributes,
@@ -167,8 +183,8 @@ extension FuseOperations {
     }
 
     /// Counts a reply that gives an inode to the kernel, and returns its node number. A listing
-    /// passes no `request`. The result is then nil for a file with a pending invalidation, and for a
-    /// directory that the kernel knows under another parent.
+    /// passes no `request`. The result is then nil for a file with a pending invalidation, and for
+    /// a directory that the kernel knows under another parent.
     func retain(
         _ found: Attributes, at place: DirectoryNodes.Place?,
         for request: FuseRequest?

@@ -1,0 +1,66 @@
+// An older reply never replaces newer attributes, in the client or in its kernel (K24).
+
+import Base
+import Client
+import Platform
+import Testing
+import Wire
+
+@Suite struct ReplyOrderTests {
+    @Test("A lookup that overlaps with the commit and the close of a file shows the new size")
+    func lateReply() throws {
+        let cell = try FakeCell()
+        let client = try cell.client()
+        defer { client.close() }
+        let file = try client.make("a")
+        let old = try client.attributes(file.inode)
+        try client.write(file, [1, 2, 3], at: 0)
+        let asked = Latch()
+        cell.setFaults { faults in
+            faults.metadata = { request in
+                guard case .query(.lookup) = request.body else { return nil }
+                asked.signal()
+                return .outcome(.retry)
+            }
+        }
+        let closer = NamedThread("test") {
+            asked.wait()
+            #expect(throws: Never.self) { try client.flush(file) }
+            client.release(file)
+            cell.setFaults { faults in
+                faults.metadata = { request in
+                    if case .query(.lookup) = request.body { .outcome(.entry(old)) } else { nil }
+                }
+            }
+        }
+        #expect(try client.lookup(.root, Array("a".utf8)).size == 3)
+        closer.join()
+    }
+
+    @Test("An invalidation precedes the reply with another client's change, and no other reply")
+    func closedFile() throws {
+        let cell = try FakeCell()
+        let (one, two, kernel) = (try cell.client(), try cell.client(), FakeKernel())
+        defer { for client in [one, two] { client.close() } }
+        let (order, file) = (ReplyOrder(two, kernel), try one.make("a"))
+        for _ in 0..<2 { order.willSendEntry(try two.attributes(file.inode), named: nil) }
+        #expect(kernel.take() == [])
+        try one.write(file, [1, 2, 3], at: 0)
+        try one.flush(file)
+        for _ in 0..<2 { order.willSendEntry(try two.attributes(file.inode), named: nil) }
+        #expect(kernel.take() == [.attributes])
+
+        let (own, _) = try two.open(file.inode, options: OpenOptions(write: true))
+        order.willOpen(own, isEmptied: false)
+        #expect(kernel.take() == [.size(3)])
+        try one.write(file, [4], at: 3)
+        try one.flush(file)
+        #expect(try two.attributes(file.inode).size == 4 && !order.isCurrent(file.inode))
+        order.invalidateNow(own)
+        #expect(kernel.take() == [.pages(file.inode), .size(4)])
+        order.didClose(own)
+        two.release(own)
+        order.willSendEntry(try two.attributes(file.inode), named: nil)
+        #expect(kernel.take() == [])
+    }
+}
