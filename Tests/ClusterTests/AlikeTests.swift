@@ -56,6 +56,20 @@ import Testing
         }
     }
 
+    @Test("Concurrent writers, readers and listers see every closed write, with delayed replies")
+    func concurrentCoherence() throws {
+        try Cell.with { cell in
+            let second = cell.folder + "/second"
+            mkdir(second, 0o755)
+            try cell.martlet("mount", cell.path, second)
+            let seconds = getenv("MARTLET_ALL") == nil ? "6" : "90"
+            let delays = try ["mount", "mount-2"].map { "--delay=\(try cell.pid($0))" }
+            let command = [sources + "/tools/check-coherence", "--concurrent", seconds] + delays
+            let outcome = try Running(command + [cell.folder, cell.mount, second]).wait(limit: 300)
+            #expect(outcome.status == 0, "\(outcome.output)\(outcome.errors)")
+        }
+    }
+
     @Test("Programs and random calls go on as on a local disk while any server is killed")
     func killedServers() throws {
         try Cell.with { cell in
