@@ -149,7 +149,7 @@ package struct MasterState: Sendable {
     }
 
     private mutating func maintainVolumes(isShortOfSpace: Bool) {
-        tree.maintain(at: time, isShortOfSpace: isShortOfSpace) { [sessions] in
+        tree.maintain(at: time, format: format, isShortOfSpace: isShortOfSpace) { [sessions] in
             SessionCensus(live: sessions.records.map(\.id), lastFenced: sessions.fences.last)
         }
     }

@@ -17,7 +17,7 @@ extension VolumeCell {
         for _ in VolumeSnapshot.Kind.scheduled {
             cell.expect(.done, .scheduledSnapshot(id, identity: 1))
         }
-        if tree.hasExpired(at: cell.now, isShortOfSpace: false) {
+        if tree.hasExpired(at: cell.now, format: cell.metadata.format, isShortOfSpace: false) {
             cell.expect(.done, .maintainVolumes(isShortOfSpace: false))
         }
     }

@@ -30,7 +30,8 @@ struct VolumeModel {
 
     init(seed: UInt64) {
         random = SeededRandom(seed: seed)
-        cell.expect(.done, .raise(format: CellFacts.volumeFormat))
+        cell.expect(
+            .done, .raise(format: seed % 3 == 0 ? CellFacts.volumeFormat : CellFacts.newestFormat))
         let top = cell.create("top", .directory)
         for _ in 0..<40 { changeNames() }
         cell.succeeds(.volume(.create(top)))
@@ -224,8 +225,11 @@ struct VolumeModel {
     var deletedFiles: [DeletedFile] {
         var (files, next) = ([DeletedFile](), DeletedKey?.some(.first))
         while let first = next {
-            let page = tree.deletedFiles(at: [], below: .root, from: first) { _ in true }
-            (files, next) = (files + page.files, page.next)
+            let page = DeletedAccess(tree, format: cell.metadata.format).entries(
+                at: [], from: first)
+            (files, next) = (
+                files + page.entries.filter { $0.state != .restored }.map(\.file), page.next
+            )
         }
         return files
     }
@@ -304,6 +308,7 @@ struct VolumeModel {
         cell.now = cell.now + .seconds(2 * 86_400)
         repeat {
             maintain()
-        } while tree.hasSteps || tree.hasExpired(at: cell.now, isShortOfSpace: false)
+        } while tree.hasSteps
+            || tree.hasExpired(at: cell.now, format: cell.metadata.format, isShortOfSpace: false)
     }
 }

@@ -179,9 +179,9 @@ func deletedFiles() throws {
     let file = volume.cell.create("f", in: directory)
     _ = volume.cell.unlink("f", in: directory, holders: [volume.cell.session])
     volume.cell.succeeds(.removeDirectory(parent: volume.root, name: [UInt8](name: "d")))
-    let rows = volume.tree.deletedFiles(at: [UInt8](name: "/v/d"), below: .root, from: .first) {
-        _ in true
-    }.files
+    let rows = DeletedAccess(volume.tree, format: CellFacts.volumeFormat).entries(
+        at: [UInt8](name: "/v/d"), from: .first
+    ).entries.map(\.file)
     #expect(rows.map(\.path) == ["/v/d/f", "/v/d"].map([UInt8].init(name:)))
     let restore = Change.volume(
         .undelete(rows[0].key, parent: volume.root, name: [UInt8](name: "g")))
@@ -197,7 +197,9 @@ func deletedFiles() throws {
     // A jump of the clock expires nothing.
     volume.cell.now = volume.cell.now + .seconds(90_000)
     volume.cell.expect(.done, .postponeDeadlines(.seconds(90_000)))
-    #expect(!volume.tree.hasExpired(at: volume.cell.now, isShortOfSpace: false))
+    #expect(
+        !volume.tree.hasExpired(
+            at: volume.cell.now, format: volume.cell.metadata.format, isShortOfSpace: false))
     volume.cell.expect(.done, .maintainVolumes(isShortOfSpace: true))
     #expect(
         volume.tree.deleted.count == 0

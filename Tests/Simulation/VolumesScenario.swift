@@ -242,7 +242,9 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
         }
         perform(admin) { [self] program in
             let deleted = try DeletedFiles(service, at: RemotePath("/file-0/file-8/file-8"))
-            let result = try deleted.restore(to: nil, ToolProgress())
+            var options = DeletedFiles.Options()
+            options.isLast = true
+            let result = try deleted.restore(options, ToolProgress())
             let directory = try program.files.lookup(root, Program.name(8)).inode
             expect(try program.get(8, in: directory) == content, "deleted", "\(result)")
             reached.insert("undelete")

@@ -52,6 +52,7 @@ package enum TemporaryKind: Hashable, Sendable {
     private static let lockPrefixes = list("~$ .~lock. .#")
     private static let lockNames = list("lock LOCK lockfile .lockfile")
     private static let scratchSuffixes = list(".tmp .TMP .temp")
+    private static let scratchPrefixes = list("tmp .tmp")
     /// These record the versions of dependencies.
     private static let manifests = list(
         "Cargo.lock Gemfile.lock Pipfile.lock Podfile.lock bun.lock composer.lock deno.lock "
@@ -66,7 +67,9 @@ package enum TemporaryKind: Hashable, Sendable {
             || Self.lockNames.contains(name)
         {
             self = .lock
-        } else if Self.scratchSuffixes.contains(where: isSuffix) {
+        } else if Self.scratchSuffixes.contains(where: isSuffix)
+            || Self.scratchPrefixes.contains(where: { name.starts(with: $0) })
+        {
             self = .scratch
         } else {
             return nil
@@ -75,6 +78,12 @@ package enum TemporaryKind: Hashable, Sendable {
 }
 
 extension Change {
+    /// Whether the change or an entry of its journal has a remover.
+    package var namesRemover: Bool {
+        guard case .journal(let entries) = self else { return remover != nil }
+        return entries.contains { $0.change.remover != nil }
+    }
+
     /// Only `unlink`, `removeDirectory` and `rename` can have one.
     package var remover: Remover? {
         switch self {

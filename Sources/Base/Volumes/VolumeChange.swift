@@ -16,6 +16,8 @@ package enum VolumeChange: Hashable, Coded {
     case clone([CloneItem])
     /// Gives a deleted file or directory a name again. -> entry
     case undelete(DeletedKey, parent: InodeID, name: [UInt8])
+    /// The same, with the permissions of a user. -> entry
+    case restoreDeleted(Undeletion)
     /// Sets, replaces or ends the session's claim (V20). -> done or refused
     case claim(VolumeClaim?)
 
@@ -40,6 +42,8 @@ package enum VolumeChange: Hashable, Coded {
     /// Makes the session the receiver of a volume. Nil makes the volume writable. -> done or
     /// refused
     case mirror(VolumeID, MirrorState?)
+    /// Makes the layer workers move every chunk of another goal (V12). -> done or refused
+    case reapplyGoal(VolumeID)
     /// Turns a temporary snapshot of the session into a listed one. -> done or refused
     case keepSnapshot(BarrierNumber, name: String, VolumeSnapshot.Origin, identity: UInt64)
     /// -> done or refused
@@ -51,13 +55,14 @@ package enum VolumeChange: Hashable, Coded {
         case .claim, .keepSnapshot, .schedule, .snapshot(_, _, .weekly, _),
             .snapshot(_, _, .monthly, _):
             CellFacts.recoveryFormat
+        case .restoreDeleted, .reapplyGoal: CellFacts.recoveryFormat
         default: CellFacts.volumeFormat
         }
     }
 
     package var needsCellKey: Bool {
         switch self {
-        case .acquire, .release, .refreshed, .thaw, .clone, .undelete: false
+        case .acquire, .release, .refreshed, .thaw, .clone, .undelete, .restoreDeleted: false
         case .claim(nil), .claim(.clone?): false
         default: true
         }
@@ -81,6 +86,8 @@ package enum VolumeChange: Hashable, Coded {
         case .hold(let snapshot, let tag, let isHeld): writer.put(tag: 13, snapshot, tag, isHeld)
         case .purge(let keys): writer.put(tag: 14, keys)
         case .mirror(let volume, let state): writer.put(tag: 15, volume, state)
+        case .restoreDeleted(let undeletion): writer.put(tag: 16, undeletion)
+        case .reapplyGoal(let volume): writer.put(tag: 17, volume)
         case .claim(let claim): writer.put(tag: 24, claim)
         case .keepSnapshot(let snapshot, let name, let origin, let identity):
             writer.put(tag: 25, snapshot, name, origin, identity)
@@ -107,6 +114,8 @@ package enum VolumeChange: Hashable, Coded {
         case 13: self = try .hold(reader.get(), tag: reader.get(), isHeld: reader.get())
         case 14: self = try .purge(reader.get())
         case 15: self = try .mirror(reader.get(), reader.get())
+        case 16: self = try .restoreDeleted(reader.get())
+        case 17: self = try .reapplyGoal(reader.get())
         case 24: self = try .claim(reader.get())
         case 25:
             self = try .keepSnapshot(

@@ -93,6 +93,8 @@ final class WriteQueues: Sendable {
         }
         /// The set has moved, or its primary is gone.
         var needsRoute = false
+        /// The last attempt found a disk full.
+        var needsSpace = false
         var chunks: [ChunkID] { jobs.map(\.extent.chunk) }
     }
     /// The queued extents of one batch, and the number of its requests in flight.
@@ -173,6 +175,7 @@ final class WriteQueues: Sendable {
     private let routes: SetRoutes
     private let pool: ConnectionPool
     private let state = Monitor(State())
+    private let space = SpaceWait()
     private var masters: MasterSession { metadata.masters }
 
     init(metadata: MetadataClient, routes: SetRoutes, pool: ConnectionPool) {
@@ -272,6 +275,8 @@ final class WriteQueues: Sendable {
     private func receive(
         _ result: Result<Frame, TransportError>, from primary: DiskLocation, to request: Request
     ) {
+        var request = request
+        let hasWaitedForSpace = exchange(&request.needsSpace, with: false)
         guard case .success(let frame) = result, let reply = try? WriteReply(frame) else {
             if case .failure(let error) = result { logWait(request, primary, "\(error)") }
             if case .failure(.overloaded) = result { return wait(request, needsRoute: false) }
@@ -280,6 +285,7 @@ final class WriteQueues: Sendable {
         if reply.status != .done { logWait(request, primary, "the server answers \(reply.status)") }
         switch reply.status {
         case .done:
+            if hasWaitedForSpace { space.end(in: request.key.set) }
             routes.numbers { $0.wrote(request.key.set, reply.number) }
             finish(request, .done)
         case .outdated: refuse(request, .outdated)
@@ -289,7 +295,9 @@ final class WriteQueues: Sendable {
         case .unpermitted:
             request.session.permits.forget(request.chunks)
             wait(request, needsRoute: false)
-        case .noSpace: finish(request, .failed(.noSpace))
+        case .noSpace:
+            request.needsSpace = true
+            wait(request, needsRoute: false, hasFailed: false)
         case .fenced:
             request.session.die()
             finish(request, .outdated)
@@ -371,6 +379,12 @@ final class WriteQueues: Sendable {
         if !moved.isEmpty { try? routes.refresh(moved, Deadline(Limits.requestTimeout)) }
         let deadline = Deadline(Limits.requestTimeout)
         for request in requests {
+            if request.needsSpace,
+                !space.shouldRetry(in: request.key.set, masters)
+            {
+                finish(request, .failed(.noSpace))
+                continue
+            }
             do throws(FileError) {
                 let permits = try metadata.permits(
                     .write, on: request.chunks, request.session, deadline)

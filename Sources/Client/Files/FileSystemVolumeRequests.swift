@@ -29,6 +29,39 @@ extension FileSystem {
         return try body()
     }
 
+    /// A list of deleted files includes every removal that has returned on any client.
+    package func ask(
+        _ query: DeletedQuery, in scope: DeletedScope, _ cancellation: Cancellation? = nil
+    ) throws(FileError) -> VolumeReply {
+        try delegations.confirm(deadline(cancellation))
+        if case .entries(let path, DeletedKey.first, _) = query {
+            guard
+                case .inodes(let directories, _) = try ask(
+                    .delegations(path: path), in: scope, cancellation)
+            else { throw .io }
+            for directory in directories {
+                do throws(FileError) {
+                    // This recalls the directory, for which its holder commits its whole journal.
+                    _ = try metadata.query(.attributes(directory), deadline(cancellation))
+                } catch {
+                    guard error == .stale else { throw error }
+                }
+            }
+        }
+        return try ask(.deletedFiles(query, scope), cancellation)
+    }
+
+    /// Errors: exists, inUse, quota, notSupported (a master runs an older release).
+    package func restore(_ undeletion: Undeletion, _ cancellation: Cancellation? = nil)
+        throws(FileError) -> Attributes
+    {
+        guard
+            case .entry(let object) = try change(
+                .volume(.restoreDeleted(undeletion)), deadline(cancellation))
+        else { throw .io }
+        return object
+    }
+
     /// Applies a change exactly once (M12). The client must not use a journal.
     package func submit(_ change: VolumeChange, _ cancellation: Cancellation? = nil)
         throws(FileError) -> Outcome

@@ -82,6 +82,8 @@ package struct LayerTable: Sendable {
     private(set) var references = OrderedTable<FileReference>()
     /// Changes since this process started. The leader looks for work when the number changes.
     package private(set) var changes: UInt64 = 0
+    /// Counts a change that concerns layers without altering them.
+    mutating func requestSweep() { changes += 1 }
 
     package var frozenCount: Int { frozen.count }
 

@@ -204,7 +204,7 @@ package struct LockTable: Sendable {
         for lock in left { add(HeldLock(session: session, lock: lock)) }
     }
 
-    private func heldLocks(of inode: InodeID) -> [HeldLock] {
+    func heldLocks(of inode: InodeID) -> [HeldLock] {
         let start = HeldLock.Key(inode: inode, flavour: 0, session: .none, owner: 0, first: 0)
         return locks.elements(from: start).prefix { $0.lock.inode == inode }
     }

@@ -95,8 +95,11 @@ extension FileTree {
             let row: DeletedRow = try reader.get()
             let kind = inodes.find(row.inode).flatMap { inodes[$0].kind }
             deleted.insert(row)
-            return row.key.number <= counters.deleted && kind != .directory
-                && row.directory.map { $0.record.kind } == (kind == nil ? [.directory] : [])
+            let copied = row.copy.map { $0.record.kind }
+            guard row.key.number <= counters.deleted, kind != .directory else { return false }
+            return row.isRestoredFile
+                ? copied.count == 1 && copied[0] != nil
+                : copied == (kind == nil ? [.directory] : [])
         case .volumeSupplement:
             let (id, supplement): (VolumeID, Volume.Supplement) = try (reader.get(), reader.get())
             volumes.update(id) { $0.supplement = supplement }

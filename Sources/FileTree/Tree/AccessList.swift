@@ -5,7 +5,7 @@
 //  1. The owner, mask (or group, without a mask) and other entries equal the bits of the mode.
 //  2. An access ACL that is equivalent to the mode is not stored.
 
-import Base
+package import Base
 
 /// An ACL in its xattr format: version 2, then entries of tag (2 bytes), rights (2) and id (4).
 package struct AccessList: Hashable, Sendable {
@@ -85,6 +85,31 @@ package struct AccessList: Hashable, Sendable {
     var rights: UInt16 {
         get { shared.reduce(0) { $0 | entries[$1.index].rights << $1.shift } }
         set { for (index, shift) in shared { entries[index].rights = newValue >> shift & 7 } }
+    }
+}
+
+extension Attributes {
+    /// The access check of acl(5) for an unprivileged user. `entries` are those of the access ACL.
+    package func allows(
+        _ wanted: Rights, to caller: UInt32, _ entries: [AccessList.Entry]?,
+        isMember: (UInt32) -> Bool
+    ) -> Bool {
+        if user == caller { return Rights(mode: mode >> 6).contains(wanted) }
+        // With an ACL, the group bits are its mask. Linux ignores the ACL if they are 0.
+        let groupRights = Rights(mode: mode >> 3)
+        var groups = [(id: group, rights: groupRights)]
+        if !groupRights.isEmpty, let entries {
+            if let own = entries.first(where: { $0.tag == .user && $0.id == caller }) {
+                return Rights(mode: own.rights).intersection(groupRights).contains(wanted)
+            }
+            groups = entries.filter { $0.tag == .group || $0.tag == .namedGroup }.map { entry in
+                let id = entry.tag == .group ? group : entry.id
+                return (id, Rights(mode: entry.rights).intersection(groupRights))
+            }
+        }
+        let matching = groups.filter { isMember($0.id) }
+        if matching.isEmpty { return Rights(mode: mode).contains(wanted) }
+        return matching.contains { $0.rights.contains(wanted) }
     }
 }
 

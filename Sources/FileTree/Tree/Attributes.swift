@@ -130,7 +130,8 @@ extension FileTree {
         let flagged = InodeFlags.settable
         switch change {
         case .create(let creation): return has(.immutable, creation.parent)
-        case .volume(.undelete(_, let parent, _)): return has(.immutable, parent)
+        case .volume(let change):
+            return change.undeletion.map { has(.immutable, $0.place.parent) } ?? false
         case .link(let inode, let parent, _): return has(flagged, inode) || has(.immutable, parent)
         case .unlink(let parent, let name, _, _), .removeDirectory(let parent, let name, _):
             return child(parent, name).map { has(flagged, parent, $0) } ?? false

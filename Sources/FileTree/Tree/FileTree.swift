@@ -23,6 +23,9 @@ package struct ChangeContext: Sendable {
     package let format: UInt16
     /// The session whose allowance covers the growth that the change causes (V8).
     var spender = SessionID.none
+    /// The label of that session, and the process that removes a name.
+    package var client = ""
+    var remover: Remover?
 
     package init(time: Timestamp, isReplay: Bool = false, format: UInt16 = 0) {
         self.time = time
@@ -91,6 +94,7 @@ package struct FileTree: Sendable {
     ) throws(FileError) -> Outcome {
         self.context = context
         if case .volume = change {} else { self.context.spender = session }
+        if hasVolumes { self.context.remover = change.remover }
         switch change {
         case .create(let creation): return try create(creation, by: session)
         case .link(let inode, let parent, let name):

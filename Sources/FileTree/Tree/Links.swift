@@ -190,6 +190,7 @@ extension FileTree {
         let parent = try directorySlot(parent)
         guard let entry = find(name, in: parent) else { throw .notFound }
         guard inodes[known(entry)].kind != .directory else { throw .isDirectory }
+        noteDeletion(of: entry, in: parent)
         removeName(parent, entry)
         dropLink(entry, from: parent, holders)
         return .done
@@ -203,6 +204,7 @@ extension FileTree {
         let slot = known(entry)
         guard inodes[slot].kind == .directory else { throw .notDirectory }
         guard inodes[slot].size == 0 else { throw .notEmpty }
+        noteDeletion(of: entry, in: parent)
         removeName(parent, entry)
         dropLink(entry, from: parent, [])
         return .done
@@ -220,7 +222,6 @@ extension FileTree {
     /// disposed of, or becomes an orphan of `holders`.
     mutating func dropLink(_ entry: Dentry, from parent: Int, _ holders: [SessionID]) {
         let slot = known(entry)
-        if !hasVolumes || !isDiscarded(slot) { noteDeletion(of: entry, in: parent) }
         guard inodes[slot].kind != .directory else {
             inodes[parent].links -= 1
             return dispose(of: entry.inode)

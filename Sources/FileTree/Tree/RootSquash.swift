@@ -84,15 +84,10 @@ extension FileTree {
         }
     }
 
-    /// A clone keeps the owner, the mode and the extended attributes of its source.
     private func isPrivileged(copying source: InodeID) -> Bool {
         guard let old = found(source) else { return false }
         let names = (try? extendedAttributes(source)) ?? []
-        return old.user == 0 || old.group == 0 || old.device != 0 || !allows(.read, source)
-            || !old.flags.isDisjoint(with: .settable)
-            || names.contains {
-                $0.starts(with: "trusted.".utf8) || $0.starts(with: "security.".utf8)
-            }
+        return old.needsRootToCopy(names)
     }
 
     private func isAllowedByModes(_ change: Change) -> Bool {
@@ -108,7 +103,19 @@ extension FileTree {
             allows(.read, request.inode) || allows(.write, request.inode)
         case .setAttributes(_, let changes) where !changes.isTouch: true
         case .unlock: true
+        // `DeletedAccess` has checked the file. A link does not write to it.
+        case .volume(.restoreDeleted(let undeletion)): allows(names, undeletion.place.parent)
         default: touched(by: change).allSatisfy { allows(.write, $0) }
         }
+    }
+}
+
+extension Attributes {
+    /// A clone or a restored file keeps its owner, its mode and its extended attributes.
+    func needsRootToCopy(_ extendedNames: [[UInt8]]) -> Bool {
+        user == 0 || group == 0 || device != 0 || !flags.isDisjoint(with: .settable)
+            || extendedNames.contains {
+                $0.starts(with: "trusted.".utf8) || $0.starts(with: "security.".utf8)
+            }
     }
 }

@@ -97,7 +97,7 @@ extension FileTree {
         // Earlier deletions in a directory need its row for their paths.
         case .rewrite:
             return record.kind != .directory || record.born >= entry.since
-                || deleted.usage(in: record.volume).files == 0
+                || !deleted.hasEntries(in: inodes.id(slot))
         }
     }
 }

@@ -1,6 +1,10 @@
-// Keeping, listing, restoring and purging deleted files (V11).
+// Keeping and restoring deleted files (V11).
 
-package import Base
+import Base
+
+extension ChangeContext {
+    var hasDeletedDetails: Bool { format >= CellFacts.recoveryFormat }
+}
 
 extension FileTree {
     /// Whether only rows of deleted files keep the inode.
@@ -8,9 +12,9 @@ extension FileTree {
         inodes[slot].links == 0 && hasVolumes && orphans.holderCount(of: inodes.id(slot)) == 0
     }
 
-    /// Records a name that is being removed, before the link count changes.
-    mutating func noteDeletion(of entry: Dentry, in parent: Int) {
-        guard hasVolumes,
+    /// Records a name that is about to be removed or replaced.
+    mutating func noteDeletion(of entry: Dentry, in parent: Int, isReplaced: Bool = false) {
+        guard hasVolumes, !isDiscarded(known(entry)),
             let volume = volumes.chain(inodes[parent].volume).first(where: {
                 $0.volume.state == .active
             })?.key, volumes.keepDeletedSeconds(in: volume) > 0
@@ -20,8 +24,19 @@ extension FileTree {
         var row = DeletedRow(
             key: DeletedKey(volume: volume, number: volumes.counters.deleted), time: context.time,
             place: NamePlace(parent: inodes.id(parent), name: entry.name), inode: entry.inode)
-        if inodes[slot].kind == .directory { row.directory = [version(slot)] }
+        if inodes[slot].kind == .directory { row.copy = [version(slot)] }
         if inodes[slot].links == 1 { row.bytes = inodes[slot].usage.bytes }
+        if context.hasDeletedDetails {
+            var details = details(
+                of: row, inodes[slot], below: directories(around: row), by: context.remover)
+            (details.origin.session, details.origin.client) = (context.spender, context.client)
+            details.origin.parentModified = inodes[parent].modified
+            details.origin.isReplaced = isReplaced
+            if !row.isDirectory, inodes[slot].links > 1 || deleted.row(of: row.inode) != nil {
+                details.sharedModified = inodes[slot].modified
+            }
+            row.details = details
+        }
         deleted.insert(row)
     }
 
@@ -34,163 +49,134 @@ extension FileTree {
             return removeInode(inode)
         }
         locks.removeAll(of: inode)
+        weigh(slot)
     }
 
-    mutating func purge(_ key: DeletedKey) {
-        guard let row = deleted.remove(key), let slot = inodes.find(row.inode), isHidden(slot),
-            deleted.row(of: row.inode) == nil
-        else { return }
-        removeInode(row.inode)
-    }
-
-    // MARK: Expiry
-
-    private func isExpired(_ row: DeletedRow, at time: Timestamp) -> Bool {
-        let keep = Interval.seconds(Int64(volumes.keepDeletedSeconds(in: row.key.volume)))
-        return time - max(row.time, volumes.counters.clockJump) >= keep
-    }
-    private func exceedsQuota(_ volume: VolumeID) -> Bool {
-        !volumes.tightestQuota(of: volume).size.covers(deleted.usage(in: volume))
-    }
-    /// The volumes whose oldest rows must go.
-    func expiringVolumes(at time: Timestamp, isShortOfSpace: Bool) -> [(
-        id: VolumeID, isForced: Bool
-    )] {
-        let oldest = deleted.oldestRows
-        let isPressed = isShortOfSpace || deleted.rows.count > Limits.deletedNames
-        let first = isPressed ? oldest.min { $0.key.number < $1.key.number }?.key : nil
-        return oldest.filter {
-            $0.key == first || isExpired($0, at: time) || exceedsQuota($0.key.volume)
+    /// Charges the first row of a file with the space that only its rows hold.
+    mutating func weigh(_ slot: Int) {
+        guard var row = deleted.row(of: inodes.id(slot)), let old = row.details?.stored else {
+            return
         }
-        .map { ($0.key.volume, $0.key == first) }
+        row.details?.stored = isHidden(slot) ? allocatedBytes(slot) : 0
+        if row.details?.stored != old { deleted.insert(row) }
     }
-    /// Purges at most `limit` rows that are due.
-    mutating func expireDeleted(at time: Timestamp, isShortOfSpace: Bool, limit: Int) {
-        var left = limit
-        for (volume, isForced) in expiringVolumes(at: time, isShortOfSpace: isShortOfSpace) {
-            let oldest = Array(
-                deleted.rows.elements(from: DeletedKey(volume: volume, number: 0)).prefix(left))
-            var isEarly = false
-            for row in oldest where row.key.volume == volume {
-                if !isExpired(row, at: time) {
-                    guard isForced || exceedsQuota(volume) else { break }
-                    isEarly = true
-                }
-                purge(row.key)
-                left -= 1
-            }
-            if isEarly { note(.deletedPurgedEarly, of: volume) }
+
+    /// The masters know chunks, but not the blocks in them. The first chunk is allocated before any
+    /// write, so that of a sparse file counts as one block.
+    private func allocatedBytes(_ slot: Int) -> UInt64 {
+        let record = inodes[slot]
+        guard record.flags.contains(.sparse) else { return record.usage.bytes }
+        let indexes =
+            layout(slot, first: 0, count: .max).chunks.map { $0.chunk.index }
+            + layers.references(of: inodes.id(slot)).map { $0.key.index }
+        return Set(indexes).sorted().reduce(0) { sum, index in
+            let length = UInt64(chunkLength(index, size: record.size))
+            return sum + (index == 0 ? min(length, UInt64(Limits.block)) : length)
         }
     }
 
     // MARK: Restoring
 
-    /// The inode that `undelete` would add to a volume, if it does not count there yet.
-    func usage(restoring key: DeletedKey) -> VolumeUsage {
-        guard let row = deleted.rows[key] else { return .zero }
-        guard let slot = inodes.find(row.inode) else { return row.usage }
+    /// What the change would add to a volume.
+    func usage(of undeletion: Undeletion) -> VolumeUsage {
+        guard case .deleted(let key) = undeletion.source else { return VolumeUsage(files: 1) }
+        guard let row = deleted.rows[key], !row.isRestoredFile else { return .zero }
+        guard let slot = inodes.find(row.inode) else {
+            return row.details == nil ? row.usage : VolumeUsage(files: 1)
+        }
         return isHidden(slot) ? inodes[slot].usage : .zero
     }
 
-    mutating func undelete(
-        _ key: DeletedKey, _ directory: InodeID, _ name: [UInt8], by session: SessionID
-    )
-        throws(FileError) -> Outcome
+    /// A held orphan is left out, so that the caller gets EBUSY and retries.
+    func touched(by undeletion: Undeletion) -> [InodeID] {
+        guard case .deleted(let key) = undeletion.source, let row = deleted.rows[key],
+            !row.isRestored, let slot = inodes.find(row.inode), inodes[slot].links > 0
+        else { return [undeletion.place.parent] }
+        return [undeletion.place.parent, row.inode]
+    }
+
+    mutating func undelete(_ undeletion: Undeletion, by session: SessionID) throws(FileError)
+        -> Outcome
     {
-        let parent = try directorySlot(directory)
-        guard var row = deleted.rows[key], !row.isRestored else { throw .notFound }
-        guard find(name, in: parent) == nil else { throw .exists }
-        if let version = row.directory.first {
-            let slot = try create(
-                like: version, NamePlace(parent: directory, name: name), by: session)
-            row.isRestored = true
-            deleted.insert(row)
+        let place = undeletion.place
+        let parent = try directorySlot(place.parent)
+        switch undeletion.source {
+        case .directory(let model):
+            var version = version(try directorySlot(model))
+            version.extended.removeAll { !isAccessList($0.name) }
+            version.record.modified = context.time
+            if undeletion.scope.user != 0 {
+                version.record.user = undeletion.scope.user
+                if !undeletion.scope.groups.contains(version.record.group) {
+                    version.record.group = undeletion.scope.groups.first ?? ClientKey.nobody
+                }
+            }
+            let slot = try create(like: version, place, by: session)
             return .entry(attributes(slot))
+        case .deleted(let key):
+            guard var row = deleted.rows[key],
+                !row.isRestored || row.isDirectory && context.hasDeletedDetails
+            else { throw .notFound }
+            guard find(place.name, in: parent) == nil else { throw .exists }
+            if context.hasDeletedDetails { row.details = details(of: row) }
+            guard let slot = try revive(row, at: place, parent, by: session) else { return .retry }
+            if let time = undeletion.parentModified,
+                deleted.row(of: row.place.parent)?.details?.successor == place.parent
+            {
+                inodes[parent].modified = time
+            }
+            return .entry(attributes(slot))
+        }
+    }
+
+    /// Returns the slot of the restored object; nil if the change must be repeated later.
+    private mutating func revive(
+        _ row: DeletedRow, at place: NamePlace, _ parent: Int, by session: SessionID
+    )
+        throws(FileError) -> Int?
+    {
+        var mark = row
+        mark.isRestored = true
+        mark.details?.stored = 0
+        if let version = row.copy.first {
+            let slot = try create(like: version, place, by: session)
+            mark.details?.successor = inodes.id(slot)
+            deleted.insert(mark)
+            return slot
         }
         guard let slot = inodes.find(row.inode) else { throw .notFound }
         if isHidden(slot) {
-            // No snapshot sees the file, but one of its new volume must not claim its chunks.
-            if inodes[slot].volume == inodes[parent].volume { thaw(slot) }
-            inodes[slot].volume = inodes[parent].volume
-            history[slot] = Stamps(
-                inode: volumes.counters.barrier, content: volumes.counters.barrier)
-            volumes.count(used: inodes[slot].usage, in: inodes[slot].volume, &+)
+            guard reveal(slot, in: inodes[parent].volume) else { return nil }
         } else {
             // The holder of an orphan may be changing it in its journal.
             guard inodes[slot].links > 0 else { throw .inUse }
             guard inodes[slot].volume == inodes[parent].volume else { throw .crossDevice }
             guard inodes[slot].links < Limits.links else { throw .tooManyLinks }
         }
-        deleted.remove(key)
-        addLink(slot, parent, name)
-        return .entry(attributes(slot))
+        mark.copy = [InodeVersion(row.inode, inodes[slot])]
+        if context.hasDeletedDetails { deleted.insert(mark) } else { deleted.remove(row.key) }
+        addLink(slot, parent, place.name)
+        weigh(slot)
+        return slot
     }
 
-    // MARK: Listing
-
-    /// The rows of the deleted directories around a row, innermost first, and the live directory
-    /// that contained the last of them.
-    private func ancestry(of row: DeletedRow) -> (rows: [DeletedRow], live: InodeID) {
-        var (rows, parent) = ([DeletedRow](), row.place.parent)
-        while inodes.find(parent) == nil {
-            guard rows.count < Limits.symlinkTarget, let outer = deleted.row(of: parent) else {
-                return (rows, volumes[row.key.volume]?.root ?? .root)
-            }
-            rows.append(outer)
-            parent = outer.place.parent
+    /// Takes a hidden inode into a volume. Returns false while a truncation is pending.
+    private mutating func reveal(_ slot: Int, in volume: VolumeID) -> Bool {
+        let (file, old) = (inodes.id(slot), inodes[slot].volume)
+        if old == volume {
+            thaw(slot)
+        } else if context.hasDeletedDetails, inodes[slot].kind == .file,
+            volumes.goal(of: old) != volumes.goal(of: volume) || isThawDue(file)
+        {
+            // The layer workers move frozen chunks to the goal of their file (V12).
+            guard chunks.cuts[file] == nil else { return false }
+            freeze(slot)
         }
-        return (rows, parent)
-    }
-
-    /// Whether the key could have listed and removed the name where it was.
-    package func reaches(_ deletion: DeletedKey, with key: ClientKey, by session: SessionID) -> Bool
-    {
-        guard let row = deleted.rows[deletion] else { return false }
-        let (outer, live) = ancestry(of: row)
-        let rights =
-            outer.flatMap { $0.directory }.map {
-                key.rights(on: $0.record.attributes(of: $0.inode))
-            } + [self.rights(on: live, with: key, by: session) ?? []]
-        return rights.allSatisfy { $0.contains([.read, .search]) }
-    }
-
-    /// One page of the rows at or below `path`. Paths are relative to `base`, and begin with "/".
-    package func deletedFiles(
-        at path: [UInt8], below base: InodeID, from first: DeletedKey,
-        where isVisible: (DeletedKey) -> Bool
-    ) -> (files: [DeletedFile], next: DeletedKey?) {
-        let (slash, limit) = ([UInt8(ascii: "/")], Limits.symlinkTarget)
-        let top = paths(of: [base], limit: limit)[0]
-        let wanted = top + path.split(separator: slash[0]).flatMap { slash + $0 }
-        func isWithin(_ inner: [UInt8], _ outer: [UInt8]) -> Bool {
-            (inner + slash).starts(with: outer + slash)
-        }
-        let scanned = Array(deleted.rows.elements(from: first).prefix(Limits.purgedNames + 1))
-        guard let volume = scanned.first?.key.volume else { return ([], nil) }
-        let root = paths(of: [volumes[volume]?.root ?? .root], limit: limit)[0]
-        guard isWithin(root, wanted) || isWithin(wanted, root) else {
-            return ([], DeletedKey(volume: volume, number: .max))
-        }
-        let rows = scanned.prefix(Limits.purgedNames).prefix { $0.key.volume == volume }
-        let ancestries = rows.map(ancestry)
-        let starts = paths(of: ancestries.map { $0.live }, limit: limit)
-        var (files, bytes) = ([DeletedFile](), 0)
-        for (index, row) in rows.enumerated() where !row.isRestored {
-            guard bytes < Limits.frameHead / 2 else { return (files, row.key) }
-            let names = (ancestries[index].rows.reversed() + [row]).flatMap {
-                slash + $0.place.name
-            }
-            let full = starts[index] + names
-            guard isWithin(full, wanted), isVisible(row.key),
-                let record = row.directory.first?.record
-                    ?? inodes.find(row.inode).map({ inodes[$0] })
-            else { continue }
-            bytes += full.count + 128
-            files.append(
-                DeletedFile(
-                    key: row.key, time: row.time, path: Array(full.dropFirst(top.count)),
-                    attributes: record.attributes(of: row.inode)))
-        }
-        return (files, scanned.dropFirst(rows.count).first?.key)
+        if layers.isLayered(file) { layers.requestSweep() }
+        // No snapshot sees the file, but one of its new volume must not claim its chunks.
+        inodes[slot].volume = volume
+        history[slot] = Stamps(inode: volumes.counters.barrier, content: volumes.counters.barrier)
+        volumes.count(used: inodes[slot].usage, in: volume, &+)
+        return true
     }
 }

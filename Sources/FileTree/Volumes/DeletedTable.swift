@@ -3,36 +3,9 @@
 // Invariants:
 //  1. A row keeps the inode of a file. Without links and holders, clients do not see that inode.
 //  2. A directory's row contains a copy of it, and is newer than the rows of its former entries.
+//  3. A directory's row is not purged early while those rows need it for their paths.
 
 package import Base
-
-struct DeletedRow: Keyed, Coded {
-    var key: DeletedKey
-    var time: Timestamp
-    var place: NamePlace
-    var inode: InodeID
-    /// The size of the file, if this was its last link.
-    var bytes: UInt64
-    /// One element for a directory, otherwise none.
-    var directory: [InodeVersion]
-    /// The directory was created again. Its row still provides the paths of its former entries.
-    var isRestored = false
-
-    var usage: VolumeUsage { isRestored ? .zero : VolumeUsage(bytes: bytes, files: 1) }
-
-    init(key: DeletedKey, time: Timestamp, place: NamePlace, inode: InodeID) {
-        (self.key, self.time, self.place, self.inode) = (key, time, place, inode)
-        (bytes, directory) = (0, [])
-    }
-    func encode(into writer: inout ByteWriter) {
-        writer.put(key, time, place, inode, bytes, directory, isRestored)
-    }
-    init(from reader: inout ByteReader) throws(DecodeError) {
-        try self.init(
-            key: reader.get(), time: reader.get(), place: reader.get(), inode: reader.get())
-        (bytes, directory, isRestored) = try (reader.get(), reader.get(), reader.get())
-    }
-}
 
 package struct DeletedTable: Sendable {
     private struct Keeper: Keyed, Comparable, Sendable {
@@ -45,16 +18,40 @@ package struct DeletedTable: Sendable {
     }
     private struct Total: Keyed, Sendable {
         var key: VolumeID
-        var usage: VolumeUsage
+        var usage = VolumeUsage.zero
+        var weight = VolumeUsage.zero
+    }
+    private struct EntryCount: Keyed, Sendable {
+        var key: InodeID
+        var count: Int
+    }
+    struct BareRow: Keyed, Sendable {
+        var key: DeletedKey
     }
     private(set) var rows = OrderedTable<DeletedRow>()
+    /// The rows of an earlier log format, which have no details yet.
+    private(set) var bareRows = OrderedTable<BareRow>()
+    private(set) var order = PurgeOrder()
     private var keepers = OrderedTable<Keeper>()
     private var totals = OrderedTable<Total>()
+    private var entryCounts = OrderedTable<EntryCount>()
+    /// Consecutive rows share the memory of equal values.
+    private var lastDetails = DeletedRow.Details()
+    /// The allocated bytes of all deleted files.
+    private(set) var storedBytes: UInt64 = 0
+    /// When a lack of space last purged data. Only queries read this, and checkpoints omit it.
+    package internal(set) var lastReclaim = Timestamp.zero
 
     package var count: Int { rows.count }
     package func usage(in volume: VolumeID) -> VolumeUsage { totals[volume]?.usage ?? .zero }
+    /// The allocated bytes and the number of the rows that have details.
+    func weight(in volume: VolumeID) -> VolumeUsage { totals[volume]?.weight ?? .zero }
+    /// Whether a purge would free enough space to be worth the loss.
+    package var holdsSpace: Bool { storedBytes >= PurgeOrder.largeSize || !bareRows.isEmpty }
+    /// Whether rows of names in this directory exist.
+    func hasEntries(in directory: InodeID) -> Bool { entryCounts.contains(directory) }
 
-    /// A row of the inode, if it has any.
+    /// The first row of the inode, if it has any.
     func row(of inode: InodeID) -> DeletedRow? {
         var found = keepers.elements(from: Keeper(inode: inode, row: .first))
         return found.next().flatMap { $0.inode == inode ? rows[$0.row] : nil }
@@ -70,20 +67,52 @@ package struct DeletedTable: Sendable {
     }
 
     mutating func insert(_ row: DeletedRow) {
+        var row = row
+        if var details = row.details {
+            if details.directories == lastDetails.directories {
+                details.directories = lastDetails.directories
+            }
+            if details.origin.client.utf8.elementsEqual(lastDetails.origin.client.utf8) {
+                details.origin.client = lastDetails.origin.client
+            }
+            if details.origin.remover == lastDetails.origin.remover {
+                details.origin.remover = lastDetails.origin.remover
+            }
+            (row.details, lastDetails) = (details, details)
+        }
         remove(row.key)
         rows.insert(row)
-        keepers.insert(Keeper(inode: row.inode, row: row.key))
+        if row.details == nil { bareRows.insert(BareRow(key: row.key)) }
+        if !row.isRestoredFile { keepers.insert(Keeper(inode: row.inode, row: row.key)) }
+        if !hasEntries(in: row.inode) { order.insert(row) }
+        countEntries(1, of: row.place.parent)
         addToTotal(row, &+)
     }
     @discardableResult mutating func remove(_ key: DeletedKey) -> DeletedRow? {
         guard let row = rows.remove(key) else { return nil }
+        bareRows.remove(key)
         keepers.remove(Keeper(inode: row.inode, row: key))
+        order.remove(row)
+        countEntries(-1, of: row.place.parent)
         addToTotal(row, &-)
         return row
     }
+
+    private mutating func countEntries(_ change: Int, of directory: InodeID) {
+        let count = (entryCounts[directory]?.count ?? 0) + change
+        if count == 0 {
+            entryCounts.remove(directory)
+        } else {
+            entryCounts.insert(EntryCount(key: directory, count: count))
+        }
+        guard count <= 1, let row = row(of: directory) else { return }
+        if count == 0 { order.insert(row) } else { order.remove(row) }
+    }
     private mutating func addToTotal(_ row: DeletedRow, _ apply: (UInt64, UInt64) -> UInt64) {
-        let volume = row.key.volume
-        let total = Total(key: volume, usage: usage(in: volume).combined(with: row.usage, apply))
-        if total.usage == .zero { totals.remove(volume) } else { totals.insert(total) }
+        var total = totals.remove(row.key.volume) ?? Total(key: row.key.volume)
+        total.usage = total.usage.combined(with: row.usage, apply)
+        total.weight = total.weight.combined(with: row.weight, apply)
+        storedBytes = apply(storedBytes, row.weight.bytes)
+        if total.usage != .zero || total.weight != .zero { totals.insert(total) }
     }
 }

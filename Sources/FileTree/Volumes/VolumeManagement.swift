@@ -18,7 +18,7 @@ extension FileTree {
     /// The volume that must have no writers when the change is applied.
     package func barrier(of change: VolumeChange, by session: SessionID) -> VolumeID? {
         switch change {
-        case .snapshot(let id, _, _, _): return id
+        case .snapshot(let id, _, _, _), .reapplyGoal(let id): return id
         case .configure(let id, let new):
             guard let old = volumes[id]?.settings else { return nil }
             return new.quota.covers(old.quota) && new.goal == old.goal ? nil : id
@@ -124,6 +124,10 @@ extension FileTree {
         volumes.update(volume) { $0.barrier = number }
         return number
     }
+    private mutating func passGoalBarrier(of volume: VolumeID) throws(Refusal) {
+        let number = try passBarrier(of: volume)
+        volumes.update(volume) { $0.goalBarrier = number }
+    }
 
     // MARK: Operators' changes
 
@@ -133,6 +137,7 @@ extension FileTree {
         switch change {
         case .create(let directory): try createVolume(at: directory)
         case .configure(let id, let settings): try configure(id, settings)
+        case .reapplyGoal(let id): try passGoalBarrier(of: active(id).id)
         case .remove(let id): try removeVolume(id)
         case .snapshot(let volume, let name, let kind, let identity):
             let id = try passBarrier(of: volume)
@@ -213,10 +218,7 @@ extension FileTree {
     private mutating func configure(_ id: VolumeID, _ new: VolumeSettings) throws(Refusal) {
         let old = try active(id).settings
         guard new != old else { return }
-        if new.goal != old.goal {
-            let number = try passBarrier(of: id)
-            volumes.update(id) { $0.goalBarrier = number }
-        }
+        if new.goal != old.goal { try passGoalBarrier(of: id) }
         reschedule(id) { $0.settings = new }
         note(.volumeChanged, of: id)
     }
@@ -229,9 +231,10 @@ extension FileTree {
             || conversion?.phase ?? .refreshing != .refreshing && conversionObstacle == nil
     }
     /// Whether deleted files, snapshots or removed volumes are due. This visits every volume.
-    package func hasExpired(at time: Timestamp, isShortOfSpace: Bool) -> Bool {
+    package func hasExpired(at time: Timestamp, format: UInt16, isShortOfSpace: Bool) -> Bool {
         unusedVolume != nil || retiredKind(at: time) != nil
-            || !expiringVolumes(at: time, isShortOfSpace: isShortOfSpace).isEmpty
+            || hasDueDeleted(
+                ChangeContext(time: time, format: format), isShortOfSpace: isShortOfSpace)
     }
     /// A removed volume to which no lease, history row or other volume refers.
     private var unusedVolume: VolumeID? {
@@ -248,12 +251,13 @@ extension FileTree {
 
     /// Does a bounded amount of each kind of background work.
     package mutating func maintain(
-        at time: Timestamp, isShortOfSpace: Bool, _ sessions: () -> SessionCensus
+        at time: Timestamp, format: UInt16, isShortOfSpace: Bool,
+        _ sessions: () -> SessionCensus
     ) {
-        context = ChangeContext(time: time)
+        context = ChangeContext(time: time, format: format)
         convert(limit: Self.step.inodes, sessions)
         passRows(limit: Self.step.rows)
-        expireDeleted(at: time, isShortOfSpace: isShortOfSpace, limit: Self.step.rows)
+        expireDeleted(isShortOfSpace: isShortOfSpace, limit: Self.step.rows)
         expireRetired(at: time)
         if let unused = unusedVolume { volumes.forget(unused) }
     }

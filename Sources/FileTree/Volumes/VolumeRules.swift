@@ -83,11 +83,11 @@ extension FileTree {
         case .volume(.acquire(let volume, _, let need)): (volume, need)
         case .volume(.clone(let items)) where !items.isEmpty:
             (volume(of: items[0].target), usage(cloning: items))
-        case .volume(.undelete(let key, let parent, _)):
-            (volume(of: parent), usage(restoring: key))
         case .volume(.claim(.clone(let place, let need, _)?)): (volume(of: place.parent), need)
         case .volume(.claim(.rewrite(let id, let result, _)?)):
             volumes.entries[id].map { (id, result - volumes.committed($0)) }
+        case .volume(let change):
+            change.undeletion.map { (volume(of: $0.place.parent), usage(of: $0)) }
         default: nil
         }
     }
@@ -101,12 +101,18 @@ extension FileTree {
     /// that has only looked up a removed file holds it for a few seconds (K13).
     package func fits(_ change: Change, withoutOrphansSince time: Timestamp) -> Bool {
         guard let (volume, need) = charge(of: change) else { return true }
+        return rooms(in: volume, withoutOrphansSince: time).allSatisfy { $0.free.covers(need) }
+    }
+    /// What each enclosing quota would leave without those orphans.
+    func rooms(in volume: VolumeID, withoutOrphansSince time: Timestamp) -> [DirectoryProbe.Room] {
+        let limited = volumes.chain(volume).filter { $0.volume.settings.quota != .unlimited }
+        guard !limited.isEmpty else { return [] }
         let recent = Set(orphans.holdings.prefix(Limits.sessions).map { $0.inode })
             .compactMap(inodes.find).map { inodes[$0] }.filter { $0.changed >= time }
-        return volumes.chain(volume).allSatisfy { entry in
+        return limited.map { entry in
             let used = recent.filter { volumes.covers(entry.key, $0.volume) }
                 .reduce(volumes.committed(entry)) { $0 - $1.usage }
-            return (entry.volume.settings.quota - used).covers(need)
+            return DirectoryProbe.Room(entry.key, free: entry.volume.settings.quota - used)
         }
     }
 
@@ -116,11 +122,7 @@ extension FileTree {
         case .thaw(let file): return [file]
         case .claim(.clone(let place, _, _)?): return [place.parent]
         case .clone(let items): return Set(items.map { $0.target }).sorted()
-        case .undelete(let key, let parent, _):
-            // A held orphan is left out, so that the caller gets EBUSY and retries.
-            let linked = deleted.rows[key].flatMap { try? slot($0.inode) }
-                .flatMap { inodes[$0].links > 0 ? $0 : nil }
-            return [parent] + (linked.map { [inodes.id($0)] } ?? [])
+        case .undelete, .restoreDeleted: return change.undeletion.map(touched(by:)) ?? []
         // The holder of the parent could otherwise remove the directory in its journal.
         case .create(let directory): return [directory, (try? parent(of: directory)) ?? directory]
         default: return []
@@ -150,8 +152,9 @@ extension FileTree {
             return .opened(attributes(slot), headLayout(slot))
         case .clone(let items): return try clone(items, by: session)
         case .undelete(let key, let parent, let name):
-            return try undelete(key, parent, name, by: session)
-        case .purge(let keys): for key in keys { purge(key) }
+            return try undelete(Undeletion(.deleted(key), parent: parent, name: name), by: session)
+        case .restoreDeleted(let undeletion): return try undelete(undeletion, by: session)
+        case .purge(let keys): purge(selected: keys)
         case .bypass(let bypass):
             let chunk = bypass.target
             let top = inodes.find(chunk.inode).flatMap {
@@ -213,7 +216,7 @@ extension VolumeChange {
             guard (1...Limits.clonedItems).contains(items.count) else { return .invalid }
             return items.lazy.filter { $0.action == .create }.compactMap { nameFault($0.name) }
                 .first
-        case .undelete(_, _, let name): return nameFault(name)
+        case .undelete, .restoreDeleted: return undeletion.flatMap { nameFault($0.place.name) }
         case .purge(let keys): return keys.count > Limits.purgedNames ? .invalid : nil
         case .acquire(_, _, let need):
             return need.bytes > 1 << 62 || need.files > 1 << 62 ? .invalid : nil

@@ -12,13 +12,14 @@ package struct FsckReport: Report {
     private let found: [CheckFinding]
     private let left: [CheckFinding]
     private let restore: RestoreDamage
+    private let goals: GoalFindings
     /// Includes at least the irregular sets.
     private let overview: CellOverview
     private let checked: Int
     private let repair: Bool
 
-    package var isClean: Bool { left.isEmpty && restore.isClean }
-    package var hasFindings: Bool { !found.isEmpty }
+    package var isClean: Bool { left.isEmpty && restore.isClean && goals.isClean }
+    package var hasFindings: Bool { !found.isEmpty || goals.repaired > 0 }
 
     /// With `repairSeconds`, moves misplaced replicas and waits that long for the cell's repairs.
     package init(_ admin: Admin, repairSeconds: Int?) throws(MartletError) {
@@ -39,6 +40,7 @@ package struct FsckReport: Report {
             overview = try overview.loading(.named(corrected.sorted()), from: admin)
         }
         restore = try RestoreDamage(admin, all: true)
+        goals = try GoalFindings(admin.fileSystem, repairSeconds: repairSeconds)
         (self.found, self.left, self.overview) = (found, left, overview)
         repair = repairSeconds != nil
     }
@@ -120,13 +122,14 @@ package struct FsckReport: Report {
         }
         let losses =
             (restore.count == 0 ? "" : "; \(restore.count) files lost data")
-            + (restore.progress.map { "; " + $0 } ?? "")
+            + (restore.progress.map { "; " + $0 } ?? "") + goals.summary
         let head =
-            files.joined() + "\(checked) sets checked"
+            (files + goals.lines(show)).joined() + "\(checked) sets checked"
             + (trash == 0 ? "" : " (\(trash) stray replicas are retained)")
         if left.isEmpty {
-            guard restore.isClean else { return head + losses }
-            return head + (found.isEmpty ? ": clean" : ": \(found.count) findings, all corrected")
+            guard isClean else { return head + losses }
+            let count = found.count + goals.repaired
+            return head + (count == 0 ? ": clean" : ": \(count) findings, all corrected")
         }
         var rows = [["SET", "FINDING", "WHAT", "WAITS FOR"]]
         for finding in left {
@@ -155,7 +158,7 @@ package struct FsckReport: Report {
             "schema": 1, "sets": checked, "clean": isClean,
             "trash": Self.trash(overview), "findings": list,
             "files": (restore.lost + restore.suspect).map(\.json),
-            "unchecked_files": restore.unchecked,
+            "unchecked_files": restore.unchecked, "below_goal": goals.json,
         ])
     }
 }

@@ -1,4 +1,4 @@
-// The snapshots of a volume, and its deleted files.
+// The snapshots of a volume.
 
 package import Base
 package import MartletKit
@@ -41,35 +41,5 @@ package struct SnapshotReport: Report {
             ])
         }
         return JSON(["schema": 1, "volume": volume.path.name, "snapshots": rows])
-    }
-}
-
-package struct DeletedReport: Report {
-    private let files: [DeletedFile]
-
-    package init(_ files: [DeletedFile]) { self.files = files }
-
-    package func text(_ show: NameStyle) -> String {
-        guard !files.isEmpty else { return "no deleted files" }
-        return table(
-            [["DELETED", "MODE", "SIZE", "PATH"]]
-                + files.map {
-                    [
-                        Amounts.local($0.time), Amounts.mode($0.attributes),
-                        $0.attributes.kind == .file ? Amounts.human($0.attributes.size) : "-",
-                        show($0.path.name),
-                    ]
-                })
-    }
-
-    package var json: JSON {
-        let rows = files.map {
-            JSON([
-                "id": $0.path.name, "deleted": Amounts.time($0.time),
-                "kind": "\($0.attributes.kind)", "size": $0.attributes.size,
-                "modified": Amounts.time($0.attributes.modified),
-            ])
-        }
-        return JSON(["schema": 1, "entries": rows])
     }
 }

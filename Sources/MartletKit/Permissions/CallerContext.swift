@@ -28,24 +28,9 @@ struct CallerContext: Sendable {
 
     private func allows(_ wanted: Rights, on object: Attributes) throws(FileError) -> Bool {
         if credentials.isPrivileged { return true }
-        if object.user == credentials.user {
-            return Rights(mode: object.mode >> 6).contains(wanted)
-        }
-        // With an ACL, the group bits are its mask. Linux ignores the ACL if they are 0.
-        let groupRights = Rights(mode: object.mode >> 3)
-        var groups = [(id: object.group, rights: groupRights)]
-        if !groupRights.isEmpty, let entries = try accessList(of: object) {
-            if let own = entries.first(where: { $0.tag == .user && $0.id == credentials.user }) {
-                return Rights(mode: own.rights).intersection(groupRights).contains(wanted)
-            }
-            groups = entries.filter { $0.tag == .group || $0.tag == .namedGroup }.map { entry in
-                let id = entry.tag == .group ? object.group : entry.id
-                return (id, Rights(mode: entry.rights).intersection(groupRights))
-            }
-        }
-        let matching = groups.filter { credentials.isMember(of: $0.id) }
-        if matching.isEmpty { return Rights(mode: object.mode).contains(wanted) }
-        return matching.contains { $0.rights.contains(wanted) }
+        let entries = object.user == credentials.user ? nil : try accessList(of: object)
+        return object.allows(
+            wanted, to: credentials.user, entries, isMember: credentials.isMember(of:))
     }
 
     /// The entries of the object's access ACL, which the masters have validated.

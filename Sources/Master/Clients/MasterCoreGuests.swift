@@ -146,7 +146,9 @@ extension MasterCore {
             return .notPermitted
         case .volume(let query) where query.needsCellKey: return .notPermitted
         // Without a session, the answer would not be limited to the key's reach.
-        case .volume(.deleted) where session == .none: return .accessDenied
+        case .volume(.deleted) where session == .none,
+            .volume(.deletedFiles) where session == .none:
+            return .accessDenied
         case .volume(.space(let inode)):
             return metadata.tree.rights(on: inode, with: key, by: session) == nil ? .stale : nil
         case .lookup: wanted = .search

@@ -560,6 +560,7 @@ extension Command.Action {
             return [NamePlace(parent: parent, name: name)]
         case .volume(.undelete(_, let parent, let name)):
             return [NamePlace(parent: parent, name: name)]
+        case .volume(.restoreDeleted(let undeletion)): return [undeletion.place]
         case .volume(.clone(let items)):
             return items.filter { $0.action == .create }.map {
                 NamePlace(parent: $0.target, name: $0.name)

@@ -16,6 +16,7 @@ extension MasterCore {
         switch query {
         case .lookup(let parent, let name):
             if let found = try? metadata.tree.lookup(parent, name) { touched.append(found.inode) }
+        case .volume(.deletedFiles(.probe(let directory, _), _)): touched.append(directory)
         case .obstacle: return nil
         default: break
         }
@@ -23,6 +24,8 @@ extension MasterCore {
     }
     /// Recalls the delegation or the leases that a change would violate.
     mutating func recallConflict(to change: Change, for session: SessionID) -> Conflict? {
+        // A mount's kernel does not see a restore, so the mount's own caches conflict with it too.
+        let session = if case .volume(.restoreDeleted) = change { SessionID.none } else { session }
         if let found = recall(metadata.tree.obstacle(to: change, of: session)) { return found }
         var (directories, conflict) = ([InodeID](), Conflict?.none)
         for inode in metadata.tree.leasable(touchedBy: change) {

@@ -5,6 +5,7 @@ import Consensus
 import FileTree
 import MasterState
 import Node
+import Placement
 import Wire
 
 extension MasterCore {
@@ -15,6 +16,10 @@ extension MasterCore {
         let (session, number) = (queued.request.session, queued.request.message.number)
         let change: VolumeChange? =
             if case .volume(let change) = queued.change { change } else { nil }
+        if metadata.format < CellFacts.recoveryFormat, queued.change.namesRemover {
+            reply(Outcome.failed(.notSupported), to: queued.address)
+            return true
+        }
         guard change != nil || metadata.tree.hasVolumes,
             !metadata.sessions.isSettled(session, number)
         else { return false }
@@ -60,8 +65,7 @@ extension MasterCore {
             lead?.barriers.recallAllowances(in: volume, metadata.tree)
             park(queued.request, behind: .allowances(volume))
         case .exceeds:
-            // A client releases an unused orphan at its second renewal.
-            let since = logTime + Limits.sessionRenewal * -3
+            let since = logTime + DeletedQuery.orphanTime * -1
             guard metadata.tree.fits(queued.change, withoutOrphansSince: since) else {
                 return false
             }
@@ -112,7 +116,7 @@ extension MasterCore {
         case .acquire(let volume, _, _)
         where lead?.barriers.withholds(volume, metadata.tree) == true:
             lead?.barriers.notify([session])
-        case .snapshot, .configure, .mirror, .create, .schedule:
+        case .snapshot, .configure, .reapplyGoal, .mirror, .create, .schedule:
             lead?.barriers.finish(.request(session, number))
             lead?.schedules.expedite()
             announceBarrier()
@@ -128,7 +132,9 @@ extension MasterCore {
         if lead?.schedules.takeCheck(now: time.now) == true {
             beginSchedules()
             hasSteps =
-                hasSteps || metadata.tree.hasExpired(at: logTime, isShortOfSpace: isNearlyFull)
+                hasSteps
+                || metadata.tree.hasExpired(
+                    at: logTime, format: metadata.format, isShortOfSpace: isNearlyFull)
         }
         if let conversion = metadata.tree.conversion {
             recall(metadata.tree.conversionObstacle)
@@ -145,13 +151,18 @@ extension MasterCore {
     mutating func finishStep() {
         let hasMore =
             metadata.tree.hasSteps
-            || metadata.tree.hasExpired(at: metadata.time, isShortOfSpace: false)
+            || metadata.tree.hasExpired(
+                at: metadata.time, format: metadata.format, isShortOfSpace: false)
         lead?.steps.end(hasMore: hasMore, now: time.now)
     }
     private var isNearlyFull: Bool {
-        guard knowsSpace, metadata.tree.deleted.count > 0 else { return false }
+        guard knowsSpace, metadata.tree.deleted.holdsSpace else { return false }
         let space = statistics
-        return space.free < space.capacity / 20
+        if space.free < space.capacity / 20 { return true }
+        // Disks of unequal size are full once too few of them have room for all replicas.
+        let disks = servers.states.flatMap(counted)
+        let full = disks.count { !$0.hasFailed && $0.used > $0.capacity - $0.capacity / 20 }
+        return full > 0 && max(disks.count, lead?.view.disks.count ?? 0) - full < goal
     }
 
     /// Does nothing while no barrier is being prepared and no recall is new.

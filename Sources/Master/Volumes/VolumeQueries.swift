@@ -45,11 +45,20 @@ extension MasterCore {
                 .compactMap { metadata.cluster.setView($0, isUp: isUp) }
             return .chain(chain)
         case .deleted(let path, let first):
-            let key = metadata.keys.key(of: session)
-            let page = tree.deletedFiles(at: path, below: key?.root ?? .root, from: first) { row in
-                key.map { tree.reaches(row, with: $0, by: session) } ?? true
+            let page = metadata.deletedFiles(in: DeletedScope(), for: session).entries(
+                at: path, from: first)
+            return .deleted(
+                page.entries.filter { $0.state != .restored }.map(\.file), next: page.next)
+        case .deletedFiles(let query, let scope):
+            guard metadata.format >= CellFacts.recoveryFormat else { throw .notSupported }
+            return try query.reply(
+                from: metadata.deletedFiles(in: scope, for: session), at: logTime)
+        case .spaceWait: return .spaceWait(seconds: tree.deleted.spaceWait(at: logTime))
+        case .shortfalls(let first):
+            let page = tree.goalShortfalls(from: first, cellGoal: UInt8(goal)) {
+                [cluster = metadata.cluster] in cluster.set($0)?.configuration.goal ?? 0
             }
-            return .deleted(page.files, next: page.next)
+            return .shortfalls(page.files, next: page.next)
         case .volumes(let last), .volumeDetails(let last):
             let rest = tree.volumes.all.drop { $0.id <= last }
             let page = statuses(of: Array(rest.prefix(Self.volumePage)))

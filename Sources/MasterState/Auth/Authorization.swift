@@ -54,8 +54,6 @@ extension FileTree {
                 touched = [volumes[id]?.root ?? key.root]
             }
         case .volume(.clone(let items)): touched += items.map(\.source)
-        case .volume(.undelete(let row, _, _)):
-            guard reaches(row, with: key, by: session) else { throw .notFound }
         // The entries of a journal are checked one by one.
         case .journal, .create, .link, .unlink, .removeDirectory, .rename, .setAttributes,
             .truncate, .allocate, .setExtendedAttribute, .removeExtendedAttribute, .volume:

@@ -2,7 +2,7 @@
 // check, replica set accounting, file tree. Also the start and the end of a session.
 
 package import Base
-import FileTree
+package import FileTree
 
 /// The most orphans that one renewal lists. The rest follow once these are released.
 private let orphansPerReply = 65_536
@@ -31,6 +31,10 @@ extension MasterState {
     }
 
     private func permitted(_ change: Change, by session: SessionID) throws(FileError) -> Change {
+        var change = change
+        if case .volume(let inner) = change, let scope = inner.undeletion?.scope {
+            change = .volume(try deletedFiles(in: scope, for: session).permitted(inner))
+        }
         guard let key = keys.key(of: session) else { return change }
         return try tree.permitted(change, with: key, by: session)
     }
@@ -84,6 +88,8 @@ extension MasterState {
             }
         default: break
         }
+        var context = context
+        if tree.hasVolumes { context.client = sessions.records[session]?.label ?? "" }
         return try tree.perform(change, by: session, context)
     }
 
@@ -189,6 +195,11 @@ extension MasterState {
     }
 
     // MARK: Queries
+
+    /// The deleted files that a session reaches with its key.
+    package func deletedFiles(in scope: DeletedScope, for session: SessionID) -> DeletedAccess {
+        DeletedAccess(tree, scope, key: keys.key(of: session), session: session, format: format)
+    }
 
     /// The lowest version of the fence list that a write lease waits for.
     package var owedLeaseFence: UInt64? {

@@ -5,6 +5,7 @@ import Base
 import CFuse
 import Client
 import Glibc
+import Wire
 
 /// Each flag, with its bit in the two ioctl formats.
 private let flags: [(flag: InodeFlags, bit: UInt32, extendedBit: UInt32)] = [
@@ -27,6 +28,9 @@ extension FuseOperations {
         _ request: FuseRequest, _ number: fuse_ino_t, _ command: UInt32,
         _ input: UnsafeRawBufferPointer, room: Int
     ) {
+        if command == DeletedRequest.ioctl {
+            return DeletedControl(request, on: inode(number), self).serve(input)
+        }
         guard let wish = Wish(command) else { return request.fail(.notImplemented) }
         let isExtended = wish == .getExtended || wish == .setExtended
         let answer = request.attempt { (cancellation) throws(FileError) -> [UInt8] in

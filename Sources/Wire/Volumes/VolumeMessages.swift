@@ -15,6 +15,9 @@ package enum VolumeQuery: Hashable, Coded {
     case flushed(VolumeID)
     /// One page of the removed names at or below a path. -> deleted
     case deleted(path: [UInt8], from: DeletedKey)
+    case deletedFiles(DeletedQuery, DeletedScope)
+    /// How long a write that found a disk full should wait for a purge. -> spaceWait
+    case spaceWait
 
     // The remaining queries require the cell key.
 
@@ -35,6 +38,8 @@ package enum VolumeQuery: Hashable, Coded {
     /// Work for a layer worker. `declined` lists its last jobs that were not worth the copying. ->
     /// jobs
     case jobs(declined: [LayerJob])
+    /// One page of the files below their goal, from an inode slot on. -> shortfalls
+    case shortfalls(from: UInt64)
     /// -> volumeDetails
     case volumeDetails(after: VolumeID)
     /// -> snapshotDetails
@@ -46,6 +51,7 @@ package enum VolumeQuery: Hashable, Coded {
     package var version: UInt16 {
         switch self {
         case .volumeDetails, .snapshotDetails, .staleMirrors: Hello.withRecovery
+        case .deletedFiles, .spaceWait, .shortfalls: Hello.withRecovery
         default: Hello.withVolumes
         }
     }
@@ -55,7 +61,8 @@ package enum VolumeQuery: Hashable, Coded {
 
     package var needsCellKey: Bool {
         switch self {
-        case .snapshotDirectory, .space, .chain, .flushed, .deleted: false
+        case .snapshotDirectory, .space, .chain, .flushed, .deleted, .deletedFiles, .spaceWait:
+            false
         default: true
         }
     }
@@ -75,6 +82,9 @@ package enum VolumeQuery: Hashable, Coded {
         case .images(let snapshot, let inodes): writer.put(tag: 11, snapshot, inodes)
         case .places(let snapshot, let inodes): writer.put(tag: 12, snapshot, inodes)
         case .jobs(let declined): writer.put(tag: 13, declined)
+        case .deletedFiles(let query, let scope): writer.put(tag: 14, query, scope)
+        case .spaceWait: writer.write(15 as UInt8)
+        case .shortfalls(let first): writer.put(tag: 16, first)
         case .volumeDetails(let last): writer.put(tag: 24, last)
         case .snapshotDetails(let volume): writer.put(tag: 25, volume)
         case .staleMirrors: writer.write(26 as UInt8)
@@ -96,6 +106,9 @@ package enum VolumeQuery: Hashable, Coded {
         case 11: self = try .images(reader.get(), reader.get())
         case 12: self = try .places(reader.get(), reader.get())
         case 13: self = try .jobs(declined: reader.get())
+        case 14: self = try .deletedFiles(reader.get(), reader.get())
+        case 15: self = .spaceWait
+        case 16: self = try .shortfalls(from: reader.get())
         case 24: self = try .volumeDetails(after: reader.get())
         case 25: self = try .snapshotDetails(reader.get())
         case 26: self = .staleMirrors
@@ -122,6 +135,10 @@ package enum VolumeReply: Hashable, Coded {
     /// Answers the poll `MetadataQuery.wanted`.
     case recalls([VolumeRecall])
     case space(VolumeSpace)
+    case deletedEntries([DeletedEntry], next: DeletedKey?)
+    case probe(DirectoryProbe)
+    case spaceWait(seconds: UInt32)
+    case shortfalls([GoalShortfall], next: UInt64?)
     /// These two equal `volumes` and `snapshots`, but their encoding includes the supplements.
     case volumeDetails([VolumeStatus], next: VolumeID?, isEnabled: Bool, conflict: [UInt8]?)
     case snapshotDetails([VolumeSnapshot])
@@ -141,6 +158,10 @@ package enum VolumeReply: Hashable, Coded {
         case .jobs(let jobs, let isSweeping): writer.put(tag: 10, jobs, isSweeping)
         case .recalls(let recalls): writer.put(tag: 11, recalls)
         case .space(let space): writer.put(tag: 12, space)
+        case .deletedEntries(let entries, let next): writer.put(tag: 14, entries, next)
+        case .probe(let probe): writer.put(tag: 15, probe)
+        case .spaceWait(let seconds): writer.put(tag: 16, seconds)
+        case .shortfalls(let files, let next): writer.put(tag: 17, files, next)
         case .volumeDetails(let volumes, let next, let isEnabled, let conflict):
             writer.put(tag: 24, volumes.map { WithSupplement($0) }, next, isEnabled, conflict)
         case .snapshotDetails(let snapshots):
@@ -164,6 +185,10 @@ package enum VolumeReply: Hashable, Coded {
         case 10: self = try .jobs(reader.get(), isSweeping: reader.get())
         case 11: self = try .recalls(reader.get())
         case 12: self = try .space(reader.get())
+        case 14: self = try .deletedEntries(reader.get(), next: reader.get())
+        case 15: self = try .probe(reader.get())
+        case 16: self = try .spaceWait(seconds: reader.get())
+        case 17: self = try .shortfalls(reader.get(), next: reader.get())
         case 24:
             let volumes: [WithSupplement<VolumeStatus>] = try reader.get()
             self = try .volumeDetails(

@@ -2,6 +2,7 @@
 
 import ArgumentParser
 import Base
+import Glibc
 import MartletAdmin
 import MartletKit
 import VolumeTools
@@ -14,7 +15,7 @@ struct DeletedCommand: ParsableCommand {
 
 /// The arguments that select deleted files.
 struct DeletedArguments: ParsableArguments {
-    @Argument(help: "A path in the cell, without symbolic links. It need not exist any more.")
+    @Argument(help: "A path in the cell or on a mount. It need not exist any more.")
     var path: String
     @Option(help: "Select only what was deleted within this time, such as 45m, 2h or 3d.")
     var since: String?
@@ -22,26 +23,65 @@ struct DeletedArguments: ParsableArguments {
     var json = false
     @OptionGroup var cell: CellOptions
 
+    fileprivate struct Selection {
+        let files: DeletedFiles
+        let target: RemotePath?
+        /// The components that precede a path in the output.
+        let prefix: PathNames
+    }
+
+    /// A user without a key works through the mount, unless the command `destroys`.
     fileprivate func select<Value>(
-        _ label: String, forFiles: Bool, _ body: (DeletedFiles, ToolProgress) throws -> Value
+        _ label: String, to target: String? = nil, destroys: Bool = false,
+        _ body: (Selection, ToolProgress) throws -> Value
     ) throws -> Value {
-        let path = try RemotePath(path)
+        let (argument, target) = (try PathArgument(path), try target.map(PathArgument.init))
         let seconds = try since.map { try Amounts.seconds($0, of: "--since") }
-        return try cell.runTool(label, forFiles: forFiles) { service, progress in
-            try body(try DeletedFiles(service, at: path, seconds: seconds), progress)
+        if !destroys, lacksKey, let mounted = MountedPath(path) {
+            let mount = try MountedDeletedSource(mounted)
+            let selection = try Selection(
+                files: DeletedFiles(mount, at: mount.resolve(argument), seconds: seconds),
+                target: target.map(mount.resolve), prefix: mount.prefix)
+            return try withProgress { try body(selection, $0) }
         }
+        return try cell.runTool(label, forFiles: !destroys) { service, progress in
+            let path = try argument.resolve(service, destroys ? .destroying : .existing)
+            let selection = try Selection(
+                files: DeletedFiles(service, at: path, seconds: seconds),
+                target: target?.resolve(service, .creating), prefix: [])
+            return try body(selection, progress)
+        }
+    }
+
+    /// No option names a cell or a key, and the defaults lead to no key that the user can read.
+    private var lacksKey: Bool {
+        guard cell.cell == nil, cell.key == nil else { return false }
+        guard let address = try? cell.address() else { return true }
+        return address.keyPath.withPath { access($0, R_OK) } != 0
     }
 }
 
 struct DeletedList: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "list", abstract: "List the deleted files at or below a path, oldest first.")
+        commandName: "list", abstract: "List the deleted files at or below a path, oldest first.",
+        discussion: """
+            Files that were removed together have the same number under REMOVAL. Without a key, \
+            give a path on a mount: the list then has the files that you own or have removed.
+            """)
 
     @OptionGroup var arguments: DeletedArguments
 
     mutating func run() throws {
-        let files = try arguments.select("deleted list", forFiles: true) { try $0.list($1) }
-        print(DeletedReport(files), asJSON: arguments.json)
+        let report = try arguments.select("deleted list") { [arguments] selection, progress in
+            let items = try selection.files.list(progress)
+            if items.isEmpty, try selection.files.isUnknown(progress) {
+                Warnings.report(
+                    "\(arguments.path.shown) does not exist, and no deleted file has that path; "
+                        + "check the path")
+            }
+            return DeletedReport(items, below: selection.prefix)
+        }
+        print(report, asJSON: arguments.json)
     }
 }
 
@@ -49,42 +89,51 @@ struct DeletedRestore: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "restore", abstract: "Restore the deleted files at or below a path.",
         discussion: """
-            Missing directories are restored with their files. If a path was deleted several \
-            times, its last version is restored. Nothing is overwritten: a path that exists is \
-            skipped.
+            Use --last to undo an `rm -r`. Without it, the last deleted version of every path is \
+            restored. Journals and lock files that programs removed themselves are skipped, unless \
+            you give their exact path. Nothing is overwritten: a path that exists is skipped. A \
+            refused restore changes nothing; repeat an interrupted one. Without a key, give a path \
+            on a mount.
             """)
 
     @OptionGroup var arguments: DeletedArguments
-    @Option(help: "Restore to this path in the same volume instead.")
+    @Option(help: "Restore to this path instead.")
     var to: String?
+    @Flag(help: "Restore only the last removal at or below the path.")
+    var last = false
+    @Flag(help: "Include journals and lock files. An old journal can corrupt its database.")
+    var all = false
+    @Flag(help: "Show what would be restored and skipped, and change nothing.")
+    var dryRun = false
 
     mutating func run() throws {
-        let target = try to.map(RemotePath.init(_:))
-        let result = try arguments.select("deleted restore", forFiles: true) {
-            try $0.restore(to: target, $1)
+        var options = DeletedFiles.Options()
+        (options.isLast, options.includesTemporary, options.isDryRun) = (last, all, dryRun)
+        let result = try arguments.select("deleted restore", to: to) { selection, progress in
+            options.target = selection.target
+            return try selection.files.restore(options, progress)
         }
-        let skipped = result.skipped.map(\.name)
-        if arguments.json {
-            let failures = result.failures.map {
-                JSON(["id": $0.path.name, "message": $0.error.message])
-            }
-            print(json: ["restored": result.restored, "skipped": skipped, "failures": failures])
-        } else if result.restored > 0 {
-            print(
-                "restored \(result.restored) objects"
-                    + (skipped.isEmpty ? "" : "; in use: \(abridged(skipped.map(\.shown)))"))
-        }
+        let report = UndeleteReport(result, isDryRun: dryRun)
+        print(report, asJSON: arguments.json)
         if let first = result.failures.first?.error {
             throw MartletError(
-                result.restored > 0 ? .partlyDone : first.status,
+                result.restored.isEmpty ? first.status : .partlyDone,
                 "\(result.failures.count) of the objects could not be restored; first error: "
                     + first.message)
         }
-        guard result.restored > 0 || skipped.isEmpty else {
+        guard result.restored.isEmpty else { return }
+        let (used, denied) = (report.skipped(.exists), report.skipped(.denied))
+        guard used.isEmpty else {
             throw MartletError(
                 .failed,
-                "nothing was restored, because these paths are in use: \(abridged(skipped)). "
+                "nothing was restored, because these paths are in use: \(abridged(used)). "
                     + "Restore to another path with --to")
+        }
+        guard denied.isEmpty else {
+            throw MartletError(
+                .denied,
+                "nothing was restored, because permission is denied for \(abridged(denied)). "
+                    + "The holder of the cell's key can restore them")
         }
     }
 }
@@ -97,7 +146,7 @@ struct DeletedPurge: ParsableCommand {
     @OptionGroup var arguments: DeletedArguments
 
     mutating func run() throws {
-        let count = try arguments.select("deleted purge", forFiles: false) { try $0.purge($1) }
+        let count = try arguments.select("deleted purge", destroys: true) { try $0.files.purge($1) }
         arguments.json ? print(json: ["purged": count]) : print("purged \(count) objects")
     }
 }

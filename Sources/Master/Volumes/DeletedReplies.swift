@@ -1,0 +1,35 @@
+// The leader's answers to queries about deleted files.
+
+import Base
+import FileTree
+import Wire
+
+extension DeletedQuery {
+    /// A client releases an unused orphan at its second renewal.
+    static let orphanTime = Limits.sessionRenewal * 3
+
+    func reply(from files: DeletedAccess, at time: Timestamp) throws(FileError) -> VolumeReply {
+        switch self {
+        case .entries(let path, let first, let bytes):
+            let page = files.entries(at: path, from: first, bytes: Int(bytes))
+            return .deletedEntries(page.entries, next: page.next)
+        case .delegations(let path): return .inodes(files.delegations(at: path), next: nil)
+        case .probe(let directory, let names):
+            return .probe(
+                try files.probe(directory, names: names, orphansSince: time + Self.orphanTime * -1))
+        }
+    }
+}
+
+extension DeletedTable {
+    /// The time in which disks free purged chunks.
+    private static let freeingTime = Interval.seconds(20)
+    /// In seconds: until the leader learns of a full disk, and while it purges.
+    private static let waits: (report: UInt32, purge: UInt32) = (10, 120)
+
+    /// The seconds for which a write that found a disk full should be repeated (V16).
+    func spaceWait(at time: Timestamp) -> UInt32 {
+        if lastReclaim > .zero, time - lastReclaim < Self.freeingTime { return Self.waits.purge }
+        return holdsSpace ? Self.waits.report : 0
+    }
+}

@@ -1,0 +1,271 @@
+// Deleted files from log format 4 on: who reaches them, which go first, and their goal.
+
+import Base
+import FileTree
+import MasterState
+import Testing
+
+/// A cell with the volume `/v`. Paths are relative to the cell's root.
+private struct DeletedCell {
+    var cell = Cell()
+    var tree: FileTree { cell.metadata.tree }
+
+    init(
+        format: UInt16 = CellFacts.newestFormat,
+        _ configure: (inout VolumeSettings) -> Void = { _ in }
+    ) {
+        cell.expect(.done, .raise(format: format))
+        addVolume("v", configure)
+    }
+    mutating func addVolume(_ name: String, _ configure: (inout VolumeSettings) -> Void) {
+        let root = make(name, .directory, mode: 0o777)
+        cell.succeeds(.volume(.create(root)))
+        settle()
+        var settings = VolumeSettings()
+        configure(&settings)
+        #expect(cell.change(.volume(.configure(tree.volume(of: root), settings))) == .done)
+    }
+    mutating func settle(isShortOfSpace: Bool = false) {
+        while tree.hasSteps
+            || tree.hasExpired(
+                at: cell.now, format: cell.metadata.format, isShortOfSpace: isShortOfSpace)
+        {
+            cell.expect(.done, .maintainVolumes(isShortOfSpace: isShortOfSpace))
+        }
+        #expect((try? decode(encode(cell.metadata)))?.digest() == cell.metadata.digest())
+    }
+
+    func inode(_ path: some StringProtocol) -> InodeID {
+        path.split(separator: "/").reduce(.root) {
+            cell.find(String($1), in: $0) ?? InodeID(rawValue: 0)
+        }
+    }
+    private func place(_ path: String) -> (parent: InodeID, name: [UInt8]) {
+        let names = path.split(separator: "/")
+        return (inode(names.dropLast().joined(separator: "/")), Array(names[names.count - 1].utf8))
+    }
+    @discardableResult mutating func make(
+        _ path: String, _ kind: FileKind = .file, mode: UInt16 = 0o755, user: UInt32 = 10,
+        size: UInt64 = 0
+    ) -> InodeID {
+        let (parent, name) = place(path)
+        cell.succeeds(
+            .create(
+                Creation(
+                    parent: parent, name: name, kind: kind, mode: mode, user: user, group: user,
+                    set: cell.sets[0])))
+        if size > 0 { cell.extend(inode(path), to: size) }
+        return inode(path)
+    }
+    mutating func remove(_ paths: String..., by user: UInt32 = 0, isCreator: Bool = false) {
+        var remover = Remover(user: user, process: 7, removal: 1, program: [])
+        remover.isCreator = isCreator
+        for path in paths {
+            let (parent, name) = place(path)
+            cell.succeeds(
+                cell.attributes(inode(path))?.kind == .directory
+                    ? .removeDirectory(parent: parent, name: name, by: remover)
+                    : .unlink(parent: parent, name: name, by: remover))
+        }
+    }
+    /// Continues in a session with a root-squashed key.
+    mutating func useKey(at path: String) {
+        cell.expect(.done, .operate(.allow(ClientKey(id: 5, name: "k", root: inode(path)))))
+        cell.grant = 5
+        cell.session = cell.open(nonce: 5)
+    }
+
+    private func entries(_ access: DeletedAccess) -> [DeletedEntry] {
+        access.entries(at: [], from: .first).entries.filter { $0.state != .restored }
+    }
+    func listed(_ scope: DeletedScope = DeletedScope()) -> [String] {
+        entries(cell.metadata.deletedFiles(in: scope, for: cell.session)).map {
+            String(decoding: $0.file.path.dropFirst(), as: UTF8.self)
+        }
+    }
+    /// Returns the error, if the restore fails.
+    mutating func restore(
+        _ path: String, to target: String? = nil, _ scope: DeletedScope = DeletedScope()
+    ) throws -> FileError? {
+        let all = entries(DeletedAccess(tree, format: cell.metadata.format))
+        let row = try #require(all.last { $0.file.path.dropFirst().elementsEqual(path.utf8) })
+        let (parent, name) = place(target ?? path)
+        var change = Undeletion(.deleted(row.file.key), parent: parent, name: name)
+        change.scope = scope
+        switch cell.change(.volume(.restoreDeleted(change))) {
+        case .entry: return nil
+        case .failed(let error): return error
+        default: return .io
+        }
+    }
+}
+
+@Suite struct DeletedTests {
+    @Test("A squashed key restores neither root's files nor files from root's directories")
+    func rootSquash() throws {
+        var own = DeletedCell()
+        own.make("v/bin", .directory, user: 0)
+        own.make("v/bin/plain")
+        own.make("v/program", mode: 0o4755, user: 0)
+        own.make("v/mine")
+        own.remove("v/bin/plain", "v/program", "v/mine")
+        own.useKey(at: "v")
+        #expect(try own.restore("v/bin/plain", to: "v/x") == .notPermitted)
+        #expect(try own.restore("v/program") == .notPermitted)
+        let program = DeletedKey(volume: VolumeID(rawValue: 1), number: 2)
+        own.cell.fails(
+            .notPermitted, .volume(.undelete(program, parent: own.inode("v"), name: [1])))
+        #expect(try own.restore("v/mine", to: "v/bin/x") == .accessDenied)
+        #expect(try own.restore("v/mine") == nil)
+        let directory = Undeletion(
+            .directory(like: own.inode("v/bin")), parent: own.inode("v"), name: [UInt8](name: "new")
+        )
+        own.cell.succeeds(.volume(.restoreDeleted(directory)))
+        let made = try #require(own.cell.attributes(own.inode("v/new")))
+        #expect((made.user, made.group, made.mode) == (ClientKey.nobody, ClientKey.nobody, 0o755))
+    }
+
+    @Test(
+        "A key gets only what was in its tree",
+        arguments: [CellFacts.volumeFormat, CellFacts.newestFormat])
+    func movedDirectory(format: UInt16) throws {
+        var own = DeletedCell(format: format)
+        for path in ["v/project", "v/tenant", "v/tenant/a", "v/tenant/a/b"] {
+            own.make(path, .directory)
+        }
+        for path in ["v/project/secret", "v/tenant/a/b/f"] { own.make(path) }
+        own.remove("v/project/secret", "v/tenant/a/b/f", "v/tenant/a/b")
+        #expect(
+            own.cell.rename("project", "project", from: own.inode("v"), to: own.inode("v/tenant"))
+                == .done)
+        own.cell.expect(.done, .raise(format: CellFacts.newestFormat))
+        own.settle()
+        own.make("v/tenant/project/new")
+        own.useKey(at: "v/tenant")
+        #expect(own.listed() == ["a/b/f", "a/b"])
+        #expect(try own.restore("v/tenant/project/secret") == .notFound)
+        #expect(try own.restore("v/tenant/a/b") == nil)
+        #expect(try own.restore("v/tenant/a/b/f") == nil)
+    }
+
+    @Test("Neither a later chmod nor another link gives a key new content")
+    func laterChanges() throws {
+        var own = DeletedCell()
+        own.make("v/t", .directory)
+        let closed = own.make("v/t/closed", .directory, mode: 0o700, user: 0)
+        own.make("v/t/closed/f")
+        let shared = own.make("v/t/shared")
+        own.cell.succeeds(.link(shared, parent: own.inode("v"), name: [UInt8](name: "outside")))
+        own.remove("v/t/closed/f", "v/t/shared")
+        own.cell.succeeds(.truncate(shared, size: 9))
+        own.remove("v/outside")
+        var changes = AttributeChanges()
+        changes.mode = 0o777
+        own.cell.succeeds(.setAttributes(closed, changes))
+        own.useKey(at: "v/t")
+        #expect(try own.restore("v/t/closed/f") == .notFound)
+        #expect(try own.restore("v/t/shared") == .notPermitted)
+    }
+
+    @Test("A user reaches their own files below the base")
+    func userScope() throws {
+        var own = DeletedCell()
+        own.make("v/ann", .directory)
+        own.make("v/bob", .directory, mode: 0o700, user: 11)
+        for path in ["v/ann/f", "v/bob/hers", "v/top"] { own.make(path) }
+        for path in ["v/his", "v/ann/gift"] { own.make(path, user: 11) }
+        own.make("v/ann/program", mode: 0o4755, user: 0)
+        own.remove("v/ann/f", "v/bob/hers", "v/top", "v/his")
+        own.remove("v/ann/gift", "v/ann/program", by: 10)
+        var ann = DeletedScope(user: 10, groups: [10])
+        #expect(own.listed(ann) == ["v/ann/f", "v/top", "v/ann/gift", "v/ann/program"])
+        #expect(try own.restore("v/his", ann) == .notFound)
+        #expect(try own.restore("v/ann/program", ann) == .notPermitted)
+        #expect(try own.restore("v/ann/f", to: "v/bob/f", ann) == .accessDenied)
+        ann.base = own.inode("v/ann")
+        #expect(try own.restore("v/top", to: "v/ann/top", ann) == .notFound)
+        #expect(try own.restore("v/ann/f", to: "v/f", ann) == .accessDenied)
+        #expect(try own.restore("v/ann/gift", ann) == nil)
+    }
+
+    @Test("Holes, temporary files and other users purge nobody's files")
+    func purgeOrder() {
+        var own = DeletedCell { $0.quota = VolumeUsage(bytes: 100 << 20, files: 12) }
+        own.make("v/d", .directory, user: 11)
+        own.make("v/d/thesis", size: 20 << 20)
+        own.remove("v/d/thesis", "v/d")
+        for _ in 0..<3 {
+            let file = own.make("v/holes")
+            own.cell.succeeds(.truncate(file, size: 90 << 20))
+            own.remove("v/holes")
+        }
+        own.make("v/db")
+        for round in 0..<30 {
+            own.make("v/db-journal", size: 10 << 20)
+            own.remove("v/db-journal", isCreator: true)
+            own.make("v/other", user: 11, size: round < 5 ? 30 << 20 : 0)
+            own.remove("v/other")
+            own.settle()
+        }
+        #expect(
+            own.listed() == ["v/d/thesis", "v/d"] + repeatElement("v/holes", count: 3)
+                + repeatElement("v/other", count: 7))
+    }
+
+    @Test("An owner's oldest files go first, unless replaced versions fill the limit")
+    func ownOrder() {
+        var own = DeletedCell { $0.quota.files = 4 }
+        for name in ["old", "a", "b", "c", "d"] {
+            own.make("v/\(name)", size: name == "old" ? 0 : 1)
+            own.remove("v/\(name)")
+        }
+        own.settle()
+        #expect(own.listed() == ["v/a", "v/b", "v/c", "v/d"])
+        for _ in 0..<20 {
+            own.make("v/new", size: 1)
+            #expect(
+                own.cell.rename("new", "state", from: own.inode("v"), to: own.inode("v")) == .done)
+            own.settle()
+        }
+        #expect(own.listed() == ["v/c", "v/d", "v/state", "v/state"])
+    }
+
+    @Test("A full cell purges the files that hold its space")
+    func shortage() {
+        var own = DeletedCell()
+        own.make("v/note", size: 5)
+        own.remove("v/note")
+        let file = own.make("v/large")
+        _ = own.cell.unlink("large", in: own.inode("v"), holders: [own.cell.session])
+        own.cell.extend(file, to: 9 << 20)
+        own.cell.succeeds(.releaseOrphans([file]))
+        own.settle(isShortOfSpace: true)
+        #expect(own.listed() == ["v/note"])
+    }
+
+    @Test(
+        "A file restored into another volume moves to its goal",
+        arguments: [CellFacts.volumeFormat, CellFacts.newestFormat])
+    func goal(format: UInt16) {
+        var own = DeletedCell(format: format)
+        own.addVolume("safe") { $0.goal = 5 }
+        let file = own.make("v/f", size: 100)
+        own.remove("v/f")
+        let row = DeletedKey(volume: VolumeID(rawValue: 1), number: 1)
+        own.cell.succeeds(.volume(.undelete(row, parent: own.inode("safe"), name: [1])))
+        func isMoving() -> [Bool] {
+            own.tree.goalShortfalls(from: 0, cellGoal: 3) { _ in 0 }.files.map(\.isMoving)
+        }
+        if format == CellFacts.volumeFormat {
+            #expect(isMoving() == [false])
+            own.cell.expect(.done, .raise(format: CellFacts.newestFormat))
+            own.cell.succeeds(.volume(.reapplyGoal(VolumeID(rawValue: 2))))
+        }
+        #expect(isMoving() == [true])
+        var sweep = LayerSweep(visitsFiles: true)
+        #expect(
+            sweep.advance(own.tree, cellGoal: 3, goal: { _ in 0 }, isNew: { _ in true }) == [
+                .flatten(file, index: 0)
+            ])
+    }
+}
