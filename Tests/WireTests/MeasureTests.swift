@@ -23,7 +23,7 @@ import Wire
         for change in samples.metadataChanges() {
             let number = RequestNumber(rawValue: 1)
             expect(
-                caseName(change),
+                caseName(change).replacing("volume", with: "volumeChange"),
                 MetadataRequest(
                     session: .none, number: number, firstIncomplete: number, change: change))
         }

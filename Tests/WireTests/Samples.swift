@@ -247,7 +247,7 @@ struct Samples {
 // Metadata messages: every case of every kind.
 extension Samples {
     mutating func queries() -> [MetadataQuery] {
-        [
+        deletedQueries() + [
             .lookup(parent: name(), name: bytes()), .attributes(name()), .readLink(name()),
             .readDirectory(name(), after: number(), limit: number(), withAttributes: flag()),
             .extendedAttribute(name(), name: bytes()), .extendedAttributes(name()),
@@ -294,7 +294,7 @@ extension Samples {
             first: number(), last: number(), isExclusive: flag(), process: number())
     }
     mutating func metadataChanges() -> [Change] {
-        [
+        deletedChanges() + [
             .create(
                 Creation(
                     parent: name(), name: bytes(), kind: .symlink, mode: number(), umask: number(),
@@ -367,29 +367,30 @@ extension Samples {
         ]
     }
     mutating func replies() -> [MetadataReply] {
-        outcomes().map(MetadataReply.outcome) + version6Replies() + grantReplies() + [
-            .notLeader(flag() ? name() : nil, membership()), .bytes(bytes()),
-            .names(list { $0.bytes() }), .directory(list { $0.entry() }, atEnd: flag()),
-            .sets(list { $0.view() }),
-            .statistics(CellStatistics(capacity: number(), free: number(), files: number())),
-            .status(listed(CellStatus.self)), .map(listed(SetMap.self)),
-            .operations(listed(CellOperations.self)),
-            .masters(
-                MastersView(
-                    id: name(), membership: membership(), leader: flag() ? name() : nil,
-                    end: name())),
-            .snapshot(mark()), .part(length: number(), bytes()), .content(content()),
-            .wanted(list { $0.name() }, shared: list { $0.name() }, leader: number()),
-            .clients(
-                list {
-                    ClientView(
-                        session: $0.name(), label: $0.text(), silence: $0.number(),
-                        locks: $0.number(), directories: $0.number(),
-                        backlog: Backlog(unsent: $0.number(), lost: $0.number()))
-                }), .facts(listed(CellFacts.self)), .events(list { $0.listed(CellEvent.self) }),
-            .keys(list { $0.listed(ClientKey.self) }), .permits(list { $0.permit() }),
-            .permitted(list { $0.permit() }, .outcome(.done)),
-        ]
+        outcomes().map(MetadataReply.outcome) + version6Replies() + grantReplies()
+            + deletedReplies() + [
+                .notLeader(flag() ? name() : nil, membership()), .bytes(bytes()),
+                .names(list { $0.bytes() }), .directory(list { $0.entry() }, atEnd: flag()),
+                .sets(list { $0.view() }),
+                .statistics(CellStatistics(capacity: number(), free: number(), files: number())),
+                .status(listed(CellStatus.self)), .map(listed(SetMap.self)),
+                .operations(listed(CellOperations.self)),
+                .masters(
+                    MastersView(
+                        id: name(), membership: membership(), leader: flag() ? name() : nil,
+                        end: name())),
+                .snapshot(mark()), .part(length: number(), bytes()), .content(content()),
+                .wanted(list { $0.name() }, shared: list { $0.name() }, leader: number()),
+                .clients(
+                    list {
+                        ClientView(
+                            session: $0.name(), label: $0.text(), silence: $0.number(),
+                            locks: $0.number(), directories: $0.number(),
+                            backlog: Backlog(unsent: $0.number(), lost: $0.number()))
+                    }), .facts(listed(CellFacts.self)), .events(list { $0.listed(CellEvent.self) }),
+                .keys(list { $0.listed(ClientKey.self) }), .permits(list { $0.permit() }),
+                .permitted(list { $0.permit() }, .outcome(.done)),
+            ]
     }
     private mutating func version6Replies() -> [MetadataReply] {
         [

@@ -124,7 +124,7 @@ extension Change {
 
     private static let journalTag: UInt8 = 22
     /// This tag and a remover precede the tag of a removal.
-    private static let removerTag: UInt8 = 26
+    package static let removerTag: UInt8 = 26
 
     /// Reads what `encode` wrote.
     package init(from reader: inout ByteReader) throws(DecodeError) {

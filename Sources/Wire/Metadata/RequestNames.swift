@@ -37,8 +37,14 @@ package enum RequestNames {
             var tags = frame.head.dropFirst(MetadataRequest.tagOffset)
             if tags.first == MetadataRequest.extendedTag { tags.removeFirst() }
             guard let tag = tags.popFirst() else { return 0 }
-            guard tag == MetadataRequest.changeTag, let found = tags.first else {
+            guard tag == MetadataRequest.changeTag, var found = tags.first else {
                 return tag < queries.count ? 4 + Int(tag) : 0
+            }
+            if found == Change.removerTag {
+                var reader = ByteReader(tags.dropFirst())
+                guard (try? Remover(from: &reader)) != nil, let inner = try? reader.read(UInt8.self)
+                else { return 0 }
+                found = inner
             }
             // Both are `create`.
             let change = found == Creation.longTag ? 1 : found

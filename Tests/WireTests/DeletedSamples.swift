@@ -1,0 +1,52 @@
+// Random messages about deleted files.
+
+import Base
+import Wire
+
+extension Samples {
+    private mutating func remover() -> Remover {
+        Remover(user: number(), process: number(), removal: number(), program: bytes())
+    }
+    private mutating func deletedKey() -> DeletedKey {
+        DeletedKey(volume: name(), number: number())
+    }
+
+    mutating func deletedChanges() -> [Change] {
+        let source: Undeletion.Source = flag() ? .deleted(deletedKey()) : .directory(like: name())
+        var undeletion = Undeletion(source, parent: name(), name: bytes())
+        undeletion.parentModified = time()
+        return [
+            .unlink(parent: name(), name: bytes(), by: remover()),
+            .removeDirectory(parent: name(), name: bytes(), by: remover()),
+            .rename(
+                parent: name(), name: bytes(), newParent: name(), newName: bytes(), flags: [],
+                by: remover()),
+            .volume(.restoreDeleted(undeletion)), .volume(.reapplyGoal(name())),
+        ]
+    }
+
+    mutating func deletedQueries() -> [MetadataQuery] {
+        let scope = DeletedScope(base: name(), user: number(), groups: [number()])
+        return [
+            .volume(
+                .deletedFiles(.entries(path: bytes(), from: deletedKey(), bytes: number()), scope)),
+            .volume(.deletedFiles(.delegations(path: bytes()), scope)),
+            .volume(.deletedFiles(.probe(name(), names: [bytes()]), scope)),
+            .volume(.spaceWait), .volume(.shortfalls(from: number())),
+        ]
+    }
+
+    mutating func deletedReplies() -> [MetadataReply] {
+        let file = DeletedFile(
+            key: deletedKey(), time: time(), path: bytes(), attributes: attributes())
+        var entry = DeletedEntry(file, parent: name())
+        (entry.origin.remover, entry.origin.isTemporary, entry.isOwn) = (remover(), flag(), flag())
+        var probe = DirectoryProbe(volume: name(), children: [nil, attributes()])
+        (probe.obstacle, probe.rooms) = (.mirror, [DirectoryProbe.Room(name(), free: .unlimited)])
+        let shortfall = GoalShortfall(volume: name(), replicas: 1, goal: 3, isMoving: flag())
+        return [
+            .volume(.deletedEntries([entry], next: deletedKey())), .volume(.probe(probe)),
+            .volume(.spaceWait(seconds: number())), .volume(.shortfalls([shortfall], next: 7)),
+        ]
+    }
+}
