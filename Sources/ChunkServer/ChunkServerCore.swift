@@ -200,6 +200,9 @@ package struct ChunkServerCore: NodeCore {
             takeReplication(frame, from: server)
         case (.orders, .master(let master)) where phase == .serving:
             takeOrders(frame, from: master)
+        case (.pathProbe, .client):
+            let echo = PathProbe(.echo, server: configuration.server)
+            effects.append(.send(peer, echo.frame(request: frame.request)))
         case (.pathProbe, .master(let master)): answerPathProbe(frame, from: master)
         case (.linkProbe, .master), (.linkProbe, .server): forwardProbe(frame, from: peer)
         case (.auditRequest, .master) where phase == .serving: answerAudit(frame, from: peer)

@@ -71,6 +71,9 @@ package enum PaxosEffect: Hashable, Sendable {
     case diverged(Slot)
 }
 
+/// The directions in which heartbeats have recently passed between this master and another.
+package enum PeerContact: Sendable { case silent, inbound, twoWay }
+
 /// This master's view of another master.
 package struct PaxosPeer: Hashable, Sendable {
     package var id: MasterID

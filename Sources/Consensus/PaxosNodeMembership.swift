@@ -48,9 +48,9 @@ extension PaxosNode {
         }
         return located
     }
-    /// Whether heartbeats have recently passed to and from another master.
-    package func isReached(_ id: MasterID, now: Instant) -> Bool {
-        election.isReached(id, now: now)
+    package func contact(with id: MasterID, now: Instant) -> PeerContact {
+        if election.isReached(id, now: now) { return .twoWay }
+        return peers(now: now).contains { $0.id == id && $0.isUp } ? .inbound : .silent
     }
     /// Whether another master was heard since the start.
     package func hasHeard(_ id: MasterID) -> Bool {

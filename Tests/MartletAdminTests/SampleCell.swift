@@ -11,6 +11,8 @@ struct SampleCell {
     var task: TaskStatus?
     var facts = CellFacts()
     var serverCount: UInt64 = 4
+    /// Servers that have the name and the address of another one.
+    var places: [UInt64: UInt64] = [:]
 
     static let lostFile = RestoreLoss(
         inode: InodeID(rawValue: 5), path: Array("/lost".utf8), set: SetID(rawValue: 7), offset: 0,
@@ -28,8 +30,10 @@ struct SampleCell {
             capacity: 1 << 40, used: stored, stored: stored, logical: 2 * stored, recentBytes: 0,
             hasFailed: false)
         return ServerStatus(
-            id: ServerID(rawValue: 200 + number), name: "server-\(number)", rack: "",
-            address: Self.address(number), isUp: !down.contains(number), disks: [disk])
+            id: ServerID(rawValue: 200 + number), name: "server-\(places[number] ?? number)",
+            rack: "",
+            address: Self.address(places[number] ?? number), isUp: !down.contains(number),
+            disks: [disk])
     }
 
     var set: SetStatus {

@@ -24,6 +24,8 @@ final class NetworkScenario: StoryScenario, Scenario, @unchecked Sendable {
         case flappingHost, flappingLeader
         /// The client with the key loses all packets to the leader, or the large ones.
         case clientFromLeader, clientLargePackets
+        /// The clients lose large packets to one chunk server.
+        case clientsFromServer
     }
     private static let key: UInt64 = 1
 
@@ -70,6 +72,10 @@ final class NetworkScenario: StoryScenario, Scenario, @unchecked Sendable {
                 between: [first], (masters..<world.nodes.count).filter { $0 != own }, over: 100)
             for master in 0..<masters where master != first { world.block(own, master, true) }
             expectSettled(after: .seconds(20)) { $0 != first }
+        case .clientsFromServer:
+            dropLargeFrames(between: others(than: Array(world.nodes.indices)), [masters])
+            wait(.seconds(20))
+            stopWriters()
         case .flappingHost: flap(host: 3)
         case .flappingLeader: flap(host: first)
         case .clientFromLeader, .clientLargePackets: cutClient(from: first)
@@ -134,13 +140,17 @@ final class NetworkScenario: StoryScenario, Scenario, @unchecked Sendable {
         expectSteadyService { wait(.seconds(25)) }
     }
 
+    private func stopWriters() {
+        for program in [writer, observer] { program.isStopping = true }
+        for program in [writer, observer] { finish(program) }
+    }
+
     /// The writers stop at the end, while the fault still lasts.
     private func expectSteadyService(during body: () -> Void) {
         let ballot = core(leader)?.paxos?.promised
         measuredFrom = world.now
         body()
-        for program in [writer, observer] { program.isStopping = true }
-        for program in [writer, observer] { finish(program) }
+        stopWriters()
         expect(core(leader)?.paxos?.promised == ballot, "leadership", "another election")
         // A stalled connection takes this long to fail.
         expect(longestWrite < Limits.unheardTime, "liveness", "a write took \(longestWrite)")

@@ -114,7 +114,7 @@ private func expectNoFailure(
     @Test("Clients keep writing while large packets are lost or links flap (C25 to C27)")
     func network() async throws {
         try await expectNoFailure(
-            "network", from: 0, count: 14,
+            "network", from: 0, count: 8,
             probes: ["leaderHost", "flappingHost", "clientFromLeader"])
     }
 

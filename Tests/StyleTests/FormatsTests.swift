@@ -12,6 +12,8 @@ func formatRows() throws {
         SetMap.fields.shape, CellOperations.fields.shape, CellFacts.fields.shape,
         CellEvent.fields.shape, Measures.fields.shape, ClientKey.fields.shape,
         PermitSecret.fields.shape, CellDiagnostics.fields.shape, ClientReport.fields.shape,
+        PathProbe.fields.shape, FaultNotice.fields.shape, RelayEnvelope.fields.shape,
+        GrayFaults.fields.shape,
         LinkProbe.fields.shape, AuditRequest.fields.shape, AuditReply.fields.shape,
         RestoreLosses.fields.shape, SetSummary.fields.shape, SetFault.fields.shape,
         LearnerProgress.fields.shape, SlowMember.fields.shape,

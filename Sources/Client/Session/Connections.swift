@@ -26,6 +26,25 @@ package protocol ServerConnection: AnyObject, Sendable {
 }
 extension PeerConnection: ServerConnection {}
 
+extension Result<any ServerConnection, TransportError> {
+    /// Tests whether a new connection carries large packets, and closes it. An older server cannot
+    /// be tested, so its handshake suffices.
+    func testPath(_ completion: @escaping @Sendable (_ works: Bool) -> Void) {
+        guard case .success(let connection) = self else { return completion(false) }
+        guard connection.version >= Hello.withRecovery else {
+            connection.close()
+            return completion(true)
+        }
+        connection.start(
+            PathProbe(.test, server: ServerID(rawValue: 0)).frame(), timeout: Limits.requestTimeout,
+            isUrgent: true, isLast: { _ in true },
+            receive: { echo in
+                connection.close()
+                completion((try? echo.get()) != nil)
+            })
+    }
+}
+
 /// Opens connections. `expects` checks the identity of the peer.
 package protocol ServerConnector: Sendable {
     /// Whether the client authenticates with a client key instead of the cell key.

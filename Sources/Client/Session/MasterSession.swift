@@ -478,24 +478,12 @@ extension MasterSession {
 
     /// Tests the direct path with large packets in the background, and returns to it if it works.
     private func probe(_ leader: MasterTarget) {
-        @Sendable func test(_ connection: any ServerConnection) {
-            let frame = PathProbe(.test, server: ServerID(rawValue: 0)).frame()
-            connection.start(
-                frame, timeout: Limits.requestTimeout, isUrgent: true, isLast: { _ in true },
-                receive: { [self] echo in
-                    connection.close()
-                    guard case .success = echo else { return }
-                    state.update { if $0.detour.confirm(leader) { $0.masters.turn(to: leader.id) } }
-                })
-        }
         connector.open(
             leader.address, expects: { leader.isMeant(by: $0) },
-            result: { result in
-                guard case .success(let connection) = result else { return }
-                if connection.version >= Hello.withRecovery {
-                    test(connection)
-                } else {
-                    connection.close()
+            result: { [self] opened in
+                opened.testPath { [self] works in
+                    guard works else { return }
+                    state.update { if $0.detour.confirm(leader) { $0.masters.turn(to: leader.id) } }
                 }
             })
     }

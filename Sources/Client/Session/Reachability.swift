@@ -57,12 +57,12 @@ final class Reachability: Sendable {
         for location in due {
             let server = location.server
             connector.open(chunkServer: server, at: location.address) { [suspects] result in
-                let connection = try? result.get()
-                connection?.close()
-                suspects.update { suspects in
-                    if connection != nil { suspects[server] = nil }
-                    suspects[server]?.isProbing = false
-                    suspects[server]?.isUnreachable = true
+                result.testPath { works in
+                    suspects.update { suspects in
+                        if works { suspects[server] = nil }
+                        suspects[server]?.isProbing = false
+                        suspects[server]?.isUnreachable = true
+                    }
                 }
             }
         }

@@ -17,6 +17,8 @@ package struct CellOverview {
     /// Only `martlet health` fetches these.
     package var archive = ArchiveStatus()
     package var gray = GrayFaults()
+    /// The network addresses that accept connections although their servers are down.
+    package var listening: Set<String> = []
     /// Sorted by name.
     package let servers: [ServerStatus]
     /// The sets that were loaded, in ascending order. They may be more than were selected.

@@ -2,6 +2,8 @@
 
 import Base
 import Placement
+import Platform
+import Transport
 import Wire
 
 extension CellOverview {
@@ -19,7 +21,7 @@ extension CellOverview {
                 HealthFault(
                     subjects: ["master \(master)"],
                     text:
-                        "master \(master) connects to \(leaderText), but their heartbeats are lost")
+                        "master \(master) does not hear \(leaderText)")
             }
         case .clientCannotReach: gray.clients.map(fault(of:))
         case .serverFlapping: gray.disks.filter { $0.cause == .flapping }.compactMap(fault(of:))
@@ -28,13 +30,31 @@ extension CellOverview {
         }
     }
 
-    /// Whether all these servers count as down because of their links.
-    func hasLinkFaults(_ servers: [ServerID]) -> Bool {
-        let cutOff = repair.brokenLinks.filter { $0.from == $0.to }.map(\.from)
-        let flapping = gray.disks.filter { $0.cause == .flapping }.compactMap {
-            server(of: $0.disk)?.id
+    /// Tries the ports of the first masters and chunk server processes that are down.
+    func findListeners() -> Set<String> {
+        var seen: Set<UInt64> = []
+        let down =
+            status.masters.filter { !$0.isUp }.map(\.address)
+            + servers.filter { !$0.isUp && seen.insert($0.id.unit).inserted }.map(\.address)
+        let tried = Array(down.prefix(16))
+        let results = inParallel(tried, threads: tried.count) {
+            $0.acceptsConnections(within: .milliseconds(300))
         }
-        return Set((cutOff + flapping).map(\.unit)).isSuperset(of: servers.map(\.unit))
+        return Set(zip(tried, results).filter(\.1).map(\.0.network))
+    }
+
+    /// Whether all masters and servers of a finding run, although they count as down.
+    func areRunning(_ finding: HealthFinding) -> Bool {
+        let masters = status.masters.filter { finding.masters.contains($0.id) }
+        let flapping = gray.disks.filter { $0.cause == .flapping }.compactMap {
+            server(of: $0.disk)
+        }
+        let running =
+            servers.filter { listening.contains($0.address.network) }
+            + flapping.filter { $0.silence < HealthFacts.patience }
+        let cutOff = repair.brokenLinks.filter { $0.from == $0.to }.map(\.from.unit)
+        return listening.isSuperset(of: masters.map(\.address.network))
+            && Set(running.map(\.id.unit) + cutOff).isSuperset(of: finding.servers.map(\.unit))
     }
 
     private func fault(of relayed: RelayedClient) -> HealthFault {

@@ -49,6 +49,7 @@ package struct HealthReport: PlainReport {
         var overview = try admin.overview(with: [])
         overview.archive = try admin.archiveStatus() ?? ArchiveStatus()
         if case .grayFaults(let gray) = try admin.reply(to: .grayFaults) { overview.gray = gray }
+        overview.listening = overview.findListeners()
         try self.init(
             overview, admin, try DamagedFile.all(overview, admin, withPaths: withPaths),
             try RestoreDamage(admin), Self.shortMasters(overview.status, admin.target))

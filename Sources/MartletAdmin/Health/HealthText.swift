@@ -134,8 +134,9 @@ struct HealthText {
         let disk = finding.disks.first.map { overview.name(of: $0) } ?? ""
         let set = finding.sets.first?.description ?? ""
         switch finding.code {
-        case .masterDown where finding.masters.allSatisfy(overview.gray.masters.contains):
-            return "the master is running: " + Self.linkAdvice
+        case .masterDown where overview.areRunning(finding),
+            .serverDown where overview.areRunning(finding):
+            return "the process is running: read its log, " + Self.linkAdvice
         case .noQuorum, .masterDown:
             return "start the master: " + Self.startCommand("master")
                 + "; if it is running, check its link to \(overview.leaderText)"
@@ -230,7 +231,6 @@ struct HealthText {
 
     /// Suggests `remove` only for a server that no set needs.
     private func nextForDown(_ servers: [ServerID]) -> String {
-        if overview.hasLinkFaults(servers) { return "the server is running: " + Self.linkAdvice }
         let start = "start the server: " + Self.startCommand("chunkserver")
         let free = servers.compactMap { server($0) }.first {
             $0.neededBy == nil && overview.setCount(on: $0) == 0

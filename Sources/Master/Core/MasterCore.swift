@@ -281,9 +281,7 @@ package struct MasterCore: NodeCore, Sendable {
                 lead?.forget(connection)
                 if let notice = relay.close(connection) { effects.append(notice) }
             }
-        case .connected(let peer, let version):
-            versions[peer] = version
-            paths.noteHandshake(peer, now: time.now)
+        case .connected(let peer, let version): versions[peer] = version
         case .guest(let connection, let grant): guests[connection] = grant
         case .measure: effects.append(.measured(measures))
         case .surroundings(let seen):
@@ -534,8 +532,8 @@ package struct MasterCore: NodeCore, Sendable {
                 var frame = Frame(kind: .paxos, head: writer.bytes)
                 // Every release ignores the payload of this kind.
                 if case .heartbeat = message,
-                    let isReached = paxos?.isReached(master, now: time.now),
-                    paths.padsHeartbeat(to: master, isReached: isReached, now: time.now)
+                    let contact = paxos?.contact(with: master, now: time.now),
+                    paths.padsHeartbeat(to: master, contact, now: time.now)
                 {
                     frame.payload = Frame.padding
                 }

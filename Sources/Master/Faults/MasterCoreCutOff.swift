@@ -59,7 +59,6 @@ extension MasterCore {
         let now = time.now
         let hint = paxos?.leaderHint(now: now)
         let other = hint == configuration.id ? nil : hint
-        paths.noteContact(.server(server))
         let isSurveyed = other != nil && supportsSurvey(server)
         let patience = isSurveyed ? CutOffServers.surveyPatience : CutOffServers.patience
         guard cutOff.hear(server, leader: other, patience: patience, now: now), let leader = other,
@@ -151,7 +150,6 @@ extension MasterCore {
             let isCutOff =
                 cutOff.noticed[server.id].map { time.now - $0 < CutOffServers.gap } == true
                 || lead?.survey.isCutOff(server.id, from: configuration.id) == true
-                || paths.isStalled(.server(server.id), now: time.now)
             return isCutOff && seen.insert(server.id.unit).inserted
         }.map { BrokenLink(from: $0.id, to: $0.id) }
     }

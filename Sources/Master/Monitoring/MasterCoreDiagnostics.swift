@@ -93,9 +93,7 @@ extension MasterCore {
             return RelayedClient(client: client, follower: remote.follower)
         }
         return GrayFaults(
-            masters: located.members.map(\.id).filter {
-                paths.isStalled(.master($0), now: time.now)
-            },
+            masters: located.members.map(\.id).filter { paths.isDeaf($0, now: time.now) },
             disks: impairedDisks, clients: clients)
     }
 

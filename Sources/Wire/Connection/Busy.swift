@@ -15,6 +15,8 @@ extension Frame {
                 status: .busy, epoch: .none, number: .none, blocks: 0, isLast: true, pieces: []
             ).frame(request: request)
         case .archiveQuery: ArchiveReply.refused(.busy).frame(request: request)
+        // The probe has passed, and an overloaded server must not count as unreachable.
+        case .pathProbe: PathProbe(.passed, server: ServerID(rawValue: 0)).frame(request: request)
         default: nil
         }
     }

@@ -38,7 +38,7 @@ package struct ImpairedDisk: Hashable, Listed {
 package struct GrayFaults: Hashable, Listed {
     private static let diskLimit = 4_096
 
-    /// Masters that keep connecting to the leader, but exchange no heartbeats with it.
+    /// Masters that the leader hears, but that do not hear the leader.
     package var masters: [MasterID]
     package var disks: [ImpairedDisk]
     package var clients: [RelayedClient]
@@ -52,7 +52,7 @@ package struct GrayFaults: Hashable, Listed {
     }
     package static let fields = Fields(
         "gray faults", Self.init(masters:disks:clients:),
-        Field("masters with stalled connections", \.masters, .list(.id, atMost: Limits.masters)),
+        Field("deaf masters", \.masters, .list(.id, atMost: Limits.masters)),
         Field("impaired disks", \.disks, .list(.row, atMost: diskLimit)),
         Field("relayed clients", \.clients, .list(.row, atMost: CellDiagnostics.clientLimit)))
 }

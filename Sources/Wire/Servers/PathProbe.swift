@@ -9,9 +9,9 @@ package struct PathProbe: Message, Listed {
         case missed = 1
         /// The leader asks the server for tests, directly or through a follower.
         case request
-        /// A server or a client sends padding to a master.
+        /// A server or a client sends padding to a master, or a client to a server.
         case test
-        /// The master returns the padding.
+        /// The receiver returns the padding.
         case echo
         /// The server confirms the echo to that master, which tells the leader.
         case passed
