@@ -44,6 +44,23 @@ extension MasterGroup {
         #expect(group.cores[second]?.repairDiagnostics.brokenLinks == [])
     }
 
+    @Test(
+        "A leader whose connections stall on large frames is replaced, even in an idle cell (C25)")
+    func largeFrames() throws {
+        let group = MasterGroup(masters: 3)
+        group.run(milliseconds: 2_000)
+        let first = try #require(group.leader)
+        var isStalled = false
+        group.holds = { master, frame in
+            if master == first, frame.bodyLength > 9_000 { isStalled = true }
+            return master == first && isStalled
+        }
+        group.run(milliseconds: 9_000)
+        let second = try #require(group.leader)
+        #expect(second != first)
+        #expect(group.cores[second]?.grayFaults.masters == [MasterID(rawValue: UInt16(first + 1))])
+    }
+
     @Test("At goal 1, a new server gets no sets until a probe has reached its address")
     func closedPort() {
         let group = MasterGroup(masters: 1, servers: 3, goal: 1)
