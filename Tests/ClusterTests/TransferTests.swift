@@ -5,6 +5,29 @@ import Glibc
 import Testing
 
 @Suite(.serialized) struct TransferTests {
+    @Test(
+        "Under a limit on tasks, a transfer succeeds or names the limit",
+        .enabled(if: geteuid() == 0))
+    func fewTasks() throws {
+        try Cell.with(mounted: false) { cell in
+            let tree = cell.folder + "/tree"
+            mkdir(tree, 0o755)
+            for index in 0..<20 { try writeFile("\(tree)/\(index)", noise(100_000, seed: 1)) }
+            // The limit counts the tasks of the real user, unless a capability overrides it.
+            let user = ["setpriv", "--ruid", "54321", "--bounding-set", "-sys_resource,-sys_admin"]
+            for limit in [1, 3, 4, 6, 9, 12, 16, 20] {
+                let put = [Cell.program, "put", "-r", tree, "/\(limit)", "--cell", cell.path]
+                let outcome = try Running(user + ["prlimit", "--nproc=\(limit)"] + put).wait()
+                if limit < 16, outcome.errors.contains("limit on tasks"), outcome.status == 1 {
+                    continue
+                }
+                #expect(outcome.status == 0 && limit > 1, "\(limit): \(outcome.errors)")
+                try cell.martlet("get", "-r", "/\(limit)", "\(tree)-\(limit)")
+                try run(["diff", "-r", tree, "\(tree)-\(limit)"])
+            }
+        }
+    }
+
     @Test("a tree of a thousand files comes back the same from a second mount and by get")
     func tree() throws {
         try Cell.with { cell in
