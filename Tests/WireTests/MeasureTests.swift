@@ -52,6 +52,23 @@ import Wire
         #expect(times.count == 102)
     }
 
+    @Test("Every path gives a label of its own, with all quotes escaped")
+    func volumeLabels() throws {
+        let long = [UInt8](repeating: 0xFF, count: 4_000)
+        let paths = [
+            Array("\"\u{301}".utf8), [0xFF], [0xFE], [13, 10], [10], [1] + long, [2] + long,
+        ]
+        let measures = Measures(
+            paths.enumerated().map {
+                Measure(
+                    .volumeBytes, 1, MeasureLabel(volume: VolumeID(rawValue: UInt32($0)), path: $1))
+            })
+        let lines = Array(try Measures(measures.frame()).text.utf8).split(separator: 10).dropFirst(
+            2)
+        #expect(Set(lines).count == paths.count)
+        #expect(lines.first == ArraySlice("martlet_volume_bytes{volume=\"\\\"\u{301}\"} 1".utf8))
+    }
+
     @Test("Prometheus gets help, type and all samples of a name together, and labels as text")
     func text() throws {
         var times = Distribution()

@@ -176,7 +176,7 @@ extension MasterCore {
         ]
         return totals
             + statuses(of: tree.volumes.all).flatMap { status in
-                let label = MeasureLabel("volume", String(decoding: status.path, as: UTF8.self))
+                let label = MeasureLabel(volume: status.volume.id, path: status.path)
                 let quota = status.volume.settings.quota
                 let maxAge = status.volume.mirror == nil ? 0 : status.volume.schedule.maxAgeSeconds
                 let values: [(MeasureName, UInt64)] = [

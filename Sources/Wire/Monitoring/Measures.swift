@@ -176,6 +176,13 @@ package struct MeasureLabel: Hashable, Listed {
         self.name = name
         self.value = value
     }
+    /// Different volumes get different values, even if their paths are very long or not UTF-8.
+    package init(volume: VolumeID, path: [UInt8]) {
+        let text = String(path: path)
+        self.init(
+            "volume", text.utf8.count < 3_072 ? text : "\(volume):" + String(path: path.suffix(512))
+        )
+    }
     package static let fields = Fields(
         "label", { Self($0, $1) }, Field("name", \.name, .text(atMost: 100)),
         Field("value", \.value, .text(atMost: 4_096)))
@@ -336,12 +343,13 @@ extension String {
     fileprivate var escaped: String {
         let special = [UInt8(ascii: "\\"), UInt8(ascii: "\""), UInt8(ascii: "\n")]
         guard utf8.contains(where: special.contains) else { return self }
-        return reduce(into: "") { text, character in
-            switch character {
+        // A quote and a combining accent would be one `Character`.
+        return unicodeScalars.reduce(into: "") { text, scalar in
+            switch scalar {
             case "\\": text += "\\\\"
             case "\"": text += "\\\""
-            case "\n", "\r\n": text += "\\n"
-            default: text.append(character)
+            case "\n": text += "\\n"
+            default: text.unicodeScalars.append(scalar)
             }
         }
     }
