@@ -79,6 +79,29 @@ private struct ModelFile {
         }
     }
 
+    @Test("In a full cell, health names the snapshots, and removing them frees space")
+    func fullCell() throws {
+        try Cell.with(["--capacity", "128MiB"]) { cell in
+            try cell.martlet("volume", "create", "/v", "--yes")
+            var file = try ModelFile(cell.mount + "/v/file", size: size)
+            try cell.martlet("snapshot", "create", "/v", "old")
+            try file.overwrite(0..<size / 2)
+            let fill = ["dd", "if=/dev/urandom", "of=\(cell.mount)/filler", "bs=1M", "oflag=sync"]
+            #expect(try Running(fill + ["count=200"]).wait().status == 1)
+            try eventually("the leader has counted the snapshot") {
+                try number("snapshot_bytes", in: cell.martlet("volume", "list", "--json").output)
+                    .map { Int($0) } == size
+            }
+            #expect(try cell.attempt(["health"]).output.contains("martlet snapshot remove"))
+            let full = try cell.logicalBytes()
+            try cell.martlet("snapshot", "remove", "/v", "old")
+            try eventually("the old layer is gone", limit: 120) {
+                try cell.logicalBytes() < full - size
+            }
+            #expect(try cell.content(of: "/v/file") == file.bytes)
+        }
+    }
+
     @Test("A merge copies a block whose loss was accepted as lost, and keeps the other blocks")
     func lostBlock() throws {
         try Cell.with(["--chunkservers", "3"]) { cell in

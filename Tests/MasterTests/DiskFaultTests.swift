@@ -75,6 +75,19 @@ func fullMemory() throws {
     #expect(group.create(session, 7, "fifth") != nil)
 }
 
+@Test("New files are refused before a checkpoint outgrows its format")
+func largestCheckpoint() {
+    var watch = MemoryWatch()
+    func shortage(percent: Int, inodes: UInt64) -> SpaceFacts.Shortage? {
+        let blocks = SnapshotPlan.blockBound * percent / 100
+        _ = watch.observe(memoryPercent: 10, blocks: blocks, inodes: inodes)
+        return watch.shortage
+    }
+    #expect(shortage(percent: 79, inodes: 1_000) == nil)
+    #expect(shortage(percent: 80, inodes: 1_001) == .checkpoint)
+    #expect(shortage(percent: 80, inodes: 1_000) == nil)
+}
+
 @Test("On a full disk a leader refuses changes and answers questions, until there is space (C20)")
 func fullDisk() throws {
     let group = MasterGroup(masters: 1, segmentSize: 64 << 10)
@@ -92,6 +105,8 @@ func fullDisk() throws {
         refusal = reply
     }
     #expect(refusal == .failed(.noSpace))
+    guard case .cell(.space(let space)) = group.query(.cell(.space)) else { throw NoAnswer() }
+    #expect(space.shortage == .disk)
     #expect(group.query(.lookup(parent: .root, name: Array("first".utf8))) != nil)
     // A change that was made is answered again, and upkeep goes on.
     let last = Change.link(

@@ -9,6 +9,7 @@ package struct LayerSweep: Sendable {
     private enum Position: Sendable {
         case frozen(ChunkID)
         case live(InodeID, index: UInt32)
+        case history(FileReference.Key)
         case files(slot: Int)
         case end
     }
@@ -21,6 +22,8 @@ package struct LayerSweep: Sendable {
     private let visitsFiles: Bool
     /// The bytes in each volume that are not stored at its goal.
     package private(set) var moving: [VolumeID: UInt64] = [:]
+    /// The length of the chunk versions that snapshots keep and the live files have replaced.
+    package private(set) var retained: [VolumeID: UInt64] = [:]
     /// The most layers of a live chunk.
     package private(set) var depth = 0
 
@@ -55,11 +58,19 @@ package struct LayerSweep: Sendable {
             let key = FileReference.Key(through: FileReference.live, file: file, index: index)
             var references = tree.layers.references.elements(from: key)
             guard let base = references.next(), base.key.through == FileReference.live else {
-                position = visitsFiles ? .files(slot: 1) : .end
+                position = .history(
+                    FileReference.Key(
+                        through: BarrierNumber(rawValue: 1), file: InodeID(rawValue: 0), index: 0))
                 return []
             }
             position = .live(base.key.file, index: base.key.index + 1)
             return visit(base, tree, cellGoal, goal, &left)
+        case .history(let key):
+            let found = Array(tree.layers.references.elements(from: key).prefix(2))
+            position =
+                found.count > 1 ? .history(found[1].key) : visitsFiles ? .files(slot: 1) : .end
+            if let reference = found.first { count(retained: reference, tree) }
+            return []
         case .files(let slot):
             position = slot < tree.inodes.lastSlot ? .files(slot: slot + 1) : .end
             let (record, file) = (tree.inodes[slot], tree.inodes.id(slot))
@@ -106,6 +117,23 @@ package struct LayerSweep: Sendable {
             merge(ChunkLayer(top: $0, truncation: record.truncation), base.target, tree)
         }
         return (merges ?? []) + (isCutOff ? [.flatten(file, index: index)] : [])
+    }
+
+    /// Snapshots and clones that share a chunk each account for an equal part of it.
+    private mutating func count(retained reference: FileReference, _ tree: FileTree) {
+        let (file, index) = (reference.key.file, reference.key.index)
+        guard let row = tree.history.content(of: file, in: reference.key.through),
+            let chunk = tree.layers.frozen[reference.target.chunk]
+        else { return }
+        var (length, sharers) = (reference.target.length, chunk.references - chunk.children)
+        if let live = tree.layers.reference(of: file, index), live.chunk == chunk.key {
+            sharers -= 1
+            let top = tree.inodes.find(file).flatMap {
+                tree.chunks.chunk(index, of: file, tree.inodes[$0])
+            }
+            if top == nil { length -= min(length, live.length) }
+        }
+        retained[row.volume, default: 0] += UInt64(length / max(1, sharers))
     }
 
     private mutating func move(_ file: InodeID, _ index: UInt32, _ record: InodeRecord)

@@ -17,6 +17,7 @@ package struct CellOverview {
     /// Only `martlet health` fetches these.
     package var archive = ArchiveStatus()
     package var gray = GrayFaults()
+    package var space = SpaceFacts()
     /// The network addresses that accept connections although their servers are down.
     package var listening: Set<String> = []
     /// Sorted by name.

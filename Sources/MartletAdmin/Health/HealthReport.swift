@@ -49,6 +49,7 @@ package struct HealthReport: PlainReport {
         var overview = try admin.overview(with: [])
         overview.archive = try admin.archiveStatus() ?? ArchiveStatus()
         if case .grayFaults(let gray) = try admin.reply(to: .grayFaults) { overview.gray = gray }
+        if case .space(let space) = try admin.reply(to: .space) { overview.space = space }
         overview.listening = overview.findListeners()
         try self.init(
             overview, admin, try DamagedFile.all(overview, admin, withPaths: withPaths),
@@ -88,7 +89,8 @@ package struct HealthReport: PlainReport {
             let subjects = words.subjects(finding)
             return Line(
                 code: finding.code, severity: finding.severity,
-                cause: words.cause(finding, subjects: subjects), next: words.next(finding),
+                cause: words.cause(finding, subjects: subjects),
+                next: overview.space.remedies(for: finding.code) + words.next(finding),
                 subjects: subjects,
                 files: affected[finding.code] ?? [])
         }
@@ -97,8 +99,10 @@ package struct HealthReport: PlainReport {
         self.lines = lines
         muted = mutes.map(\.code)
         redundancy = Redundancy(overview.status, overview.operations)
-        notes = [overview.operations.pausedPlan, overview.maintenanceNote, restore.note].compactMap
-        {
+        notes = [
+            overview.operations.pausedPlan, overview.maintenanceNote, restore.note,
+            overview.space.note,
+        ].compactMap {
             $0
         }
         notes += mutes.map { mute in
@@ -206,6 +210,7 @@ extension CellOverview {
         facts.mastersInMaintenance = status.masters.filter { maintenanceLeft(of: $0) != nil }.map(
             \.id)
         facts.diagnosed = diagnostics.findings
+        if space.shortage != nil { facts.diagnosed.append(.diagnosed(.mastersFull)) }
         if archive.isBehind, !facts.isLeaderNew {
             facts.diagnosed.append(.diagnosed(.archiveBehind))
         }

@@ -39,7 +39,8 @@ extension VolumeStatus {
         return [
             Amounts.human(used.bytes) + (quota.bytes.map { " of \(Amounts.human($0))" } ?? ""),
             "\(used.files)" + (quota.files.map { " of \($0)" } ?? ""),
-            "\(goal)", "\(snapshots)",
+            "\(goal)",
+            "\(snapshots)" + (snapshotBytes > 0 ? " (\(Amounts.human(snapshotBytes)))" : ""),
             schedule.isEmpty ? "-" : schedule.joined(separator: ", "), Amounts.human(deleted.bytes),
             Amounts.duration(UInt64(keepDeletedSeconds)), stateText,
         ]
@@ -78,7 +79,7 @@ extension VolumeStatus {
             "id": path.name, "state": "\(volume.state)", "text": stateText, "bytes": used.bytes,
             "files": used.files, "quota_bytes": quota.bytes, "quota_files": quota.files,
             "goal": goal, "own_goal": volume.settings.goal, "bytes_to_move": movingBytes,
-            "snapshots": snapshots,
+            "snapshots": snapshots, "snapshot_bytes": snapshotBytes,
             "hourly": volume.settings.hourly, "daily": volume.settings.daily,
             "weekly": volume.schedule.kept.weekly, "monthly": volume.schedule.kept.monthly,
             "snapshot_dir": snapshotDirectory.name, "keep_deleted_seconds": keepDeletedSeconds,

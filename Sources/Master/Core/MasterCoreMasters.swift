@@ -236,14 +236,18 @@ extension MasterCore {
 
     mutating func watchMemory() {
         let (counts, percent) = (metadata.counts, surroundings.memoryPercent)
-        guard memory.observe(percent: percent, inodes: counts.files + counts.directories) else {
-            return
-        }
-        report(
-            memory.isFull
-                ? "this master uses \(percent) % of its memory, and refuses new files while it "
+        let blocks = snapshot.files.newestBlockCount
+        let inodes = counts.files + counts.directories
+        guard memory.observe(memoryPercent: percent, blocks: blocks, inodes: inodes) else { return }
+        let text =
+            switch memory.shortage {
+            case nil: "this master has room for new files again"
+            case .checkpoint: "the metadata has reached its maximum size; delete files or snapshots"
+            default:
+                "this master uses \(percent) % of its memory, and refuses new files while it "
                     + "leads; delete files, or restart it with more memory"
-                : "this master has memory for new files again", isAlarm: memory.isFull)
+            }
+        report(text, isAlarm: memory.isFull)
     }
 
     /// The answer to a change for which the disk or the memory has no room; nil if there is room.

@@ -1,30 +1,36 @@
-// Stops the metadata from outgrowing the memory of a master.
+// Stops the metadata from outgrowing the memory of a master, or the format of its checkpoints.
 //
 // A process rarely returns freed memory to the system. The watch therefore remembers how many
 // inodes there were when memory ran short, and deleting files makes room for as many new ones.
 
 import Base
 import MasterState
+package import Wire
 
-struct MemoryWatch: Sendable {
+package struct MemoryWatch: Sendable {
     /// Shares of the memory. The rest is needed for checkpoints and for the leader's tables.
     private static let shortPercent: UInt8 = 80
     private static let relievedPercent: UInt8 = 70
 
     /// The most inodes that the metadata may have; nil while there is enough memory.
     private var inodeLimit: UInt64?
-    /// Whether changes that add metadata are refused.
-    private(set) var isFull = false
+    /// Why changes that add metadata are refused.
+    package private(set) var shortage: SpaceFacts.Shortage?
+    var isFull: Bool { shortage != nil }
 
-    /// Returns true if `isFull` has changed.
-    mutating func observe(percent: UInt8, inodes: UInt64) -> Bool {
+    package init() {}
+
+    /// `blocks` is the size of the last checkpoint. Returns true if `isFull` has changed.
+    package mutating func observe(memoryPercent: UInt8, blocks: Int, inodes: UInt64) -> Bool {
+        let percent = max(memoryPercent, UInt8(clamping: blocks * 100 / SnapshotPlan.blockBound))
         if percent >= Self.shortPercent {
             inodeLimit = inodeLimit ?? inodes
         } else if percent < Self.relievedPercent {
             inodeLimit = nil
         }
         let wasFull = isFull
-        isFull = inodes >= inodeLimit ?? .max
+        shortage =
+            inodes < inodeLimit ?? .max ? nil : percent > memoryPercent ? .checkpoint : .memory
         return isFull != wasFull
     }
 }

@@ -20,6 +20,7 @@ extension MasterCore {
         case .status(let last): statusPage(after: last)
         case .restoreLosses(let cursor):
             .restoreLosses(lead?.audit.losses(after: cursor, in: metadata) ?? RestoreLosses())
+        case .space: .space(spaceFacts)
         case .summary: .summary(setSummary)
         case .archive: .archive(ArchiveStatus(metadata, at: logTime))
         case .sets(let selection, let last): selectedSets(selection, after: last)
@@ -77,6 +78,16 @@ extension MasterCore {
             policy: effectivePolicy, repair: repairDiagnostics, rotation: keyRotation,
             expiringKeys: expiringKeys(usedBy: clients), clients: lost + blocked,
             volumes: volumeFaults)
+    }
+
+    private var spaceFacts: SpaceFacts {
+        var facts = SpaceFacts()
+        facts.shortage = space.isShort ? .disk : memory.shortage
+        let (tree, retained) = (metadata.tree, lead?.jobs.retained ?? [:])
+        facts.snapshotBytes = retained.values.reduce(0, +)
+        facts.deletedBytes =
+            tree.volumes.all.map { tree.deleted.usage(in: $0.id) }.reduce(.zero, +).bytes
+        return facts
     }
 
     package var grayFaults: GrayFaults {

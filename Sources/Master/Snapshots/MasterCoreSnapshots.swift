@@ -88,7 +88,7 @@ extension MasterCore {
                 report("the snapshot in \(file) is damaged: the other one is used", isAlarm: true)
             case .written(let manifest): written(manifest)
             case .full:
-                report("the disk has no space for a snapshot", isAlarm: true)
+                report("the disk has no space for a snapshot, or it is too large", isAlarm: true)
                 snapshot.making = nil
                 snapshot.fetch = nil
             case .page(let operation, let bytes): servePage(operation, bytes)

@@ -39,6 +39,7 @@ struct LayerJobs: Sendable {
     private var nextRetry: Instant?
     /// The results of the last pass, and the last change of a goal that it has seen.
     private var moving: [VolumeID: UInt64] = [:]
+    private(set) var retained: [VolumeID: UInt64] = [:]
     private var counted = BarrierNumber.none
     private(set) var depth = 0
 
@@ -63,6 +64,7 @@ struct LayerJobs: Sendable {
         self.sweep = sweep.isFinished ? nil : sweep
         if sweep.isFinished {
             (moving, depth, ended) = (sweep.moving, sweep.depth, now)
+            retained = sweep.retained
             counted = began?.goalBarrier ?? .none
         }
         return (jobs, !sweep.isFinished)

@@ -135,6 +135,7 @@ extension MasterCore {
             status.keepDeletedSeconds = tree.volumes.keepDeletedSeconds(in: volume.id)
             status.snapshotDirectory = tree.volumes.snapshotDirectory(in: volume.id)
             status.movingBytes = lead?.jobs.movingBytes(in: volume.id, tree.volumes)
+            status.snapshotBytes = lead?.jobs.retained[volume.id] ?? 0
             status.mirrorAgeSeconds = tree.snapshots.age(ofMirror: volume, at: logTime)
             if let conversion = tree.conversion, conversion.volume == volume.id {
                 status.converted = conversion.visited

@@ -158,6 +158,7 @@ package struct HealthFinding: Hashable, Sendable {
         case setNotServing = "SET_NOT_SERVING"
         case noPlace = "NO_PLACE"
         case writesFail = "WRITES_FAIL"
+        case mastersFull = "MASTERS_FULL"
         case masterDown = "MASTER_DOWN"
         case masterDamaged = "MASTER_DAMAGED"
         case masterDiskNearlyFull = "MASTER_DISK_NEARLY_FULL"
@@ -194,7 +195,7 @@ package struct HealthFinding: Hashable, Sendable {
         package var severity: Severity {
             switch self {
             case .noQuorum, .setsHeld, .mastersLostState, .dataLost, .setUnavailable,
-                .setNotServing, .noPlace, .writesFail:
+                .setNotServing, .noPlace, .writesFail, .mastersFull:
                 .critical
             default: .warning
             }

@@ -77,6 +77,7 @@ package struct SnapshotFiles: Sendable {
 
     /// The durable snapshots, the newest first.
     package var manifests: [SnapshotManifest] { kept.map(\.manifest) }
+    package var newestBlockCount: Int { kept.first?.manifest.plan.blocks.count ?? 0 }
     /// A snapshot is being written.
     package var isWriting: Bool { writer != nil }
     /// Another block may be written now.

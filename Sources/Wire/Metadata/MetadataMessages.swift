@@ -156,10 +156,10 @@ package struct MetadataRequest: Message {
     /// The version of the protocol that it came with.
     package var version: UInt16 {
         switch body {
-        case .query(.cell(.grayFaults)): Hello.withRecovery
         case .query(.facts), .query(.events): Hello.withFacts
         case .query(.keys), .query(.permits): Hello.withKeys
-        case .query(.cell(.archive)): Hello.withRecovery
+        case .query(.cell(.archive)), .query(.cell(.grayFaults)), .query(.cell(.space)):
+            Hello.withRecovery
         case .query(.cell), .query(.report), .query(.openForWriting), .query(.writing),
             .query(.flushed), .change(.truncate(_, Change.currentSize)), .query(.lease),
             .query(.downgrade), .query(.withdraw), .query(.format), .query(.checksums),

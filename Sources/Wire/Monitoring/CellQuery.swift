@@ -22,6 +22,8 @@ package enum CellQuery: Hashable, Coded {
     case faults(after: SetID)
     /// Requires `Hello.withRecovery`.
     case archive
+    /// Requires `Hello.withRecovery`.
+    case space
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -46,6 +48,7 @@ package enum CellQuery: Hashable, Coded {
             writer.write(8 as UInt8)
             writer.write(last)
         case .archive: writer.write(12 as UInt8)
+        case .space: writer.write(13 as UInt8)
         }
     }
 
@@ -62,6 +65,7 @@ package enum CellQuery: Hashable, Coded {
         case 7: self = .sets(try SetSelection(from: &reader), after: try reader.read())
         case 8: self = .faults(after: try reader.read())
         case 12: self = .archive
+        case 13: self = .space
         default: throw .invalid(field: "cell query", value: UInt64(tag))
         }
     }
@@ -80,6 +84,7 @@ package enum CellReply: Hashable, Coded {
     case sets([SetStatus], next: SetID?)
     case faults([SetFault], next: SetID?)
     indirect case archive(ArchiveStatus)
+    case space(SpaceFacts)
 
     /// The maximum number of servers in one page of the status.
     package static let statusPage = 1_024
@@ -121,6 +126,7 @@ package enum CellReply: Hashable, Coded {
             writer.writeList(sets) { $1.encode(into: &$0) }
             writer.writeOptional(next) { $0.write($1) }
         case .archive(let status): writer.put(tag: 12, status)
+        case .space(let facts): writer.put(tag: 13, facts)
         case .faults(let faults, let next):
             writer.write(8 as UInt8)
             writer.writeList(faults) { $1.encode(into: &$0) }
@@ -147,6 +153,7 @@ package enum CellReply: Hashable, Coded {
             let faults = try reader.readList(bound: SetFault.page, SetFault.init(from:))
             self = .faults(faults, next: try reader.readCursor())
         case 12: self = .archive(try reader.get())
+        case 13: self = .space(try reader.get())
         default: throw .invalid(field: "cell reply", value: UInt64(tag))
         }
     }

@@ -237,6 +237,8 @@ package struct VolumeStatus: Hashable, Coded {
     package var awaited: SessionID?
     /// The age of a mirror's last snapshot. Before the first one, the time since it was begun.
     package var mirrorAgeSeconds: UInt64?
+    /// An estimate of the old data of this volume that snapshots keep.
+    package var snapshotBytes: UInt64 = 0
 
     package init(_ volume: Volume, path: [UInt8]) { (self.volume, self.path) = (volume, path) }
 
@@ -258,18 +260,26 @@ extension VolumeStatus: Supplemented {
     package struct Supplement: Coded {
         fileprivate var volume: Volume.Supplement
         fileprivate var mirrorAgeSeconds: UInt64?
+        fileprivate var snapshotBytes: UInt64
 
         fileprivate init(of status: VolumeStatus) {
             (volume, mirrorAgeSeconds) = (status.volume.supplement, status.mirrorAgeSeconds)
+            snapshotBytes = status.snapshotBytes
         }
-        package func encode(into writer: inout ByteWriter) { writer.put(volume, mirrorAgeSeconds) }
+        package func encode(into writer: inout ByteWriter) {
+            writer.put(volume, mirrorAgeSeconds, snapshotBytes)
+        }
         package init(from reader: inout ByteReader) throws(DecodeError) {
             (volume, mirrorAgeSeconds) = try (reader.get(), reader.get())
+            snapshotBytes = try reader.get()
         }
     }
     package var supplement: Supplement {
         get { Supplement(of: self) }
-        set { (volume.supplement, mirrorAgeSeconds) = (newValue.volume, newValue.mirrorAgeSeconds) }
+        set {
+            (volume.supplement, mirrorAgeSeconds) = (newValue.volume, newValue.mirrorAgeSeconds)
+            snapshotBytes = newValue.snapshotBytes
+        }
     }
 }
 
