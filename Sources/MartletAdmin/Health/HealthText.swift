@@ -85,6 +85,8 @@ struct HealthText {
         case .setUnavailable:
             return "no running server has a replica of \(who): their chunks cannot be read"
         case .setNotServing:
+            // The set was loaded after the list of faults, and may have recovered meanwhile.
+            if first?.isServing == true { return "\(who): writes were blocked a moment ago" }
             return "\(who): writes are blocked; set \(first?.id.description ?? ""): "
                 + service(of: first?.id)
         case .setUnderReplicated:

@@ -110,6 +110,23 @@ async function askLoad() {
   return lastLoad;
 }
 
+// Long texts and lists start collapsed, so that all findings fit on the screen. The keys of the
+// open ones are remembered, because each refresh builds the page again.
+const expanded = new Set();
+function collapsed(key, summary, lines) {
+  const details = make("details", {}, make("summary", {}, summary), lines.map((line) => make("p", {}, line)));
+  details.open = expanded.has(key);
+  details.addEventListener("toggle", () => (details.open ? expanded.add(key) : expanded.delete(key)));
+  return details;
+}
+function causeOf({ id, cause }) {
+  return cause.length <= 240 ? make("p", {}, cause) : collapsed(id, cause.slice(0, 160) + "…", [cause]);
+}
+function filesOf({ id, files }) {
+  const paths = [...new Set(files.map((file) => file.path))].filter(Boolean);
+  return paths.length === 0 ? null : collapsed(id + " files", "affected files: " + count(paths.length), paths);
+}
+
 const pages = {
   async ""() {
     // The health report is available even when the other queries fail.
@@ -117,10 +134,9 @@ const pages = {
       ask("status").catch(() => null), askLoad()]);
     const kind = { OK: "good", WARNING: "warn" }[health.health] || "bad";
     const findings = health.findings.map((finding) => make("div", { class: "card finding " + (finding.severity === "CRITICAL" ? "bad" : "warn") },
-      make("b", {}, finding.id), make("p", {}, finding.cause),
+      make("b", {}, finding.id), causeOf(finding),
       make("p", { class: "faint" }, "next: ", make("code", {}, finding.next)),
-      [...new Set(finding.files.map((file) => file.path))].filter((path) => path && !finding.cause.includes(path))
-        .slice(0, 20).map((path) => make("p", {}, path))));
+      filesOf(finding)));
     const requests = top.servers.reduce((sum, server) => sum + server.requests_per_second, 0);
     const slowest = Math.max(0, ...top.operations.map((operation) => operation.p99_ms || 0));
     for (const [list, value] of [[trend.requests, requests], [trend.p99, slowest]]) {
