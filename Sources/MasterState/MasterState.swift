@@ -65,7 +65,8 @@ package struct MasterState: Sendable {
             indexOrders()
             for event in tree.takeEvents() {
                 events.note(
-                    event.kind, event.subject, event.name, merges: event.kind == .deletedPurgedEarly
+                    event.kind, event.subject, event.name, remarks: event.remarks,
+                    merges: event.kind == .deletedPurgedEarly
                 )
             }
         }
@@ -74,6 +75,7 @@ package struct MasterState: Sendable {
             if sessions.contains(session), keys.grant(of: session) != command.grant {
                 return .failed(.accessDenied)
             }
+            if change.isAudited { events.author = sessions.records[session]?.label }
             let outcome = applyOnce(session, number, firstIncomplete, change)
             if case .done = outcome { archive.pinLayers(of: change, in: slot) }
             return outcome

@@ -95,6 +95,26 @@ extension Cell {
         cell.expectEqualTwins()
     }
 
+    @Test(
+        "From format 4 on, events keep their order and say who changed what",
+        arguments: [3, 4] as [UInt16])
+    func audit(format: UInt16) throws {
+        var volume = VolumeCell()
+        volume.cell.expect(.done, .raise(format: format))
+        for master in [7, 8, 7] as [UInt16] {
+            volume.cell.expect(.done, .begin(round: 1, leader: MasterID(rawValue: master)))
+        }
+        var settings = VolumeSettings()
+        settings.quota.files = 10
+        #expect(volume.cell.change(.volume(.configure(volume.id, settings))) == .done)
+        let events = volume.cell.metadata.events.all
+        let leaders = events.filter { $0.kind == .leader && $0.subject >= 7 }.map(\.subject)
+        #expect(leaders == (format == 4 ? [7, 8, 7] : [7, 8]))
+        let last = try #require(events.last)
+        #expect(last.withoutRemark.name == "/v")
+        #expect(format == 4 ? last.remark.hasPrefix("files none to 10, by ") : last.name == "/v")
+    }
+
     @Test("Events of one kind within a minute are one; the last ones are kept")
     func events() throws {
         var cell = Cell.new()

@@ -7,6 +7,7 @@ package struct VolumeEvent: Sendable {
     package let kind: CellEvent.Kind
     package let subject: UInt64
     package let name: String
+    package var remarks: [String] = []
 }
 
 extension FileTree {
@@ -183,8 +184,7 @@ extension FileTree {
             }
         case .schedule(let id, let schedule):
             guard try active(id).schedule != schedule else { return }
-            reschedule(id) { $0.schedule = schedule }
-            note(.volumeChanged, of: id)
+            changeSettings(of: id) { $0.schedule = schedule }
         default: preconditionFailure("not an operator's change")
         }
     }
@@ -219,8 +219,13 @@ extension FileTree {
         let old = try active(id).settings
         guard new != old else { return }
         if new.goal != old.goal { try passGoalBarrier(of: id) }
-        reschedule(id) { $0.settings = new }
-        note(.volumeChanged, of: id)
+        changeSettings(of: id) { $0.settings = new }
+    }
+
+    private mutating func changeSettings(of id: VolumeID, _ change: (inout Volume) -> Void) {
+        guard let old = volumes[id] else { return }
+        reschedule(id, change)
+        note(.volumeChanged, of: id, remarks: volumes[id]?.settings(changedFrom: old) ?? [])
     }
 
     // MARK: Background work
@@ -273,11 +278,15 @@ extension FileTree {
         return path.isEmpty ? [UInt8(ascii: "/")] : path
     }
     /// `prefix` precedes the volume's path, and replaces its first slash.
-    mutating func note(_ kind: CellEvent.Kind, of volume: VolumeID, _ prefix: String = "") {
+    mutating func note(
+        _ kind: CellEvent.Kind, of volume: VolumeID, _ prefix: String = "", remarks: [String] = []
+    ) {
         let path = String(
             decoding: path(of: volume).dropFirst(prefix.isEmpty ? 0 : 1), as: UTF8.self)
         events.append(
-            VolumeEvent(kind: kind, subject: UInt64(volume.rawValue), name: prefix + path))
+            VolumeEvent(
+                kind: kind, subject: UInt64(volume.rawValue), name: prefix + path, remarks: remarks)
+        )
     }
     /// The events since the last call.
     package mutating func takeEvents() -> [VolumeEvent] {

@@ -33,6 +33,9 @@ package struct EventReport: Report {
 extension CellEvent {
     /// The event as one line of text.
     fileprivate func text(_ show: NameStyle) -> String {
+        guard remark.isEmpty else {
+            return withoutRemark.text(show) + ": " + String(name: remark.pathBytes).printable
+        }
         let sets = count == 1 ? "1 set" : "\(count) sets"
         return switch kind {
         case .copiesLeft: "\(sets) dropped \(name), which was down or too slow"
@@ -112,7 +115,8 @@ extension CellEvent {
     fileprivate var json: JSON {
         JSON([
             "number": number, "time": Amounts.time(time), "kind": "\(kind)",
-            "subject": "\(subject)", "name": name, "count": count, "text": text { $0 },
+            "subject": "\(subject)", "name": withoutRemark.name, "count": count,
+            "text": text { $0 }, "remark": remark.isEmpty ? nil : remark,
         ])
     }
 }

@@ -17,9 +17,11 @@ package struct EventLog: Sendable {
     /// The time and the log format of the command that is being applied.
     private var time = Timestamp.zero
     private var format: UInt16 = 0
+    /// The label of the client that sent the command.
+    var author: String?
 
     mutating func advance(to time: Timestamp, format: UInt16) {
-        (self.time, self.format) = (time, format)
+        (self.time, self.format, author) = (time, format, nil)
     }
 
     /// The first page of the events after a number.
@@ -33,20 +35,22 @@ package struct EventLog: Sendable {
 
     /// `merges`: a repetition within a minute only increments the count of the earlier event.
     mutating func note(
-        _ kind: CellEvent.Kind, _ subject: UInt64, _ name: String = "", merges: Bool = true
+        _ kind: CellEvent.Kind, _ subject: UInt64, _ name: String = "", remarks: [String] = [],
+        merges: Bool = true
     ) {
         guard format >= kind.format else { return }
-        let bytes = Array(name.utf8)
+        let isAudit = format >= CellFacts.recoveryFormat
+        let remarks = isAudit ? remarks + (author.map { ["by \($0)"] } ?? []) : []
+        let bytes = Array(CellEvent.name(name, remarks: remarks).utf8)
         let isLong = bytes.count > CellEvent.nameLength
         // A split character takes up to three more bytes.
-        let name =
-            isLong
-            ? String(decoding: bytes.prefix(CellEvent.nameLength - 3), as: UTF8.self) : name
+        let name = String(
+            decoding: isLong ? bytes.prefix(CellEvent.nameLength - 3) : bytes[...], as: UTF8.self)
         let known = all.indices.suffix(mergeDistance).last { index in
             all[index].kind == kind && all[index].subject == subject
                 && all[index].name == name && time - all[index].time < mergeInterval
         }
-        if merges, let known {
+        if merges, let known, !isAudit || all[(known + 1)...].allSatisfy(all[known].mayPass) {
             all[known].count = UInt32(clamping: UInt64(all[known].count) + 1)
             return
         }
@@ -64,5 +68,27 @@ package struct EventLog: Sendable {
             all.count <= CellEvent.kept
         else { throw .invalid(field: "event", value: event.number) }
         all.append(event)
+    }
+}
+
+extension CellEvent {
+    /// Whether a repetition of this event may be counted before `later`. Only the counts of
+    /// background work may, and a server's losses and gains stay in order.
+    fileprivate func mayPass(_ later: CellEvent) -> Bool {
+        let counts: [Kind] = [
+            .copiesLeft, .copiesMade, .replicasRemoved, .copyAbandoned, .deletedPurgedEarly,
+        ]
+        guard counts.contains(kind), counts.contains(later.kind) else { return false }
+        return subject != later.subject || Set([kind, later.kind]) != [.copiesLeft, .copiesMade]
+    }
+}
+
+extension Change {
+    /// Whether its events name the client.
+    var isAudited: Bool {
+        switch self {
+        case .operate, .volume: true
+        default: false
+        }
     }
 }

@@ -291,13 +291,6 @@ struct MountCommand: ParsableCommand {
             number += 1
         }
     }
-
-    private func hostName() -> String {
-        var name = [CChar](repeating: 0, count: 256)
-        gethostname(&name, 255)
-        return String(
-            decoding: name.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }, as: UTF8.self)
-    }
 }
 
 /// What a process that is about to start will add to a log.

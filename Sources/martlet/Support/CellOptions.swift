@@ -53,7 +53,8 @@ struct CellOptions: ParsableArguments {
         let target = forFiles ? try address.target() : try target(at: address)
         KeyFile.follow(address.keyPath, target.keys, of: target.cell)
         var options = ClientOptions(
-            label: "martlet \(label)", deadline: interval, usesJournal: usesJournal)
+            label: "martlet \(label) (\(userAtHost()))", deadline: interval,
+            usesJournal: usesJournal)
         if deadline == nil { options.fileDeadline = Limits.fileDeadline }
         return Admin(try Self.connect(to: target, options), of: target)
     }
