@@ -81,6 +81,8 @@ extension Cell {
                 fails 1 'hard link' m deleted restore t --to /t
                 same "$(state ..; m deleted list /)" "$before"
                 rm inner/x; m deleted purge inner/x; m deleted restore .; ls t/a inner/c
+                m snapshot create . s; mkdir late; touch late/f; rm late/f; m snapshot restore . s
+                m deleted restore --last .; ls late/f
                 """)
         }
     }

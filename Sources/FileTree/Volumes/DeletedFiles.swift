@@ -35,6 +35,10 @@ extension FileTree {
             if !row.isDirectory, inodes[slot].links > 1 || deleted.row(of: row.inode) != nil {
                 details.sharedModified = inodes[slot].modified
             }
+            // A restore or a receive leaves this row only for the paths of earlier deletions.
+            if row.isDirectory, volumes.rewriter(of: volume) == context.spender {
+                (row.isRestored, details.origin.isTemporary) = (true, true)
+            }
             row.details = details
         }
         deleted.insert(row)

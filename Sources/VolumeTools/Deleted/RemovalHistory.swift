@@ -125,7 +125,8 @@ package struct RemovalHistory: Sendable {
         func isOrdinary(_ item: Item) -> Bool { !item.isTemporary || item.names == path }
         var found = items.filter {
             $0.entry.isOwn && $0.entry.file.time >= since && $0.names.starts(with: path)
-                && (isLast || $0.entry.state != .restored)
+                && ($0.entry.state != .restored
+                    || isLast && !($0.isDirectory && $0.entry.origin.isTemporary))
         }
         // Restored items count here, so that a repeated command stays with its removal.
         guard
