@@ -14,7 +14,7 @@ import Testing
 
     @Test(
         "A cell of an earlier release has every name, attribute and byte, and can be written",
-        arguments: ["7078c47.tar.gz", "057c5a5.tar.xz"])
+        arguments: ["7078c47.tar.gz", "057c5a5.tar.xz", "a1e4cb6.tar.xz"])
     func opens(archive: String) throws {
         let cell = try Cell()
         defer { cell.remove() }
@@ -45,6 +45,28 @@ import Testing
             let json = try cell.attempt(["fsck", "--json"]).output
             return number("unchecked_files", in: json) == 0 && !json.contains("\"path\"")
         }
+    }
+
+    @Test("The snapshots, deleted files and streams of release a1e4cb6 are usable")
+    func volumes() throws {
+        let cell = try Cell()
+        defer { cell.remove() }
+        try run(["tar", "-xf", sources + "/Tests/Released/a1e4cb6.tar.xz", "-C", cell.folder])
+        try cell.up(["--mount", cell.mount])
+        let script = """
+            cd "$1"
+            seq 1 40000 | cmp - mnt/vol/.snapshots/one/layered
+            "$0" deleted restore --last /vol/gone
+            [ "$(cat mnt/vol/gone/sub/file) $(stat -c %a mnt/vol/gone/sub)" = "removed 700" ]
+            "$0" volume create /mirror
+            for name in one two; do
+                "$0" snapshot receive /mirror <$name.stream
+                diff -r mnt/vol/.snapshots/$name mnt/mirror/.snapshots/$name
+            done
+            """
+        try run(
+            ["sh", "-ec", script, Cell.program, cell.folder],
+            environment: ["MARTLET_CELL": cell.path])
     }
 
     /// The stored client key is read-only and confined to /tree.

@@ -2,7 +2,7 @@
 // that end each of them.
 //
 // MARTLET_ALL (tools/test --all) runs all of them, MARTLET_SCENARIOS=A1,A7 the named ones, and the
-// number MARTLET_ROTATE selects two. MARTLET_OLDER names the program of an older release for the
+// number MARTLET_ROTATE selects two. MARTLET_OLDER lists the programs of older releases for the
 // rolling upgrade.
 
 import Base
@@ -36,8 +36,10 @@ struct Scenario {
     /// Whether everything runs, at full length.
     static let isFull = getenv("MARTLET_ALL") != nil
 
-    /// The program of an older release.
-    static let older = getenv("MARTLET_OLDER").map { String(cString: $0) }
+    /// The programs of older releases.
+    static let older = (getenv("MARTLET_OLDER").map { String(cString: $0) } ?? "").split(
+        separator: ":"
+    ).map(String.init)
 
     let cell: Cell
     let workload: Workload

@@ -63,13 +63,19 @@ import Testing
 
     @Test(
         "From an older release to this one, server by server: one short stall each",
-        .enabled(if: Scenario.older != nil))
-    func upgrade() throws {
-        try Scenario.run("UPGRADE", program: Scenario.older ?? "") { scenario in
+        .enabled(if: !Scenario.older.isEmpty), arguments: Scenario.older)
+    func upgrade(from older: String) throws {
+        try Scenario.run("UPGRADE", program: older) { scenario in
             let cell = scenario.cell
             cell.program = Cell.program
             let newSetting = ["settings", "trash-hours", "1"]
-            #expect(try cell.attempt(newSetting).errors.contains("upgrade all masters first"))
+            let hasVolumes = try !run([older, "--version"]).output.contains("protocol 5")
+            if !hasVolumes {
+                #expect(try cell.attempt(newSetting).errors.contains("upgrade all masters first"))
+            } else {
+                try run([older, "volume", "create", "/", "--yes", "--cell", cell.path])
+                try cell.martlet("snapshot", "create", "/", "before")
+            }
             for server in cell.members where server != "mount" {
                 try cell.settled()
                 try cell.kill(server)
@@ -79,13 +85,19 @@ import Testing
             try scenario.expectStalls(write: 5, read: 5)
             try eventually("new formats are in use") {
                 try cell.attempt(newSetting).status == 0
+                    && cell.martlet("events").output.contains(
+                        "log format \(CellFacts.newestFormat)")
             }
             #expect(try cell.martlet("status").output.contains("goal 3"))
             try cell.martlet("maintenance", "start", "chunkserver-1", "--for", "1s")
             try shareFiles(withOlder: cell.mount, cell)
+            if hasVolumes {
+                try cell.martlet("snapshot", "remove", "/", "before")
+                try cell.martlet("volume", "set", "/", "--keep-deleted", "0")
+            }
             // Mounts of the older release go on with the old key.
             try cell.martlet("key", "rotate")
-            try run([Scenario.older ?? "", "ls", "/", "--cell", cell.path])
+            try run([older, "ls", "/", "--cell", cell.path])
             try cell.kill(try cell.leader())
             try cell.up()
             try scenario.workload.progress(limit: 30)
