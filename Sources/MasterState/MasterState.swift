@@ -55,6 +55,7 @@ package struct MasterState: Sendable {
     package mutating func apply(_ command: Command, slot: Slot) -> Outcome {
         precondition(slot >= applied, "slots are applied in order")
         applied = slot
+        let previous = time
         // Every command gets a distinct time, even if the leader's clock is behind the log. The
         // cap at half the range keeps the addition of a session term from overflowing.
         time = min(
@@ -82,10 +83,7 @@ package struct MasterState: Sendable {
         case .openSession(let nonce, let label):
             return openSession(nonce, label, with: command.grant)
         case .tick: tick()
-        case .begin(let round, let master):
-            leader = (round, master)
-            sessions.renewAll(at: time)
-            events.note(.leader, UInt64(master.rawValue))
+        case .begin(let round, let master): begin(round, master, after: time - previous)
         case .registerServer(let server, let disks): return cluster.register(server, disks, &events)
         case .snapshot: break
         case .operate(let operation): return operate(operation)
@@ -154,6 +152,16 @@ package struct MasterState: Sendable {
         tree.maintain(at: time, format: format, isShortOfSpace: isShortOfSpace) { [sessions] in
             SessionCensus(live: sessions.records.map(\.id), lastFenced: sessions.fences.last)
         }
+    }
+
+    private mutating func begin(_ round: UInt64, _ master: MasterID, after gap: Interval) {
+        leader = (round, master)
+        if format >= CellFacts.recoveryFormat {
+            sessions.extendAll(by: gap, at: time)
+        } else {
+            sessions.renewAll(at: time)
+        }
+        events.note(.leader, UInt64(master.rawValue))
     }
 
     private mutating func raise(_ new: UInt16) {

@@ -133,6 +133,25 @@ func terms() {
     cell.expectEqualTwins()
 }
 
+@Test(
+    "From format 4, a silent session ends despite elections, but outages do not count (M14)",
+    arguments: [CellFacts.volumeFormat, CellFacts.recoveryFormat])
+func termsAcrossElections(format: UInt16) {
+    var cell = Cell()
+    cell.expect(.done, .raise(format: format))
+    var now = cell.now
+    var alive: [Bool] = []
+    for round in 1...4 as ClosedRange<UInt64> {
+        now = now + .seconds(3_600)
+        _ = cell.run(.begin(round: round, leader: MasterID(rawValue: 1)), at: now)
+        now = now + .seconds(10)
+        _ = cell.run(.tick, at: now)
+        alive.append(cell.metadata.sessions.contains(cell.session))
+    }
+    #expect(alive == [true, true, true, format < CellFacts.recoveryFormat])
+    cell.expectEqualTwins()
+}
+
 @Test("Sessions are bounded")
 func sessionBound() {
     var cell = Cell()

@@ -3,7 +3,8 @@
 //   state     event                               next      effect
 //   (none)    openSession(nonce)                  live      a new id, a full term
 //   live      openSession(its nonce)              live      the same id
-//   live      renewSession, begin                 live      a full term from now
+//   live      renewSession                        live      a full term from now
+//   live      begin                               live      extended; before format 4, a full term
 //   live      tick at or after the deadline       (none)    its orphans are released; fenced (C16),
 //                                                           then its locks are (K8)
 //   live      closeSession                        (none)    its orphans and locks are released
@@ -65,6 +66,9 @@ package struct SessionTable: Sendable {
         var key: UInt64
         var session: SessionID
     }
+    /// The time that a client needs to find a new leader.
+    private static let electionGrace = Interval.seconds(3)
+
     private(set) var records = OrderedTable<Session>()
     private var nonces = OrderedTable<Nonce>()
     private(set) var lastSession: UInt64
@@ -100,6 +104,15 @@ package struct SessionTable: Sendable {
 
     mutating func renew(_ id: SessionID, at time: Timestamp) {
         records.update(id) { $0.deadline = time + Limits.sessionTerm }
+    }
+    /// Extends every session at an election, to at most a full term. `gap` is the time since the
+    /// previous entry. It does not count, because clients had no leader or the clock has jumped.
+    mutating func extendAll(by gap: Interval, at time: Timestamp) {
+        for id in records.map(\.id) {
+            records.update(id) {
+                $0.deadline = min($0.deadline + gap + Self.electionGrace, time + Limits.sessionTerm)
+            }
+        }
     }
     mutating func renewAll(at time: Timestamp) {
         for id in records.map(\.id) { renew(id, at: time) }
