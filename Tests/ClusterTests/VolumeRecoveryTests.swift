@@ -82,8 +82,15 @@ extension Cell {
                 """)
             try cell.kill("snapshot restore /v s", when: "[[ -d mnt/v/d ]]")
             try cell.shell("m snapshot restore /v s")
-            try cell.kill("clone /v /c/v", when: "[[ $(ls -A mnt/c) ]]")
-            try cell.shell("m clone /v /c/v; diff -r mnt/v/.snapshots/s mnt/c/v")
+            try cell.kill("clone /v /c/v", when: "compgen -G 'mnt/c/.martlet-clone-*/d'")
+            // Another tree under the temporary name is not the clone's to remove.
+            try cell.shell("mkdir -p mnt/other/$(ls -A mnt/c)/own")
+            try cell.expect("m clone /v /other/v", 9, "in use")
+            try cell.shell(
+                """
+                list() { find $1 -printf '%d %m %T@\\n'; }
+                m clone /v /c/v; [[ $(list mnt/v/.snapshots/s) == "$(list mnt/c/v)" ]]
+                """)
             #expect(names(in: cell.mount + "/c") == ["v"])
             // The kill comes while a forced stream removes the mirror's old tree.
             try cell.shell(

@@ -74,6 +74,19 @@ struct ClaimTests {
         }
     }
 
+    @Test("A restore keeps a file that was written after it began")
+    func lateWriter() {
+        var volume = VolumeCell.upgraded()
+        volume.cell.create("old", in: volume.root)
+        #expect(volume.claim(.rewrite(volume.id)) == .done)
+        volume.cell.create("new", in: volume.root)
+        #expect(volume.claim(.rewrite(volume.id, result: VolumeUsage(files: 1))) == .done)
+        for (name, kept) in [("old", 0), ("new", 1)] {
+            #expect(volume.cell.unlink(name, in: volume.root) == .done)
+            #expect(volume.tree.deleted.count == kept)
+        }
+    }
+
     @Test("From log format 4 on, a clone cannot replace a flagged file", arguments: [false, true])
     func flaggedTarget(isUpgraded: Bool) {
         var volume = isUpgraded ? VolumeCell.upgraded() : VolumeCell()

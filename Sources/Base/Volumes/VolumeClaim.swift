@@ -1,7 +1,7 @@
 // A session's announcement of a clone, a restore or a receive, which take many changes (V20).
 
 /// A session has at most one claim. The files that it removes meanwhile are not kept as deleted
-/// files: they are its own temporary files, or a snapshot has them.
+/// files if they are its own temporary files, or a snapshot has them.
 package enum VolumeClaim: Hashable, Coded {
     /// The session builds a tree of size `need` for this name. The masters set `isSquashed`.
     case clone(NamePlace, need: VolumeUsage, isSquashed: Bool = false)

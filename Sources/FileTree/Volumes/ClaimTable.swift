@@ -10,6 +10,7 @@ struct ClaimTable: Sendable {
         var claim: VolumeClaim
         /// The volume that is rewritten, or that contains the target of the clone.
         var volume: VolumeID
+        /// When the session began to hold a claim.
         var since: Timestamp
 
         init(_ claim: VolumeClaim, of session: SessionID, in volume: VolumeID, since: Timestamp) {
@@ -91,13 +92,15 @@ extension FileTree {
         guard let entry = volumes.claims.entries[context.spender] else { return false }
         let record = inodes[slot]
         guard volumes.covers(entry.volume, record.volume) else { return false }
+        // Earlier deletions in a directory need its row for their paths.
+        if deleted.hasEntries(in: inodes.id(slot)) { return false }
         switch entry.claim {
         // The key could as well truncate the file.
         case .clone(_, _, let isSquashed): return !isSquashed || record.user != 0
-        // Earlier deletions in a directory need its row for their paths.
+        // No snapshot has what another client writes during a restore.
         case .rewrite:
-            return record.kind != .directory || record.born >= entry.since
-                || !deleted.hasEntries(in: inodes.id(slot))
+            return record.kind == .directory || volumes[entry.volume]?.mirror != nil
+                || max(record.born, record.modified) < entry.since
         }
     }
 }

@@ -172,8 +172,9 @@ extension FileTree {
             expireMirror(id)
         case .claim(nil): volumes.claims.remove(session)
         case .claim(let claim?):
+            let since = volumes.claims.entries[session]?.since ?? context.time
             let entry = ClaimTable.Entry(
-                claim, of: session, in: volume(of: claim), since: context.time)
+                claim, of: session, in: volume(of: claim), since: since)
             volumes.claims.insert(entry)
         case .keepSnapshot(let id, let name, let origin, let identity):
             snapshots.update(id) {

@@ -69,7 +69,7 @@ package struct TreeClone {
             try HeldClaim.with(.clone(place, need: .zero), service, progress) { claim in
                 // The previous holder of the claim may have finished the same clone.
                 _ = try freePlace(target, for: .directory, service)
-                try service.fileSystem.removeStaging(staging(for: place))
+                try clone.removeRemains(at: staging(for: place))
                 try withSource { top in
                     try clone.check(top, at: place, claim)
                     try clone.build(top, at: place)
@@ -103,6 +103,28 @@ package struct TreeClone {
         return NamePlace(parent: parent.inode, name: target.name)
     }
 
+    /// The extended attribute of an unfinished tree. Users of a mount cannot set a trusted one.
+    private var marker: [UInt8] {
+        let namespace = service.fileSystem.ownKey?.squashesRoot == true ? "user" : "trusted"
+        return Array("\(namespace).martlet.clone".utf8)
+    }
+
+    /// Removes the tree of a killed clone, but no other tree that was renamed to its name.
+    private func removeRemains(at staging: NamePlace) throws {
+        let fileSystem = service.fileSystem
+        guard let found = try fileSystem.find(staging.name, in: staging.parent) else { return }
+        if found.kind == .directory, found.size == 0 {
+            return try fileSystem.removeDirectory(staging.parent, staging.name)
+        }
+        guard try fileSystem.extendedAttributes(found.inode).contains(marker) else {
+            throw MartletError(
+                .refusedAsUnsafe,
+                "the temporary name \(staging.name.name) beside the target is in use; rename or "
+                    + "remove that entry")
+        }
+        try fileSystem.removeStaging(staging)
+    }
+
     /// Finds what the masters would refuse halfway: a quota, or root's files under root squash.
     private func check(_ top: Attributes, at place: NamePlace, _ claim: HeldClaim) throws {
         let fileSystem = service.fileSystem
@@ -122,15 +144,23 @@ package struct TreeClone {
         progress.begin("cloning")
         let (fileSystem, staging) = (service.fileSystem, Self.staging(for: place))
         try create([(top, staging)])
-        // The flags of the top directory would prevent the rename.
-        let last = top.isFlagged ? exchange(&unfinished, with: []) : []
+        // This item also removes the marker.
+        let last = unfinished.removeFirst()
         do {
+            // The source's extended attributes may leave no room for the marker.
+            for name in try fileSystem.extendedAttributes(last.target)
+            where name.starts(with: "user.".utf8) {
+                try fileSystem.removeExtendedAttribute(last.target, name)
+            }
+            try fileSystem.setExtendedAttribute(last.target, marker, [], flags: [])
             var walk = TreeWalk(below: top.inode, fileSystem)
             while let entries = try walk.next() {
                 try progress.check()
                 try add(entries)
             }
             try service.clone(unfinished, ToolProgress())
+            // Flags would prevent the rename.
+            if !top.isFlagged { try service.clone([last], ToolProgress()) }
             try fileSystem.rename(
                 place.parent, staging.name, place.parent, place.name, flags: .noReplace)
         } catch {
@@ -142,7 +172,7 @@ package struct TreeClone {
             }
             throw error
         }
-        try service.clone(last, ToolProgress())
+        if top.isFlagged { try service.clone([last], ToolProgress()) }
     }
 
     private mutating func add(_ entries: [TreeWalk.Entry]) throws {
