@@ -66,7 +66,7 @@ extension FileTree {
     }
 
     /// The masters know chunks, but not the blocks in them. The first chunk is allocated before any
-    /// write, so that of a sparse file counts as one block.
+    /// write, so that of a sparse file counts only enough to be purged from full disks.
     private func allocatedBytes(_ slot: Int) -> UInt64 {
         let record = inodes[slot]
         guard record.flags.contains(.sparse) else { return record.usage.bytes }
@@ -75,7 +75,7 @@ extension FileTree {
             + layers.references(of: inodes.id(slot)).map { $0.key.index }
         return Set(indexes).sorted().reduce(0) { sum, index in
             let length = UInt64(chunkLength(index, size: record.size))
-            return sum + (index == 0 ? min(length, UInt64(Limits.block)) : length)
+            return sum + (index == 0 ? min(length, PurgeOrder.largeSize) : length)
         }
     }
 

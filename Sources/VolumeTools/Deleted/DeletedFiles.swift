@@ -147,7 +147,7 @@ package struct DeletedFiles: Sendable {
                     "waiting up to \(Self.holdPatience.wholeSeconds) s for clients that may still "
                         + "have \(files) open")
             }
-            BootClock.sleep(Self.retryPause)
+            BootClock.sleep(min(Self.retryPause + waited / 4, Self.silentWait))
         }
     }
 
@@ -198,11 +198,14 @@ package struct DeletedFiles: Sendable {
     ) throws {
         progress.begin("restoring")
         var directories = plan.directories
+        // The databases whose journals have failed.
+        var withheld = Set<PathNames>()
         let levels = plan.steps.grouped { 2 * $0.names.count + ($0.item?.database == nil ? 1 : 0) }
         for batch in levels.flatMap({ $0.batches(of: 1_024) }) {
             try progress.check()
             let changes = batch.map { step in
-                directories[step.names.dropLast()].map { parent in
+                directories[step.names.dropLast()].flatMap { parent -> Undeletion? in
+                    if withheld.contains(step.names) { return nil }
                     var change = Undeletion(
                         step.source, parent: parent, name: step.names[step.names.count - 1])
                     change.parentModified = step.item.flatMap {
@@ -227,6 +230,9 @@ package struct DeletedFiles: Sendable {
                     result.restored.append(here)
                     if object.kind == .directory { directories[step.names] = object.inode }
                 case .failure(let error):
+                    if let name = step.item?.database {
+                        withheld.insert(step.names.dropLast() + [name])
+                    }
                     result.failures.append((here, MartletError(file: error, here.name)))
                 }
             }
