@@ -152,9 +152,15 @@ final class ArchiveScenario: StoryScenario, Scenario, @unchecked Sendable {
             } catch FileError.noSpace {}
         }
         awaitArchive()
-        // These names exceed the archive's share of the reserve.
-        makeNames(0..<800, keeping: true)
-        wait(.seconds(15))
+        // Together, these names exceed the archive's share of the reserve, whoever leads.
+        for round in 0..<3 {
+            for node in world.nodes.prefix(masters) {
+                world.crash(node, power: false)
+                world.start(node)
+            }
+            makeNames(round * 250..<round * 250 + 250, keeping: true)
+            wait(.seconds(15))
+        }
         expect(status().lagSeconds > 12, "full", "the archive uses the reserve without a limit")
         perform(admin) { program in
             try program.removeContent(of: program.files.lookup(.root, Program.name(1)).inode)

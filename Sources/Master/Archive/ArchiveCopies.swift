@@ -48,9 +48,10 @@ struct LogCopy: Sendable {
     }
 
     /// The command that records a finished round, once the archive reaches the copy's origin.
-    mutating func takeResult(_ state: ArchiveState) -> ArchiveStep? {
+    mutating func takeResult(_ state: ArchiveState, loans: [ArchiveLoan]) -> ArchiveStep? {
         guard origin <= state.through, var progress = reached.take() else { return nil }
         progress.bytes = stream.takeBytes()
+        progress.loans = loans
         return .storedLog(after: origin, progress)
     }
 }
@@ -90,8 +91,10 @@ struct CheckpointCopy: Sendable {
     }
 
     /// The command that records the checkpoint, once all of it is stored.
-    mutating func takeResult() -> ArchiveStep? {
+    mutating func takeResult(loans: [ArchiveLoan]) -> ArchiveStep? {
         guard encoder == nil, stream.isIdle else { return nil }
-        return .storedCheckpoint(ArchiveProgress(end: slot, time: time, bytes: stream.takeBytes()))
+        var progress = ArchiveProgress(end: slot, time: time, bytes: stream.takeBytes())
+        progress.loans = loans
+        return .storedCheckpoint(progress)
     }
 }

@@ -38,13 +38,29 @@ struct ArchivePlacement: Sendable {
     private static let reserveShare: UInt64 = 50
     /// A set with this many chunks gets no more while another set is as good.
     private static let chunksPerSet = 16
+    /// The search ends after this many sets that have enough replicas and have not failed.
+    private static let comparedSets = 128
     /// A set counts as lost when it has not served for this long. A primary that failed to answer
     /// is avoided for the same time.
     private static let outage = Interval.seconds(30)
 
-    /// The bytes of each chunk that were written while a member of its set was full.
+    /// The current `ArchiveLoan` of each chunk.
     private var borrowed: [ChunkID: UInt64] = [:]
     private var failures: [(primary: DiskID, time: Instant)] = []
+
+    var loans: [ArchiveLoan] {
+        borrowed.map { ArchiveLoan(chunk: $0.key, bytes: $0.value) }.sorted { $0.chunk < $1.chunk }
+    }
+
+    /// Takes over the loans of earlier leaders, and forgets those of deleted chunks.
+    mutating func followLoans(of state: ArchiveState) {
+        for loan in state.loans where borrowed[loan.chunk] == nil {
+            borrowed[loan.chunk] = loan.bytes
+        }
+        guard !borrowed.isEmpty else { return }
+        let live = Set(state.chunks.map(\.id))
+        borrowed = borrowed.filter { live.contains($0.key) }
+    }
 
     /// The configuration of a set, if the set can store this many bytes now.
     func writable(_ id: SetID, bytes: Int, _ cell: ArchiveContext) -> SetConfiguration? {
@@ -78,8 +94,9 @@ struct ArchivePlacement: Sendable {
         let counts = Dictionary(used.map { ($0, 1) }, uniquingKeysWith: +)
         let hosts = cell.masters.membership.members.map(\.address)
         var best: (set: SetConfiguration, cost: [Int])?
+        var compared = 0
         // The first of equal sets wins. Few sets are less likely to be hit by a failure.
-        for id in Set(used).sorted() + Array(cell.sets.open) {
+        for id in Set(used).sorted() + Array(cell.sets.open) where compared < Self.comparedSets {
             guard let set = writable(id, bytes: bytes, cell) else { continue }
             let cost = [
                 failures.count { $0.primary == set.primary && cell.now - $0.time < Self.outage },
@@ -91,7 +108,7 @@ struct ArchivePlacement: Sendable {
                         ?? false
                 }, counts[id, default: 0] / Self.chunksPerSet,
             ]
-            if cost.allSatisfy({ $0 == 0 }) { return set }
+            if cost.starts(with: [0, 0, 0]) { compared += 1 }
             if best.map({ cost.lexicographicallyPrecedes($0.cost) }) ?? true { best = (set, cost) }
         }
         return best?.set
@@ -100,8 +117,6 @@ struct ArchivePlacement: Sendable {
     mutating func noteWrite(of bytes: Int, to chunk: ArchiveChunk, _ cell: ArchiveContext) {
         let members = cell.metadata.cluster.set(chunk.set)?.configuration.members ?? []
         guard members.contains(where: cell.isFull) else { return }
-        let live = Set(cell.metadata.archive.chunks.map(\.id))
-        borrowed = borrowed.filter { live.contains($0.key) }
         borrowed[chunk.id, default: 0] += UInt64(bytes)
     }
 

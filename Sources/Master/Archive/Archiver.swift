@@ -55,6 +55,7 @@ struct Archiver: Sendable {
     mutating func step(_ cell: ArchiveContext, leastLogBytes: UInt64) -> ArchiveEffects {
         var effects = ArchiveEffects(lastRequest: lastRequest)
         if let archive = cell.metadata.archive.id {
+            placement.followLoans(of: cell.metadata.archive)
             log?.stream.settle(&placement, cell)
             checkpoint?.stream.settle(&placement, cell)
             planCheckpoint(cell, leastLogBytes)
@@ -130,8 +131,9 @@ struct Archiver: Sendable {
     }
 
     private mutating func takeResult(_ state: ArchiveState) -> ArchiveStep? {
-        if let step = log?.takeResult(state) { return step }
-        guard let step = checkpoint?.takeResult() else { return nil }
+        let loans = placement.loans
+        if let step = log?.takeResult(state, loans: loans) { return step }
+        guard let step = checkpoint?.takeResult(loans: loans) else { return nil }
         checkpoint = nil
         return step
     }

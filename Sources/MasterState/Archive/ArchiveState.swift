@@ -56,6 +56,7 @@ package struct ArchiveState: Sendable {
     package private(set) var checkpointBytes: UInt64 = 0
     package private(set) var logBytes: UInt64 = 0
     package private(set) var chunks: [ArchiveChunk] = []
+    package private(set) var loans: [ArchiveLoan] = []
     private(set) var pins = OrderedTable<PinnedLayer>()
 
     // MARK: Queries
@@ -137,6 +138,7 @@ package struct ArchiveState: Sendable {
     }
 
     private mutating func advance(by progress: ArchiveProgress) {
+        loans = progress.loans
         guard progress.end > through else { return }
         through = progress.end
         behindSince = through < changed ? progress.time : nil
@@ -159,7 +161,7 @@ package struct ArchiveState: Sendable {
     /// Writes everything but the pins.
     func encode(into writer: inout ByteWriter) {
         writer.put(id, restoredFrom, through, changed, behindSince)
-        writer.put(checkpoints, checkpointBytes, logBytes, chunks)
+        writer.put(checkpoints, checkpointBytes, logBytes, chunks, loans)
     }
 
     mutating func read(_ reader: inout ByteReader, of cluster: ClusterMap) throws(DecodeError) {
@@ -167,7 +169,8 @@ package struct ArchiveState: Sendable {
         self = try ArchiveState(
             isEnabled: true, id: reader.get(), restoredFrom: reader.get(), through: reader.get(),
             changed: reader.get(), behindSince: reader.get(), checkpoints: reader.get(),
-            checkpointBytes: reader.get(), logBytes: reader.get(), chunks: reader.get())
+            checkpointBytes: reader.get(), logBytes: reader.get(), chunks: reader.get(),
+            loans: reader.get())
         for chunk in chunks where !chunk.id.isArchive || cluster.set(chunk.set) == nil {
             throw .invalid(field: "archive chunk", value: chunk.set.rawValue)
         }

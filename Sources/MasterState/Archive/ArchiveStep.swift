@@ -55,12 +55,27 @@ package struct ArchiveProgress: Hashable, Coded {
     package var time: Timestamp
     /// The bytes that were written, before compression.
     package var bytes: UInt64
+    /// All current loans, so that the next leader respects the same limit.
+    package var loans: [ArchiveLoan] = []
 
     package init(end: Slot, time: Timestamp, bytes: UInt64 = 0) {
         (self.end, self.time, self.bytes) = (end, time, bytes)
     }
-    package func encode(into writer: inout ByteWriter) { writer.put(end, time, bytes) }
+    package func encode(into writer: inout ByteWriter) { writer.put(end, time, bytes, loans) }
     package init(from reader: inout ByteReader) throws(DecodeError) {
         try self.init(end: reader.get(), time: reader.get(), bytes: reader.get())
+        loans = try reader.get()
+    }
+}
+
+/// The bytes of a chunk that were written while a member of its set was full (A3).
+package struct ArchiveLoan: Hashable, Coded {
+    package let chunk: ChunkID
+    package let bytes: UInt64
+
+    package init(chunk: ChunkID, bytes: UInt64) { (self.chunk, self.bytes) = (chunk, bytes) }
+    package func encode(into writer: inout ByteWriter) { writer.put(chunk, bytes) }
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        try self.init(chunk: reader.get(), bytes: reader.get())
     }
 }
