@@ -65,7 +65,14 @@ extension Cell {
             try cell.expectExit(6, recover + ["--force", servers[0]], saying: "no chunk server")
             try cell.expectExit(0, recover + ["--force"], saying: "may hold newer metadata")
 
-            try cell.restoreMasters(from: file)
+            for master in 1...3 { try run(["rm", "-r", "\(cell.path)/master-\(master)/disk"]) }
+            try cell.expectExit(3, ["up", cell.path], saying: "martlet meta recover")
+            try eventually("the stopped server is read too") {
+                try cell.attempt(recover + ["--force"]).errors == ""
+            }
+            try cell.martlet("meta", "load", file)
+            try cell.up()
+            try cell.martlet("meta", "adopt", "--deadline", "90")
             try cell.up(["--mount", cell.mount])
             for (name, content) in contents.enumerated() {
                 #expect(readBytes("\(volume)/\(name)") == content + [10])

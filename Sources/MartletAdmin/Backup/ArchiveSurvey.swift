@@ -97,10 +97,13 @@ final class ArchiveSurvey {
         }
     }
 
-    /// The archives that contain changes which a restored cell lacks.
+    /// The archives that reach beyond the restored dump. That of an earlier restore from an older
+    /// dump has a higher position, but a lower slot.
     func archives(newerThan status: ArchiveStatus) -> [ArchiveCatalog.Archive] {
         guard let loaded = status.restoredFrom else { return [] }
-        return catalog.archives.filter { $0.id != status.id && $0.position > loaded }
+        return catalog.archives.filter {
+            $0.id != status.id && $0.position > loaded && $0.end > loaded.slot
+        }
     }
 }
 

@@ -38,6 +38,14 @@ package struct DiscardPlan {
                     + "Restore it with martlet meta recover --archive \(archive.id), or give it "
                     + "up with --ignore-archive")
         }
+        // Clients may have written files between an earlier restore and this one.
+        for archive in archives where !ignoresArchive && !sets.isEmpty && archive.id.restores > 0 {
+            let cluster = try survey.recover(archive)?.state.cluster
+            guard sets.contains(where: { cluster?.set($0)?.chunks ?? 0 > 0 }) else { continue }
+            refuse(
+                "archive \(archive.id), from an earlier restore, has files in these sets. Give "
+                    + "them up with --ignore-archive")
+        }
         if !ignoresArchive, !isEmpty, !survey.failures.isEmpty {
             refuse(
                 "a chunk server that does not answer may hold a newer archive ("

@@ -39,6 +39,11 @@ package struct MetadataRecovery: PlainReport {
         unread = cluster.diskRecords.filter { !survey.hasAnswered($0.id) }
             .compactMap { cluster.server($0.server)?.address.network }.sorted()
         warnings = survey.failures + doubts
+        if wanted == nil, let longer = others.first(where: { $0.end > found.slot }) {
+            warnings.append(
+                "archive \(longer.id) reaches a later slot, \(longer.end). If an outdated dump "
+                    + "was restored by mistake, add --archive \(longer.id)")
+        }
         if !survey.catalog.damaged.isEmpty {
             warnings.append(
                 "archive chunks without an intact copy: \(survey.catalog.damaged.count)")

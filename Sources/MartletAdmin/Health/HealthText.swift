@@ -220,9 +220,13 @@ struct HealthText {
             return "start stopped chunk servers, and free or add space; until then, use "
                 + "martlet meta dump"
         }
-        return overview.archive.restoredFrom != nil && !overview.operations.unknownSets.isEmpty
+        guard !overview.operations.unknownSets.isEmpty else {
+            return "run martlet fsck, and read the alarm in the masters' logs"
+        }
+        return overview.archive.restoredFrom != nil
             ? "martlet meta discard lists the sets that the restore left behind, and deletes them"
-            : "run martlet fsck, and read the alarm in the masters' logs"
+            : "run martlet fsck; if the masters have started on empty or outdated disks, stop "
+                + "them, and restore them with martlet meta recover"
     }
 
     private static let linkAdvice =

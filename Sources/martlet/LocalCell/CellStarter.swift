@@ -63,7 +63,13 @@ struct CellStarter {
     mutating func startServers() throws(MartletError) {
         veterans = Set(
             description.chunkServers.filter { folder.server(in: $0) != nil }.map(\.name))
-        for member in description.masters { try startMaster(member) }
+        // Empty masters would serve an empty file system beside the old data.
+        let hasLostMasters =
+            !veterans.isEmpty
+            && !description.masters.contains {
+                LocalFile.exists(folder.folder(of: $0.name) + "/disk")
+            }
+        for member in description.masters where !hasLostMasters { try startMaster(member) }
         let capacity = description.capacity.map { ["--capacity", "\($0)"] } ?? []
         for member in description.chunkServers {
             let disk = folder.folder(of: member.name) + "/disk"
@@ -75,6 +81,12 @@ struct CellStarter {
                 ["chunkserver", "serve", "--masters", peers, "--name", member.name]
                     + common(member) + capacity + disks)
         }
+        guard hasLostMasters else { return }
+        throw MartletError(
+            .partlyDone,
+            "no master has its disk, so only the chunk servers were started. Run martlet meta "
+                + "recover FILE and martlet meta load FILE, both with --cell \(folder.path), then "
+                + "martlet up and martlet meta adopt")
     }
 
     /// Starts a master, unless it runs.
