@@ -31,6 +31,7 @@ struct FaultHistory: Sendable {
     /// When the last notice was sent or received, and when it was last due with content.
     private var noticed = Instant.zero
     private var lastContent: Instant?
+    private var relapse: Instant?
     /// The cell cannot do without its flapping disks, so their pauses have no effect.
     var needsFlappingDisks = false
 
@@ -45,12 +46,8 @@ struct FaultHistory: Sendable {
     }
 
     /// Whether a disk has just gone down again, and is about to leave its sets.
-    func hasRelapse(now: Instant) -> Bool {
-        entries.values.contains { entry in
-            entry.returned != nil && !isPaused(entry.disk, now: now)
-                && entry.downSince.map { now - $0 < Self.settleTime } ?? false
-        }
-    }
+    /// This holds for at most half of the time, however many disks keep failing.
+    func hasRelapse(now: Instant) -> Bool { relapse.map { now - $0 < Self.settleTime } ?? false }
 
     /// Takes the state of a disk in a round. Returns true if the disk has begun to flap.
     mutating func observe(_ disk: DiskRecord, isUp: Bool, now: Instant) -> Bool {
@@ -59,6 +56,8 @@ struct FaultHistory: Sendable {
         defer { entries[disk.id] = entry }
         guard let since = entry.downSince.take() else {
             entry.downSince = now
+            let isSpaced = relapse.map { now - $0 >= Self.settleTime * 2 } ?? true
+            if isSpaced, entry.returned != nil, !isPaused(disk.id, now: now) { relapse = now }
             return false
         }
         entry.returned = now
