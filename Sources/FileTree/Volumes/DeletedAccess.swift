@@ -35,8 +35,9 @@ package struct DeletedAccess {
             DeletedFile(key: row.key, time: row.time, path: [], attributes: object),
             parent: row.place.parent)
         entry.origin = details.origin
+        let isHeld = object.links == 0 && tree.orphans.holderCount(of: row.inode) > 0
         entry.state =
-            row.isRestored ? .restored : tree.orphans.holderCount(of: row.inode) > 0 ? .held : .kept
+            row.isRestored ? .restored : isHeld ? .held : .kept
         if isUnrestricted { return entry }
         guard keyReaches(row) else { return nil }
         guard checksOrigin else { return entry }

@@ -11,12 +11,10 @@ struct DeletedControl {
     private let request: FuseRequest
     private let fileSystem: FileSystem
     private let scope: DeletedScope
-    private let isMountedReadOnly: Bool
 
     /// The request reaches only what is below `directory`, so a bind mount confines it.
     init(_ request: FuseRequest, on directory: InodeID, _ operations: FuseOperations) {
         (self.request, fileSystem) = (request, operations.fileSystem)
-        isMountedReadOnly = operations.options.flags & UInt(MS_RDONLY) != 0
         func squashed(_ id: UInt32) -> UInt32 {
             id == 0 && operations.squashesRoot ? ClientKey.nobody : id
         }
@@ -57,12 +55,12 @@ struct DeletedControl {
     }
 
     /// The kernel passes an ioctl on from a read-only bind mount too, and does not name the mount.
-    /// The mount is therefore looked up in /proc.
+    /// The mount is therefore looked up in /proc. A caller that is not visible there cannot write.
     private var isReadOnly: Bool {
         let thread = request.thread
         let mounts = MountEntry.all(of: "\(thread)").filter { $0.type == "fuse.martlet" }
         guard mounts.contains(where: { $0.options.contains("ro") }) else {
-            return mounts.isEmpty && isMountedReadOnly
+            return mounts.isEmpty
         }
         // The first argument of the call is its file descriptor.
         var call = readProcessFile("syscall", of: thread)
