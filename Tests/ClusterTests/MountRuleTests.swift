@@ -50,7 +50,7 @@ import Testing
             put(a + '/log'); f = os.open(b + '/log', os.O_RDONLY); assert os.read(f, 9) == b'text'
             with open(a + '/log', 'ab') as log: log.write(b'more')
             os.close(os.open(b + '/log', os.O_PATH)); out, pipe = os.pipe()
-            assert os.sendfile(pipe, f, 0, 99) == 8 and os.read(out, 99) == b'textmore'
+            eventually(lambda: os.read(out, os.sendfile(pipe, f, 0, 99)) == b'textmore')
             os.close(f)
 
             for shift in 20, 86400, -86400:
@@ -87,10 +87,8 @@ import Testing
             """
             def replace(content): put(a + '/t', content); os.rename(a + '/t', a + '/f')
             def lookUpAndLose():
-                # The leader does not see a lookup in a cached directory.
-                end = time.monotonic() + 2.5
-                while time.monotonic() < end: os.listdir(b); time.sleep(0.01)
-                reference = os.open(b + '/f', os.O_PATH); replace(b'next')
+                # The leader forgets a lookup within 2 s.
+                reference = os.open(b + '/f', os.O_PATH); time.sleep(2.1); replace(b'next')
                 try: return get('/proc/self/fd/%d' % reference)
                 except OSError as error: return error.errno
             put(a + '/f'); eventually(lambda: lookUpAndLose() == errno.ESTALE)
@@ -173,7 +171,8 @@ import Testing
                     os.kill(mount, signal.SIGKILL)
                 finally:
                     for server in servers: os.kill(server, signal.SIGCONT)
-                eventually(lambda: '(fuse)' not in states())
+                eventually(lambda: all(state not in states() for state in (') R', ') S')))
+                eventually(lambda: ') D' not in states() if isGuarded else ') Z' in states())
                 if isGuarded: assert reader.wait(40) == 1 and not os.path.exists(b)
                 martlet('mount', cell, second)
                 assert reader.wait(40) == 1 and os.path.exists(b + '/f')
