@@ -202,6 +202,7 @@ final class ArchiveScenario: StoryScenario, Scenario, @unchecked Sendable {
             try program.put(9, in: root)
         }
         awaitArchive()
+        startEmptyMasters()
         try restore(from: dump)
         let old = StoppedCell(chunkServers).catalog.archives.dropFirst().flatMap(\.locations)
         let sets = unknownSets()
@@ -313,6 +314,22 @@ final class ArchiveScenario: StoryScenario, Scenario, @unchecked Sendable {
         var bytes: [UInt8] = []
         try state?.writeDump(of: ReplicasScenario.cell, at: .zero) { bytes += $0 }
         return try MetadataDump(bytes: bytes)
+    }
+
+    /// Masters without their state must not claim the sets on the disks (S8).
+    private func startEmptyMasters() {
+        for program in [writer, observer, admin] { program?.process.die() }
+        for node in world.nodes.prefix(masters) {
+            world.crash(node, power: true)
+            node.disk = SimDisk(capacity: ReplicasScenario.masterCapacity, random: random.fork())
+        }
+        for node in world.nodes.prefix(masters) { world.start(node) }
+        wait(.seconds(6))
+        let leader = world.nodes.compactMap { $0.core as? MasterCore }.first(where: \.isLeading)
+        expect(
+            leader?.map(after: .none).sets.isEmpty == true
+                && leader?.operations.unknownSets.isEmpty == false, "restore",
+            "empty masters have created sets, or report no unknown ones")
     }
 
     /// Replaces all masters, and reads every file through a new client.

@@ -64,7 +64,9 @@ package struct MetadataRecovery: PlainReport {
         let details = survey.failures.map { "\n  " + $0 }.joined()
         guard survey.diskCount > 0 else {
             return MartletError(
-                .unreachable, "no chunk server answers: start them; they need no master" + details)
+                .unreachable,
+                "no chunk server can be read: check that they run, and the key; they need no master"
+                    + details)
         }
         let names = survey.catalog.archives.map { "\($0.id)" }
         if let wanted, !names.isEmpty, !names.contains(wanted) {

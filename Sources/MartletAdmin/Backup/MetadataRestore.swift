@@ -113,11 +113,17 @@ package struct MetadataRestore {
 
     /// Advice for the operator if the disks hold newer metadata than the restored dump.
     package static func newerArchive(_ admin: Admin) throws(MartletError) -> String? {
-        guard let status = try admin.archiveStatus(), status.restoredFrom != nil,
-            let newer = try ArchiveSurvey(admin, timeout: Limits.requestTimeout).archives(
-                newerThan: status
-            ).first
-        else { return nil }
+        guard let status = try admin.archiveStatus(), let loaded = status.restoredFrom else {
+            return nil
+        }
+        let survey = try ArchiveSurvey(admin, timeout: Limits.requestTimeout)
+        guard let newer = survey.archives(newerThan: status).first else {
+            let others = survey.catalog.archives.filter { $0.id != status.id }
+            guard others.contains(where: { $0.id.restores > loaded.restores }) else { return nil }
+            return "the cell was already restored after this dump was written. If clients wrote "
+                + "files then, new files can collide with their data: stop the masters, and "
+                + "restore a new file of martlet meta recover"
+        }
         return "the chunk servers hold newer metadata than the restored dump, up to slot "
             + "\(newer.end). To keep those changes, stop the masters before clients write, run "
             + "martlet meta recover FILE SERVER... --archive \(newer.id), and restore that file"

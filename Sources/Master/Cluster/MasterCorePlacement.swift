@@ -263,7 +263,7 @@ extension MasterCore {
     mutating func createSets() {
         let now = time.now
         lead?.copysets.expire(now: now)
-        guard hasLoadedSets, !proposals.isPending(.createSet) else { return }
+        guard hasLoadedSets, !proposals.isPending(.createSet), hasUnusedSetIDs else { return }
         // The open sets serve again in a moment. Replacing them at every outage would pile up sets.
         guard !history.hasRelapse(now: now) else { return }
         createSets(fixed: 0)

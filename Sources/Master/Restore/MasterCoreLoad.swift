@@ -83,6 +83,17 @@ extension MasterCore {
         return (next, base, present.compactMap { metadata.cluster.disk($0)?.incarnation })
     }
 
+    /// False while a new set could get the identifier of one on a disk (S8). That happens to masters
+    /// that started on empty disks, or from a dump that was restored before.
+    @inline(never)
+    var hasUnusedSetIDs: Bool {
+        let isStarting = metadata.cluster.setCount == 0 || metadata.restore.awaitsOperator
+        if isStarting, servers.states.contains(where: { $0.isUp && !$0.inventory.isSettled }) {
+            return false
+        }
+        return !sets.unknown.follows(lastSet: metadata.cluster.lastSet)
+    }
+
     /// Whether a copy of a set may have what the masters never knew, or says so (S6, C10).
     func isUnseen(_ copy: SetReport) -> Bool {
         metadata.restore.isUnseen(copy.epoch, of: copy.set)

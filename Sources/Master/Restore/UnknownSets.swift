@@ -7,6 +7,8 @@ import MasterState
 struct UnknownSets: Sendable {
     /// Reports of further sets are ignored.
     private static let limit = 65_536
+    /// The most sets that one round creates, for all goals together.
+    private static let assignedAtOnce: UInt64 = 512
     /// A discard skips this many epochs, because a disk may have promised more than it reports.
     private static let skippedEpochs: UInt64 = 1_024
     /// The members of a discarded set.
@@ -17,6 +19,13 @@ struct UnknownSets: Sendable {
     private var byDisk: [DiskID: SetIndex] = [:]
 
     var isEmpty: Bool { ids.isEmpty }
+
+    /// Whether a disk has a set whose identifier the log is about to assign.
+    func follows(lastSet: UInt64) -> Bool {
+        ids.ids(after: SetID(rawValue: lastSet), limit: 1).contains {
+            $0.rawValue - lastSet <= Self.assignedAtOnce
+        }
+    }
 
     /// The first sets that no operator has discarded.
     func kept(_ restore: RestoreState, limit: Int) -> [SetID] {

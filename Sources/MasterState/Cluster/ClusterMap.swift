@@ -16,7 +16,7 @@ package struct ClusterMap: Sendable {
     private(set) var disks = OrderedTable<DiskRecord>()
     private var disksByServer = OrderedTable<IndexEntry<ServerID, DiskID>>()
     private(set) var setTable = SetRecords()
-    private(set) var lastSet: UInt64
+    package private(set) var lastSet: UInt64
     /// The servers that are being drained, in ascending order.
     package private(set) var draining: [ServerID] = []
     /// The servers that must not register again, oldest first, and the same for lookups.
