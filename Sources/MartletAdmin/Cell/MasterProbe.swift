@@ -85,6 +85,14 @@ struct MasterProbe {
         return answers.first { $0.master.id == id || $0.master.address.network == address }
     }
 
+    /// Whether a master runs although it has not answered.
+    fileprivate var hasSilentListener: Bool {
+        answers.contains { answer in
+            guard case .failure(.unreachable) = answer.result else { return false }
+            return answer.master.address.acceptsConnections(within: .milliseconds(100))
+        }
+    }
+
     /// The number of masters that answer and the number needed.
     var summary: String {
         let count = "\(up.count) of \(answers.count) masters answer"
@@ -113,5 +121,10 @@ extension MartletError {
             message = "the cell has no leader: \(reason)"
         }
         message = ([message, masters.summary] + masters.lines).joined(separator: "\n")
+        if masters.hasSilentListener {
+            message +=
+                "\na silent master accepts TCP connections: it hangs, or large packets are "
+                + "lost (check the MTU)"
+        }
     }
 }

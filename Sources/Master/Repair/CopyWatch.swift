@@ -60,8 +60,11 @@ struct CopyWatch: Sendable {
         abandon(copy.target, now: now)
     }
 
-    /// Makes the failed targets eligible again once the retry delay has passed.
-    mutating func allowRetry(now: Instant) {
-        if let lastFailure, now - lastFailure.time >= Self.retryDelay { failed = [] }
+    /// Makes the failed targets eligible again once the retry delay has passed, or at once if
+    /// writes wait for the copy. The fault may have been that of an earlier primary.
+    mutating func allowRetry(blocksWrites: Bool, now: Instant) {
+        if let lastFailure, blocksWrites || now - lastFailure.time >= Self.retryDelay {
+            failed = []
+        }
     }
 }

@@ -363,10 +363,13 @@ extension MasterCore {
         if let target, repairs.isFree(target) { return .fill(target, .copy) }
         // The pause bounds the share of the leader's time that failing searches take.
         let examined = Int64(sets.withTask.count * view.disks.count)
+        let blocksWrites = current.members.count < Int(current.minMembers)
         let next = (now + min(.microseconds(5) * examined, .seconds(60)), disks.generation)
         sets.update(state.id) { set in
             set.activity.nextDraw = next
-            if target == nil, task.kind != .move { set.activity.watch.allowRetry(now: now) }
+            if target == nil, task.kind != .move {
+                set.activity.watch.allowRetry(blocksWrites: blocksWrites, now: now)
+            }
         }
         if let target { return .queue(target, .copy) }
         if task.kind == .repair, let left = maintenanceWait(of: current) {
