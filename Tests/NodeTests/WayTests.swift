@@ -76,8 +76,11 @@ struct WayTests {
         defer { node.stop() }
         let client = client()
         defer { client.shutDown() }
-        let newest = Way(to: node.address)
-        let older = try #require(newest.next(after: .refused(.version, ""), to: node.address))
+        let ways = sequence(first: Way(to: node.address)) {
+            $0.next(after: .refused(.version, ""), to: node.address)
+        }
+        let skipped = Int(Hello.versions.upperBound - Hello.withKeys)
+        let older = Array(ways.prefix(skipped + 1))[skipped]
         let old = try client.connect(by: older)
         let new = try client.connect(to: node.address)
         node.hasVolumes.withLock { $0 = true }
