@@ -77,12 +77,15 @@ extension Cell {
             #expect(try cell.attempt(["fsck"]).status == 0)
             try cell.kill("chunkserver-3")
             try run(["rm", "-rf", "\(cell.path)/chunkserver-3/disk"])
-            try cell.up()
             try eventually("fsck reports it") {
                 let outcome = try cell.attempt(["fsck", "--json"])
                 return outcome.status == 4
                     && (outcome.output.contains("\"under\"")
                         || outcome.output.contains("\"unavailable\""))
+            }
+            try cell.up()
+            try eventually("the empty disk is refilled without the repair delay") {
+                try cell.attempt(["fsck"]).status == 0
             }
             #expect(try cell.attempt(["fsck", "--wait", "x"]).status == 16)
         }
