@@ -294,7 +294,8 @@ final class WriteQueues: Sendable {
             refuse(request, .failed(.io))
         case .unpermitted:
             request.session.permits.forget(request.chunks)
-            wait(request, needsRoute: false)
+            // A former primary that is cut off from the leader cannot verify any new permit.
+            wait(request, needsRoute: true)
         case .noSpace:
             request.needsSpace = true
             wait(request, needsRoute: false, hasFailed: false)

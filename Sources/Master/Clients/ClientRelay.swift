@@ -123,8 +123,11 @@ struct ClientRelay: Sendable {
     /// The clients that depend on a follower now, oldest first.
     func active(now: Instant) -> [Remote] {
         remotes.sorted { $0.key > $1.key }.map(\.value).filter { remote in
-            remote.envelope.content == .request && now - remote.last < Self.activeTime
-                && (remote.session == .none || remote.last - remote.first >= Self.briefUse)
+            let idle = now - remote.last
+            // A command such as `martlet health` counts while it waits for its reply.
+            let isAsking = remote.session == .none && idle < Self.briefUse
+            let isLasting = remote.last - remote.first >= Self.briefUse && idle < Self.activeTime
+            return remote.envelope.content == .request && (isAsking || isLasting)
         }
     }
 }
