@@ -258,3 +258,14 @@ func acceptedLossEnds() throws {
     #expect(view.epoch == Epoch(rawValue: before.epoch.rawValue + 1 + Limits.loadedEpochs))
     #expect(!view.acceptsLoss && view.members == before.members)
 }
+
+@Test("A master that was not restored stops, instead of continuing from its old state")
+func unrestoredMaster() throws {
+    let (old, _, bytes) = try filled()
+    var dump = try read(bytes)
+    try dump.startOver()
+    let group = MasterGroup(masters: 3, segmentSize: 64 << 10)
+    group.start(on: [folder(dump, 0), folder(dump, 1), old.disks[2]])
+    #expect(group.run { !$0.halts.isEmpty })
+    #expect(group.cores.map { $0 == nil } == [false, false, true], "\(group.halts)")
+}

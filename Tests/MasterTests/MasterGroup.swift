@@ -109,7 +109,7 @@ final class MasterGroup {
         var frame: Frame
     }
     var cores: [MasterCore?]
-    private var disks: [MemoryDisk]
+    private(set) var disks: [MemoryDisk]
     /// Changes of disks that hang wait here.
     private var hanging: [Int: [DiskEffect]] = [:]
     private var mail: [[NodeEvent]]

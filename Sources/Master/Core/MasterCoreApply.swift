@@ -10,6 +10,11 @@ extension MasterCore {
     mutating func apply(_ entry: ChosenEntry) {
         switch entry.body {
         case .begin(let wall):
+            guard !masters.missedRestore(before: entry.ballot) else {
+                return halt(
+                    "the other masters were restored from a dump, and this one was not: "
+                        + "\(MasterServer.mustStayDown)")
+            }
             timeBeforeElection = metadata.time
             _ = metadata.apply(Command(begin: entry.ballot, wall), slot: entry.slot)
             noteApplied(entry.slot, bytes: 0, isSnapshot: false)

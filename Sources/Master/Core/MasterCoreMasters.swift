@@ -31,6 +31,13 @@ struct KnownMasters: Hashable, Sendable {
             number: next.membership.number, slot: slot, hash: entry)
         return next
     }
+    /// Whether the ballot is one of restored masters, whose log continues this master's log from
+    /// another state. Only a restore skips configurations.
+    func missedRestore(before ballot: Ballot) -> Bool {
+        membership != .none
+            && Int(ballot.configuration) - Int(membership.number) > Int(Limits.loadedConfigurations)
+                / 2
+    }
     /// Applies an entry that names the masters.
     mutating func follow(_ next: Membership, _ slot: Slot, _ hash: ShortHash) {
         if next.number > membership.number {
