@@ -97,10 +97,3 @@ groups:
         annotations:
           summary: "the mount at {{ $labels.instance }} lost changes with its session"
           next: the mount's log
-      - alert: MartletMirrorStale
-        expr: martlet_volume_mirror_age_seconds > martlet_volume_mirror_max_age_seconds
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: "the mirror {{ $labels.volume }} is {{ $value | humanizeDuration }} old"
-          next: martlet volume replicate at its source
