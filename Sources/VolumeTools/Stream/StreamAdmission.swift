@@ -81,7 +81,10 @@ struct StreamAdmission {
                     + "\(Mirror.stagedSnapshot); remove it first")
         }
         if let nested = listing.volumes.first(where: { $0.volume.parent == volume.id }) {
-            throw refuse("a volume with nested volumes cannot receive; it has \(nested.path.name)")
+            throw refuse(
+                "a volume with nested volumes cannot receive; it has \(nested.path.name). "
+                    + "Make that an ordinary directory (martlet volume remove), or use a new volume"
+            )
         }
         for enclosing in Dictionary(listing).chain(volume.parent) { try enclosing.checkWritable() }
     }

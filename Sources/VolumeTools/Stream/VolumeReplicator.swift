@@ -56,7 +56,7 @@ package struct VolumeReplicator {
     /// With `isForced`, the mirror may give up a state that the source does not have. With
     /// `prunes`, it also loses the unscheduled snapshots that the source has removed.
     package mutating func run(isForced: Bool, prunes: Bool) throws(MartletError) -> Summary {
-        let what = "cannot replicate \(volume.path.name) to \(mirror.path)"
+        let what = "cannot replicate \(volume.path.name) to the mirror \(mirror.path)"
         return try describing(what) {
             try HeldClaim.with(.rewrite(mirror.volume.volume.id), target, progress) { claim in
                 try mirror.takeOver()
@@ -128,7 +128,9 @@ package struct VolumeReplicator {
             }
             summary.safety = summary.safety ?? result.safety?.name
         } catch {
-            if !receiver.isStarted {
+            if receiver.isStarted {
+                Warnings.report("the mirror keeps the complete chunks, and the next run resumes")
+            } else {
                 let held = before.filter { $0.holds.contains(tag) }
                 do { try hold(only: held) } catch { Warnings.report("a hold remains: \(error)") }
             }

@@ -40,6 +40,7 @@ package struct TreeClone {
         if found.inode.isSnapshotList {
             throw MartletError(.usage, "\(what): name one of the snapshots in it")
         }
+        try describing(what) { try clone.checkSquash(found) }
         var volume: VolumeStatus?
         if !found.inode.isHistorical {
             guard service.fileSystem.ownKey == nil else {
@@ -125,16 +126,21 @@ package struct TreeClone {
         try fileSystem.removeStaging(staging)
     }
 
+    private func checkSquash(_ source: Attributes) throws {
+        guard service.fileSystem.ownKey?.squashesRoot == true, source.inode.isHistorical,
+            source.user == 0 || source.group == 0 || source.device != 0 || source.isFlagged
+        else { return }
+        var error = MartletError(file: .notPermitted, "the key squashes root")
+        error.message += " for root's files, devices and flagged files; copy them with cp"
+        throw error
+    }
+
     /// Finds what the masters would refuse halfway: a quota, or root's files under root squash.
     private func check(_ top: Attributes, at place: NamePlace, _ claim: HeldClaim) throws {
         let fileSystem = service.fileSystem
         let isSquashed = fileSystem.ownKey?.squashesRoot == true
         guard try isSquashed || fileSystem.attributes(place.parent).volume != .none else { return }
-        let need = try fileSystem.usage(ofTree: top.inode, progress) {
-            if isSquashed, $0.user == 0 || $0.group == 0 || $0.device != 0 || $0.isFlagged {
-                throw FileError.notPermitted
-            }
-        }
+        let need = try fileSystem.usage(ofTree: top.inode, progress, check: checkSquash)
         guard try claim.fits(.clone(place, need: need)) else {
             throw MartletError(noRoomFor: need, in: "the target's volume")
         }
