@@ -108,12 +108,14 @@ extension MasterGroup {
         let restarted = group.servers[0].id
         var requests = 0
         group.observeOrders = { if $0 == restarted, $1.wantsAllSets { requests += 1 } }
-        for _ in 0..<30 {
+        for round in 0..<30 {
+            // Until then, orders for new sets reach the server between two bursts of reports.
+            if round == 5 { requests = 0 }
             for index in 1...2 { group.report(from: index, padding: isBehind ? 2_000 : 0) }
             group.report(from: 0)
             group.run(milliseconds: 500)
         }
-        #expect((requests > 1) != isBehind, "\(requests) requests")
+        #expect((requests > 0) != isBehind, "\(requests) requests")
     }
 
     @Test("A burst of reports takes several turns, and none overtakes a disconnection")
