@@ -58,6 +58,8 @@ extension Cell {
                 same "$(echo t/*)" 't/a t/db t/deps.lock t/empty t/hot t/link t/old'
                 m deleted restore t/x.lock; m deleted restore --all t --to all; ls all/db-journal
                 rm t/a/b/f; m deleted restore --last t --to new; same $(stat -c %a new/a) 710
+                sql w "pragma journal_mode=wal; $fill" 'os._exit(0)'; rm w w-*
+                m deleted restore w --to x; same "$(sql x 'select x from t')" 7
                 fails 0 'does not exist' m deleted list /v/never
                 fails 8 'with /v/t' m deleted purge $PWD/t
                 fails 0 '7 seconds' m volume set . --keep-deleted 7

@@ -156,7 +156,7 @@ package struct DeletedFiles: Sendable {
         let start = options.target == nil ? Array(path.prefix(top.names.count + 1)) : path
         let history = RemovalHistory(try entries(below: start, progress))
         guard
-            let selection = history.select(
+            var selection = history.select(
                 at: path, since: since, isLast: options.isLast,
                 includesTemporary: options.includesTemporary)
         else {
@@ -164,7 +164,14 @@ package struct DeletedFiles: Sendable {
                 .notFound,
                 "no deleted files are kept at or below \(text)"
                     + (since == .zero ? "" : " from that period")
-                    + "; only volumes keep them (martlet volume list)")
+                    + "; only volumes keep them, for a limited time (martlet volume list)")
+        }
+        if let file = selection.chosen[path], file.attributes.kind == .file {
+            let siblings = RemovalHistory(try entries(below: Array(path.dropLast()), progress))
+            let same = siblings.items.last { $0.entry.file.key == file.entry.file.key }
+            for journal in same.map(siblings.journals(of:)) ?? [] {
+                selection.chosen[journal.names] = journal
+            }
         }
         progress.begin("checking")
         do {

@@ -115,6 +115,14 @@ package struct RemovalHistory: Sendable {
             && journal.attributes.modified > database.attributes.modified
     }
 
+    /// The kept journals without which a database would lose commits.
+    func journals(of database: Item) -> [Item] {
+        items.filter {
+            $0.entry.state != .restored && $0.databasePath == database.names
+                && Self.isJournal($0, of: database)
+        }
+    }
+
     /// The newest item of each path at or below `path`; nil if nothing was removed there. An item
     /// at `path` itself is never omitted.
     package func select(

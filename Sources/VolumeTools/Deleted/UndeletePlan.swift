@@ -25,6 +25,8 @@ struct UndeletePlan {
     private let destination: PathNames
     private let includesTemporary: Bool
     private var probes: [PathNames: DirectoryProbe] = [:]
+    /// The journals beside a single database, by their new paths.
+    private var journals: [PathNames: RemovalHistory.Item] = [:]
     private var live: [PathNames: Attributes] = [:]
     /// The anchors of the directories that the steps create.
     private var created: [PathNames: PathNames] = [:]
@@ -46,6 +48,7 @@ struct UndeletePlan {
         var wanted = Set<PathNames>()
         for item in selection.chosen.values {
             var way = moved(item.names)
+            if !item.names.starts(with: path) { journals[way] = item }
             guard item.entry.isPermitted else {
                 skipped.append((way, .denied))
                 continue
@@ -65,7 +68,13 @@ struct UndeletePlan {
     }
 
     private func moved(_ names: PathNames) -> PathNames {
-        destination + names.dropFirst(path.count)
+        if names.starts(with: path) { return destination + names.dropFirst(path.count) }
+        // The journal of a single database keeps its suffix.
+        var sibling = destination
+        let name: [UInt8] = sibling.popLast() ?? []
+        let suffix = Array(names[names.count - 1].dropFirst(path[path.count - 1].count))
+        sibling.append(name + suffix)
+        return sibling
     }
     /// The inverse of `moved`; nil above another destination.
     private func original(_ names: PathNames) -> PathNames? {
@@ -74,7 +83,12 @@ struct UndeletePlan {
             : names.starts(with: destination) ? path + names.dropFirst(destination.count) : nil
     }
     private func chosen(_ names: PathNames) -> RemovalHistory.Item? {
-        original(names).flatMap { selection.chosen[$0] }
+        journals[names] ?? original(names).flatMap { selection.chosen[$0] }
+    }
+
+    /// The name of the database that would use a journal at this new path.
+    private func database(of names: PathNames) -> [UInt8]? {
+        journals[names] == nil ? chosen(names)?.database : destination.last
     }
 
     /// The deleted directories that contained the chosen items. Masters with log format 3 report
@@ -103,7 +117,7 @@ struct UndeletePlan {
         for names in level {
             let parent = Array(names.dropLast())
             guard let inode = directories[parent] else { continue }
-            for name in [names.last, chosen(names)?.database].compactMap(\.self) {
+            for name in [names.last, database(of: names)].compactMap(\.self) {
                 if requests.last?.inode != inode
                     || requests.last?.names.count == DirectoryProbe.names
                 {
@@ -144,8 +158,8 @@ struct UndeletePlan {
             if object.kind != .directory || selected?.isDirectory == false { skip(.exists) }
             return
         }
-        if let database = selected?.database, live[parent + [database]]?.kind == .file,
-            !includesTemporary, names != destination
+        if let name = database(of: names), live[parent + [name]]?.kind == .file,
+            !includesTemporary || journals[names] != nil, names != destination
         {
             return skip(.temporary)
         }
@@ -201,7 +215,8 @@ struct UndeletePlan {
             throw refusal(
                 .failed, need.anchor,
                 "would exceed its disk quota: the restore needs \(wanted) \(unit), and \(free) are free. "
-                    + "Raise the quota, remove files, or restore a part")
+                    + "Raise the quota, or restore a part or to another volume. "
+                    + "Removing files can purge older deleted files")
         }
     }
 

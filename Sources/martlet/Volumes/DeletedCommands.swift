@@ -121,8 +121,14 @@ struct DeletedRestore: ParsableCommand {
                 "\(result.failures.count) of the objects could not be restored; first error: "
                     + first.message)
         }
-        guard result.restored.isEmpty else { return }
         let (used, denied) = (report.skipped(.exists), report.skipped(.denied))
+        guard result.restored.isEmpty else {
+            if denied.isEmpty { return }
+            throw MartletError(
+                .partlyDone,
+                "permission is denied for \(abridged(denied)). "
+                    + "The holder of the cell's key can restore them")
+        }
         guard used.isEmpty else {
             throw MartletError(
                 .failed,

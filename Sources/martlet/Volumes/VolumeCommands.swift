@@ -46,9 +46,11 @@ struct VolumeOptions: ParsableArguments {
             try service.fileSystem.admin.status().servers.count
         }
         guard servers < goal else { return }
+        let effect = servers < 2 ? "writes can block" : "the volume lacks that redundancy"
         Warnings.report(
             "the goal \(goal) needs \(goal) chunk servers, but the cell has \(servers). Until you "
-                + "add the missing servers or lower the goal, the volume lacks that redundancy")
+                + "add the missing servers or lower the goal, "
+                + effect)
     }
 
     func applied(to old: VolumeSettings) throws(MartletError) -> VolumeSettings {
