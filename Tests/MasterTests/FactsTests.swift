@@ -28,7 +28,8 @@ extension MasterGroup {
 @Suite struct FactsTests {
     @Test("New formats begin when the last master understands them, and are refused before")
     func formats() throws {
-        let group = MasterGroup(masters: 3, servers: 3, versions: [6, 4, 3])
+        let group = MasterGroup(
+            masters: 3, servers: 3, versions: [Hello.versions.upperBound, 4, 3])
         let session = try #require(group.openSession(1))
         group.run(milliseconds: 2_000)
         #expect(group.facts()?.format == 0)

@@ -102,7 +102,8 @@ extension MasterGroup {
         group.servers[1].isUp = false
         group.run(milliseconds: 4_000)
         #expect(group.impaired.map(\.pauseSeconds) == [0])
-        #expect(group.allSets.contains { $0.isServing })
+        group.run(milliseconds: 2_000)
+        #expect(group.allSets.allSatisfy { $0.isServing && $0.configuration.members.count == 2 })
     }
 
     @Test("A disk is slow if its flushes stay slow, but not after one long flush")

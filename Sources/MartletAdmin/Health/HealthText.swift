@@ -186,16 +186,26 @@ struct HealthText {
         case .dataLost: return losses(byDamage: nextForLost, byRestore: restore.next)
         case .damagedRecords: return "martlet scrub status; if more damage appears, replace \(disk)"
         case .copiesDisputed: return "martlet scrub status, and martlet verify PATH"
+        default: return nextForDiagnosed(finding.code)
+        }
+    }
+
+    /// The remedies for the findings that the leader has diagnosed.
+    private func nextForDiagnosed(_ code: HealthFinding.Code) -> String {
+        switch code {
         case .serverUnreachable:
             return "open that port in the firewall, or correct the server's --listen address"
                 + "; if both are right, check the MTU"
-        case .linkBroken, .clientCannotReach:
+        case .clientCannotReach:
             return Self.linkAdvice
+                + "; if others wait for a blocked client, martlet client evict drops its writes"
+        case .linkBroken: return Self.linkAdvice
         case .serverFlapping:
             return
                 "check that host's cable, switch port and MTU; restarting the server ends its pause"
         case .diskSlow:
-            return "check the disk and its load; to replace it, run martlet chunkserver drain NAME"
+            return "check the disk and its load, or its link if the flushes are fast; to replace "
+                + "the disk, run martlet chunkserver drain NAME"
         case .copyStalled:
             return
                 "martlet explain \(overview.repair.stalledCopies.first?.set.description ?? "SET")"
@@ -212,6 +222,7 @@ struct HealthText {
         case .volumeNearlyFull:
             return "remove files, or raise the quota: martlet volume set PATH --size or --files"
         case .snapshotMissed: return "martlet snapshot create PATH NAME names the obstacle"
+        default: return "martlet status"
         }
     }
 

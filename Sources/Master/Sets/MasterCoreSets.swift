@@ -88,8 +88,7 @@ extension MasterCore {
         } else if let left = membersLeft(of: state) {
             propose(left, for: state)
         } else if let survivor, let aloneSince,
-            time.now - aloneSince >= initialRepairDelay
-                || configuration.members.allSatisfy({ $0 == survivor || disks.isLost($0) }),
+            time.now - aloneSince >= initialRepairDelay || skipsDelay(state, survivor: survivor),
             hasPlace(beside: configuration.members, from: survivor)
         {
             resume(state, from: survivor, isAlarmed: needsOperator)
@@ -102,6 +101,12 @@ extension MasterCore {
             propose(configuration.members, for: state)
         }
         return true
+    }
+
+    /// Whether the other members are lost, or the set is short because a flapping disk was paused.
+    private func skipsDelay(_ state: SetState, survivor: DiskID) -> Bool {
+        state.record.configuration.members.allSatisfy { $0 == survivor || disks.isLost($0) }
+            || state.condition.isShort && history.needsFlappingDisks
     }
 
     /// When the last of the members that are down was due to leave, under any leader (C26).
