@@ -27,6 +27,8 @@ final class GrayScenario: Scenario, WorldObserver, @unchecked Sendable {
     private let slowsPrimary: Bool
     private let victim: Int
     private var latest: [SetID: SetConfiguration] = [:]
+    /// The first members of the sets that the leader writes to. A slow disk leaves these too.
+    private var archiveSets: [SetID: [DiskID]] = [:]
     /// Where the file is.
     private var set: SetID?
     /// Blocks that were taken, by tenths of a second.
@@ -124,7 +126,9 @@ final class GrayScenario: Scenario, WorldObserver, @unchecked Sendable {
             world.fail("flapping", "from epoch \(before.epoch) to \(now.epoch)")
         }
         for (set, other) in latest.sorted(by: { $0.key < $1.key })
-        where set != before.set && other.epoch.rawValue > 1 {
+        where set != before.set && other.epoch.rawValue > 1
+            && archiveSets[set]?.contains(disk) != true
+        {
             world.fail("others", "set \(set) was changed: \(other)")
         }
     }
@@ -133,6 +137,9 @@ final class GrayScenario: Scenario, WorldObserver, @unchecked Sendable {
     func fault(_ number: Int) {}
     func halted(_ node: SimNode, _ reason: String) { world.fail("halt", "\(node.name): \(reason)") }
     func sends(_ node: SimNode, _ frame: Frame, to peer: Peer) {
+        if let write = try? ArchiveWrite(frame), archiveSets[write.set] == nil {
+            archiveSets[write.set] = latest[write.set]?.members
+        }
         guard frame.kind == .orders, let orders = try? ServerOrders(frame) else { return }
         for view in orders.configurations {
             let next = view.configuration

@@ -10,15 +10,15 @@ extension ReplicasScenario {
     func checkSpace() {
         guard world.failure == nil else { return }
         world.run(until: world.now + .seconds(60))
+        // A scrub keeps logging its progress, so tiny segments still come and go.
         for node in living {
-            guard let store = (node.core as? ChunkServerCore)?.store, store.isReady,
-                let segment = store.superblock?.segmentSize
-            else { continue }
-            if store.taken > store.living / 2 * 3 + UInt64(8 * segment) {
-                world.fail(
-                    "space",
-                    "\(node.name): \(Int(store.taken) / segment) segments of \(segment) bytes for "
-                        + "\(store.living) living ones")
+            world.expect("space", within: .seconds(30)) {
+                guard let store = (node.core as? ChunkServerCore)?.store, store.isReady,
+                    let segment = store.superblock?.segmentSize,
+                    store.taken > store.living / 2 * 3 + UInt64(8 * segment)
+                else { return [] }
+                let count = Int(store.taken) / segment
+                return ["\(node.name): \(count) segments of \(segment) bytes for \(store.living)"]
             }
         }
         reached.insert("space-given-back")
