@@ -87,7 +87,8 @@ private func expectNoFailure(
     @Test(
         "Seeds that found something once",
         arguments: [
-            ("network", 26), ("masters", 583), ("masters", 2_004_545), ("masters", 2_004_897),
+            ("network", 26), ("network", 48), ("masters", 583), ("masters", 2_004_545),
+            ("masters", 2_004_897),
             ("full", 600_139),
             ("replicas", 3_000_076), ("promises", 9_000_252),
         ])

@@ -70,6 +70,12 @@ struct SessionKeeper: Sendable {
         let isReopened = reopen()
         guard let session = masters.liveSession else { return isReopened }
         do throws(FileError) {
+            // A client that loses large packets cannot flush, so it must not keep its delegations.
+            guard data.pool.reachability.unreachable.isEmpty || masters.passesLargePackets() else {
+                clientLog.warning(
+                    "the session was not renewed: no master answers a large probe (MTU?)")
+                return false
+            }
             try registerOpenFiles(session)
             let orphans = try masters.renew(session, Deadline(Limits.sessionRenewal))
                 .filter { inode in

@@ -211,6 +211,15 @@ final class MasterSession: Sendable {
     /// While the session is pinned, no new one replaces it after its end.
     func pin(_ isPinned: Bool) { state.withLock { $0.isPinned = isPinned } }
 
+    /// Whether a padded probe returns from the current master. An older one cannot be tested.
+    func passesLargePackets() -> Bool {
+        guard let connection = state.withLock({ $0.path })?.connection else { return false }
+        guard connection.version >= Hello.withRecovery else { return true }
+        let probe = PathProbe(.test, server: ServerID(rawValue: 0)).frame()
+        let echo = try? connection.call(probe, timeout: Limits.requestTimeout) { false }
+        return echo != nil
+    }
+
     /// Renews the session. Returns the orphans that the leader lists as open in it.
     func renew(_ session: ClientSession, _ deadline: Deadline) throws(FileError) -> [InodeID] {
         let asked = BootClock.now()

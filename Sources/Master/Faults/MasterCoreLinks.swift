@@ -7,7 +7,7 @@
 //   a client cannot reach its primary                   makes a hub elsewhere the primary
 //   a client cannot reach its only member               moves that replica to another server
 //
-// Invariant: a client's report never reduces the number of replicas.
+// Invariant: a client's report alone never reduces the number of replicas.
 
 package import Base
 import MasterState
@@ -181,7 +181,9 @@ extension MasterCore {
         let isDecided = present.allSatisfy { member in
             view.disk(member).flatMap { lead?.links.isDecided($0.server) } ?? false
         }
-        guard isDecided, state.task != nil || isBlocked(state) else { return nil }
+        // A write that cannot reach the primary waits too, although the set looks idle.
+        let hasWaitingWrite = isBlocked(state) || isAvoided(current.primary, state)
+        guard isDecided, state.task != nil || hasWaitingWrite else { return nil }
         let options = hubs(of: state, reaching: []).map { hub in
             (members: present.filter { view.connects(hub, to: [$0]) }, primary: hub)
         }
