@@ -5,6 +5,8 @@
 import Foundation
 import Testing
 
+private let runsAll = ProcessInfo.processInfo.environment["MARTLET_ALL"] != nil
+
 /// Runs the program and gives what it printed.
 private func simulate(_ arguments: [String]) async throws -> (output: String, status: Int32) {
     let named = ProcessInfo.processInfo.environment["MARTLET_SIMULATE"]
@@ -61,7 +63,7 @@ private func expectNoFailure(
     @Test("Masters keep one log and answer from it, once, under any faults")
     func masters() async throws {
         try await expectNoFailure(
-            "masters", from: 100_000, count: 240, replayed: 20,
+            "masters", from: 100_000, count: 240, replayed: runsAll ? 20 : nil,
             probes: [
                 "leader-changed", "master-restarted", "master-disk-broke", "master-rotten",
                 "snapshot-taken", "snapshot-loaded", "snapshot-came", "master-added",
@@ -75,7 +77,7 @@ private func expectNoFailure(
     @Test("Replica sets lose nothing they acknowledged and show nothing older, under any faults")
     func replicas() async throws {
         try await expectNoFailure(
-            "replicas", from: 200_000, count: 160, replayed: 20,
+            "replicas", from: 200_000, count: 160, replayed: runsAll ? 20 : nil,
             probes: [
                 "write-acknowledged", "second-epoch", "restarted", "disk-broke", "scrub-passed",
                 "scrub-found", "scrub-repaired", "copies-compared", "members-lost",
@@ -123,7 +125,7 @@ private func expectNoFailure(
     @Test("A cell with thousands of sets on three disks restarts, and every message fits a frame")
     func manySets() async throws {
         // 5,000 sets already overflow one report. The full run has 20,000.
-        let seed = ProcessInfo.processInfo.environment["MARTLET_ALL"] == nil ? "1" : "2"
+        let seed = runsAll ? "2" : "1"
         let result = try await simulate(["--scenario", "sets", "--seed", seed])
         #expect(result.status == 0, "\(result.output)")
     }
@@ -137,7 +139,7 @@ private func expectNoFailure(
     @Test("Clients that have directories for themselves agree with the masters, under any faults")
     func rights() async throws {
         try await expectNoFailure(
-            "rights", from: 400_000, count: 120, replayed: 20,
+            "rights", from: 400_000, count: runsAll ? 120 : 70, replayed: runsAll ? 20 : nil,
             probes: [
                 "asked-here", "changed-here", "recalled", "compared", "process-buried", "believed",
                 "taken-over", "copy-recalled", "leaders-killed", "batch-granted",
@@ -148,7 +150,7 @@ private func expectNoFailure(
         "Files are as the real client promises, whatever becomes of servers, network and processes")
     func files() async throws {
         try await expectNoFailure(
-            "files", from: 500_000, count: 100, replayed: 20,
+            "files", from: 500_000, count: runsAll ? 100 : 60, replayed: runsAll ? 20 : nil,
             probes: [
                 "synced", "replaced", "many-reads", "process-killed", "process-cut-off",
                 "loss-told",
