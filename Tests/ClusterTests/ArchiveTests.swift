@@ -1,4 +1,4 @@
-// The metadata archive with real processes: recovery without a dump, and the leftovers of a restore.
+// The metadata archive with real processes: recovery without a dump, and what a restore leaves.
 
 import Base
 import Glibc

@@ -83,7 +83,7 @@ extension MasterCore {
         return (next, base, present.compactMap { metadata.cluster.disk($0)?.incarnation })
     }
 
-    /// False while a new set could get the identifier of one on a disk (S8). That happens to masters
+    /// False while a new set could reuse the ID of a stored one (S8). That happens to masters
     /// that started on empty disks, or from a dump that was restored before.
     @inline(never)
     var hasUnusedSetIDs: Bool {

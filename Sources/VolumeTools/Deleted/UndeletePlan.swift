@@ -193,7 +193,8 @@ struct UndeletePlan {
                 guard home ?? probe.volume == probe.volume else {
                     throw refusal(
                         .failed, step.names,
-                        "would be a hard link to a file in another volume. Restore it into that volume with --to"
+                        "would be a hard link to a file in another volume. "
+                            + "Restore it into that volume with --to"
                     )
                 }
                 volumes[object.inode] = probe.volume
@@ -214,7 +215,8 @@ struct UndeletePlan {
                 : (need.usage.files, need.free.files, "files")
             throw refusal(
                 .failed, need.anchor,
-                "would exceed its disk quota: the restore needs \(wanted) \(unit), and \(free) are free. "
+                "would exceed its disk quota: the restore needs \(wanted) \(unit), "
+                    + "and \(free) are free. "
                     + "Raise the quota, or restore a part or to another volume. "
                     + "Removing files can purge older deleted files")
         }
