@@ -110,6 +110,14 @@ extension Cell {
                     == "there is nothing to discard\n"
                     && number("logical", in: cell.martlet("status", "--json").output) == 0
             }
+
+            // A second restore from the same dump would repeat the identifiers of the first.
+            try cell.killMasters()
+            for master in 1...3 { try run(["rm", "-r", "\(cell.path)/master-\(master)/disk"]) }
+            try cell.martlet("meta", "load", dump)
+            try cell.up()
+            try cell.expectExit(9, ["meta", "adopt"], saying: "already restored")
+            try cell.expectExit(2, ["health"], saying: "SETS_HELD")
         }
     }
 }

@@ -111,19 +111,24 @@ package struct MetadataRestore {
         try LocalFile.removeTree(Array(place.temporary.utf8))
     }
 
-    /// Advice for the operator if the disks hold newer metadata than the restored dump.
-    package static func newerArchive(_ admin: Admin) throws(MartletError) -> String? {
+    /// Advice for the operator if the disks hold newer metadata than the restored dump. Throws if
+    /// an earlier restore has used the identifiers that this one would assign (S8).
+    package static func checkArchives(_ admin: Admin) throws(MartletError) -> String? {
         guard let status = try admin.archiveStatus(), let loaded = status.restoredFrom else {
             return nil
         }
         let survey = try ArchiveSurvey(admin, timeout: Limits.requestTimeout)
-        guard let newer = survey.archives(newerThan: status).first else {
-            let others = survey.catalog.archives.filter { $0.id != status.id }
-            guard others.contains(where: { $0.id.restores > loaded.restores }) else { return nil }
-            return "the cell was already restored after this dump was written. If clients wrote "
-                + "files then, new files can collide with their data: stop the masters, and "
-                + "restore a new file of martlet meta recover"
+        // A restored cell starts its archive at the adoption.
+        let rival = survey.catalog.archives.first { $0.id.restores > loaded.restores }
+        if let rival, try admin.archiveStatus()?.id == nil {
+            throw MartletError(
+                .refusedAsUnsafe,
+                "the cell was already restored after this dump was written (archive \(rival.id)), "
+                    + "so new files would collide with that restore's data. Nothing was changed. "
+                    + "Stop the masters, run martlet meta recover again, and restore its file. "
+                    + "Only if no client wrote after that restore, add --ignore-archive")
         }
+        guard let newer = survey.archives(newerThan: status).first else { return nil }
         return "the chunk servers hold newer metadata than the restored dump, up to slot "
             + "\(newer.end). To keep those changes, stop the masters before clients write, run "
             + "martlet meta recover FILE SERVER... --archive \(newer.id), and restore that file"
