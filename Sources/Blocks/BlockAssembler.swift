@@ -8,40 +8,45 @@ package import Base
 /// Lays extents over each other in memory that starts as garbage. Not to be used after an error.
 package struct BlockAssembler {
     private let destination: UnsafeMutableRawBufferPointer
+    /// The offset of the destination in the block.
+    private let origin: Int
     /// The one run of bytes that hold their content so far.
     private var covered = 0..<0
 
-    /// Assembles the first `destination.count` bytes of a block: 0 to 64 KiB. The memory must
+    /// Assembles `destination.count` bytes of a block, from offset `origin`. The memory must
     /// outlive the assembler.
-    package init(into destination: UnsafeMutableRawBufferPointer) {
-        precondition(destination.count <= Limits.block, "more than a block")
+    package init(into destination: UnsafeMutableRawBufferPointer, from origin: Int = 0) {
+        precondition(origin + destination.count <= Limits.block, "more than a block")
         self.destination = destination
+        self.origin = origin
     }
 
     /// Lays the first `visible` bytes of an extent's content over what is there; the rest was
     /// truncated away.
     package mutating func lay(_ extent: Extent, visible: Int) throws(BlockError) {
         precondition(visible >= 0 && visible <= Int(extent.length), "visible beyond the extent")
-        let start = Int(extent.start)
+        let start = Int(extent.start) - origin
         let end = min(start + visible, destination.count)
-        if start + Int(extent.length) == end {
+        if start >= 0, start + Int(extent.length) == end {
             let target = UnsafeMutableRawBufferPointer(rebasing: destination[start..<end])
             try BlockCodec.decode(extent, into: target)
+            cover(start..<end)
         } else {
             // All of it is decoded even so: its checksums cover all of it.
             let content = try BlockCodec.decode(extent)
-            guard start < end else { return }
-            content.withUnsafeBytes { copy($0, to: start, count: end - start) }
+            content[..<visible].withUnsafeBytes { lay($0, at: Int(extent.start)) }
         }
-        cover(start..<end)
     }
 
-    /// Lays plain bytes over what is there, clipped to the destination.
-    package mutating func lay(_ bytes: UnsafeRawBufferPointer, at start: Int) {
-        let end = min(start + bytes.count, destination.count)
-        guard start < end else { return }
-        copy(bytes, to: start, count: end - start)
-        cover(start..<end)
+    /// Lays plain bytes at an offset of the block, clipped to the destination.
+    package mutating func lay(_ bytes: UnsafeRawBufferPointer, at offset: Int) {
+        let start = offset - origin
+        let range = (start..<start + bytes.count).clamped(to: destination.indices)
+        guard !range.isEmpty else { return }
+        let source = bytes[range.lowerBound - start..<range.upperBound - start]
+        UnsafeMutableRawBufferPointer(rebasing: destination[range])
+            .copyMemory(from: UnsafeRawBufferPointer(rebasing: source))
+        cover(range)
     }
 
     /// Zeroes what nothing covers.
@@ -60,11 +65,6 @@ package struct BlockAssembler {
         if range.upperBound < covered.lowerBound { zero(range.upperBound..<covered.lowerBound) }
         covered =
             min(covered.lowerBound, range.lowerBound)..<max(covered.upperBound, range.upperBound)
-    }
-
-    private func copy(_ bytes: UnsafeRawBufferPointer, to start: Int, count: Int) {
-        UnsafeMutableRawBufferPointer(rebasing: destination[start..<start + count])
-            .copyMemory(from: UnsafeRawBufferPointer(rebasing: bytes[..<count]))
     }
 
     private func zero(_ range: Range<Int>) {

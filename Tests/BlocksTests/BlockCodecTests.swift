@@ -165,12 +165,13 @@ func extent(
     @Test("Layers give what writing them one after another into zeros gives")
     func model() throws {
         var random = SeededRandom(seed: 6)
-        for _ in 0..<200 {
+        for _ in 0..<400 {
             let size = random.chance(1, of: 2) ? Limits.block : random.below(Limits.block + 1)
+            let origin = random.chance(1, of: 2) ? 0 : random.below(size + 1)
             var model = [UInt8](repeating: 0, count: Limits.block)
-            var memory = [UInt8](repeating: 0xAA, count: size)
+            var memory = [UInt8](repeating: 0xAA, count: size - origin)
             try memory.withUnsafeMutableBytes { raw in
-                var assembler = BlockAssembler(into: raw)
+                var assembler = BlockAssembler(into: raw, from: origin)
                 for _ in 0..<random.below(6) {
                     let start = random.below(Limits.block)
                     let bytes = content(1 + random.below(Limits.block - start), &random)
@@ -188,7 +189,7 @@ func extent(
                 }
                 assembler.finish()
             }
-            #expect(memory == Array(model[..<size]))
+            #expect(memory == Array(model[origin..<size]))
         }
     }
 

@@ -205,8 +205,10 @@ final class ChunkReader: Sendable {
             case .fetch(let fetch):
                 let id = fetch.id
                 try fetch.hasEnded.wait(deadline) { $0 ? () : nil }
-                guard let pieces = node.state.withLock({ $0.reads.pieces(of: id, for: span.block) })
-                else {
+                let (pieces, isPartial) = node.state.withLock {
+                    ($0.reads.pieces(of: id, for: span.block), $0.reads[id]?.pages != nil)
+                }
+                guard let pieces else {
                     // This read finds a replica that works, from which the rest is then fetched.
                     content = try replicas.readFromAnyReplica(span.block, of: node, deadline)
                     fetcher.retryFailed(except: span.block, of: node)
@@ -219,8 +221,8 @@ final class ChunkReader: Sendable {
                     break
                 }
                 let own = fetch.place.clip(stored)
-                if mode != .keptBlocks, view.overlay.isEmpty, isAll(of: view, span),
-                    replicas.assemble(own, into: target, of: node)
+                if mode != .keptBlocks, view.overlay.isEmpty, isPartial || isAll(of: view, span),
+                    replicas.assemble(own, into: target, from: span.range.lowerBound, of: node)
                 {
                     finish(id, span.block, keep: nil, view.tag, of: node)
                     let newer = node.state.withLock { $0.buffer.overlay(of: span.block) }
@@ -313,7 +315,8 @@ final class ChunkReader: Sendable {
     }
 
     private func chunkPieces(_ pieces: [Piece], _ block: FileBlock) -> [Piece] {
-        pieces.filter { $0.extent.block == block.blockInChunk }
+        if pieces.count == 1, pieces[0].extent.block == block.blockInChunk { return pieces }
+        return pieces.filter { $0.extent.block == block.blockInChunk }
     }
 
     /// Consumes a block of a fetch. Caches `content` unless the block was written after the fetch

@@ -205,11 +205,12 @@ final class ReplicaReader: Sendable {
             backupFrom: number(for: place.set, parts.heardAt))
     }
 
-    /// Assembles the first bytes of a block. Returns false if a checksum is wrong.
+    /// Assembles the bytes of a block from offset `start`. Returns false if a checksum is wrong.
     func assemble(
-        _ pieces: [Piece], into target: UnsafeMutableRawBufferPointer, of node: OpenInode
+        _ pieces: [Piece], into target: UnsafeMutableRawBufferPointer, from start: Int = 0,
+        of node: OpenInode
     ) -> Bool {
-        var assembler = BlockAssembler(into: target)
+        var assembler = BlockAssembler(into: target, from: start)
         do throws(BlockError) {
             for piece in pieces { try assembler.lay(piece.extent, visible: Int(piece.visible)) }
         } catch {
