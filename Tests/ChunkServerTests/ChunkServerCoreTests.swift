@@ -119,7 +119,7 @@ import Wire
         var cell = TestCell()
         let data = bytes(100)
         _ = cell.write(cell.primary, 1, [cell.extent(data)])
-        cell.run(.milliseconds(100))
+        cell.run(Limits.leaseBeacon * 2)
         let old = cell.primary
         cell.kill(old)
         let backup = (old + 1) % 3

@@ -28,6 +28,7 @@ struct LargeCell {
         var refusedSets = 0
         var replicationFrames = 0
         var syncs = 0
+        var turns = 0
         var reads = 0
         var alarms: [String] = []
     }
@@ -224,6 +225,7 @@ struct LargeCell {
         let time = NodeTime(now: now, wall: .zero)
         guard let turn = servers[index].core?.turn(events, time) else { return }
         servers[index].wakeTime = turn.wakeTime
+        counts.turns += 1
         for effect in turn.effects {
             switch effect {
             case .disk(let effect):

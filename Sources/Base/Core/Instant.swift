@@ -60,6 +60,10 @@ package struct Instant: Hashable, Comparable, Sendable {
     package static func + (left: Instant, right: Interval) -> Instant {
         Instant(nanoseconds: left.nanoseconds + right.nanoseconds)
     }
+    /// The first later multiple of `period`. Timers that use it fire together, in one turn.
+    package func next(multipleOf period: Interval) -> Instant {
+        Instant(nanoseconds: (nanoseconds / period.nanoseconds + 1) * period.nanoseconds)
+    }
     /// The time from `right` to `left`.
     package static func - (left: Instant, right: Instant) -> Interval {
         Interval(nanoseconds: left.nanoseconds - right.nanoseconds)

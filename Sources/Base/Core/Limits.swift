@@ -136,7 +136,7 @@ package enum Limits {
     package static let leaseWait = Interval.seconds(3)
     /// Without a read for so long a primary lets its lease run out.
     package static let leaseIdle = Interval.seconds(2)
-    /// A lease is asked for again after this.
+    /// At each multiple of this time, primaries renew their leases and announce their last commits.
     package static let leaseBeacon = Interval.milliseconds(250)
     /// A member that owes its primary an answer for so long is said to be silent (C7).
     package static let memberSilence = Interval.seconds(1)
@@ -287,7 +287,7 @@ package enum Limits {
     package static let serverHeartbeat = Interval.milliseconds(250)
     /// A chunk server unheard of for this long counts as down.
     package static let serverSilence = Interval.seconds(2)
-    /// A primary tells its backups what is committed at least this often while records are open.
+    /// A primary sends a beacon to a peer that has not acknowledged a message for this long.
     package static let commitBeacon = Interval.milliseconds(20)
     /// A member that is down for so long leaves its sets (C7).
     package static let eviction = Interval.seconds(1)

@@ -53,9 +53,7 @@ struct ReportSchedule: Sendable {
         isWaiting = false
         next = sentAt + Limits.serverHeartbeat
         guard let activeAt, now - activeAt >= Self.idleAfter else { return }
-        let step = Self.idleInterval.nanoseconds
-        let aligned = Instant(nanoseconds: (sentAt.nanoseconds / step + 1) * step)
-        next = min(aligned, sentAt + Self.idleInterval)
+        next = min(sentAt.next(multipleOf: Self.idleInterval), sentAt + Self.idleInterval)
     }
 
     /// Stops waiting for an answer, because another master is to be tried.

@@ -177,7 +177,7 @@ extension SetReplica {
     /// Asks in time, and not at all while nobody reads.
     mutating func keepLease() {
         guard keepsLease, leaseDue <= now else { return }
-        leaseDue = now + Limits.leaseBeacon
+        leaseDue = now.next(multipleOf: Limits.leaseBeacon)
         for peer in peers where peer.hasBegun { send(.lease(now), to: peer.disk) }
     }
 

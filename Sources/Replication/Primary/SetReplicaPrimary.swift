@@ -394,13 +394,18 @@ extension SetReplica {
         peers[index].beaconAt = now + pause
     }
 
-    /// Makes sure that a member with something open hears of it, and else keeps quiet.
+    /// Schedules a beacon for a peer that lacks a record or the last commit.
     private mutating func plan(_ index: Int) {
         let peer = peers[index]
         guard peer.hasBegun else { return }
         let isOpen = peer.acknowledged < prepared || peer.told < committed
         if !isOpen {
             peers[index].beaconAt = nil
+        } else if peer.acknowledged == prepared, !peer.isLearner, peer.fill == .roomy {
+            // No write waits for this beacon, and the next write would make it unnecessary. A full
+            // backup gets it sooner, because commits free space.
+            if let due = peer.beaconAt, due <= now { return }
+            peers[index].beaconAt = now.next(multipleOf: Limits.leaseBeacon)
         } else if peer.beaconAt == nil {
             schedule(index, after: peer.pause)
         }
