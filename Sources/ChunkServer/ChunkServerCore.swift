@@ -146,6 +146,7 @@ package struct ChunkServerCore: NodeCore {
         case .frame(let peer, let frame): take(frame, from: peer)
         case .connected: break
         case .clientKey(let connection, let key): clients.authenticate(connection, key: key)
+        case .stop: store.expediteMark()
         case .measure: effects.append(.measured(measures))
         case .disconnected(.client(let connection)): clients.disconnect(connection)
         case .disconnected(.server(let server)): loseServer(server)

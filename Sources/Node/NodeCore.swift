@@ -26,6 +26,8 @@ package enum NodeEvent: Hashable, Sendable {
     case measure
     /// The surroundings have changed. The shell checks them about once a second.
     case surroundings(NodeSurroundings)
+    /// This is the last step. The shell executes only its disk effects, and waits for them.
+    case stop
 }
 
 /// Facts that only the shell can observe, and that the core reports to others.

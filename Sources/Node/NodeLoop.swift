@@ -184,6 +184,9 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     package func stop() {
         let listener = listener
         let closing = eventLoop.submit {
+            if !self.isStopped, let last = self.core?.step([.stop], .current) {
+                for case .disk(let effect) in last.effects { self.disk.perform(effect) }
+            }
             self.isStopped = true
             self.wake?.task.cancel()
             listener?.close()

@@ -41,4 +41,35 @@ import Wire
         let served = cell.read(backup, allowsBackup: true, from: first)
         #expect(served?.content(size: 3) == [1, 2, 3])
     }
+
+    @Test(
+        "After a pause or a clean stop, damage to the last write is not taken for a torn write",
+        arguments: [false, true])
+    func markedDamage(isStopped: Bool) {
+        var cell = TestCell(count: 1)
+        let data = Array("the only replica of the last write".utf8)
+        _ = cell.write(0, 1, [cell.extent(data)])
+        cell.run(.milliseconds(1))
+        if isStopped { cell.servers[0].inbox.append(.stop) }
+        cell.run(isStopped ? .milliseconds(1) : Limits.markDelay)
+        cell.kill(0)
+        let damaged = cell.servers[0].disk.damage(data)
+        cell.start(0)
+        cell.run(.seconds(1))
+        #expect(damaged == 1 && cell.alarms.contains { $0.contains("damaged") })
+    }
+
+    @Test("Backups restore an unmarked write that the primary finds damaged after a power cut")
+    func unmarkedDamage() {
+        var cell = TestCell()
+        let data = Array("acknowledged just before the power cut".utf8)
+        _ = cell.write(cell.primary, 1, [cell.extent(data)])
+        cell.run(.milliseconds(100))
+        for index in 0..<3 { cell.kill(index) }
+        let damaged = cell.servers[cell.primary].disk.damage(data)
+        for index in 0..<3 { cell.start(index) }
+        cell.run(.seconds(5))
+        let reply = cell.read(cell.primary)
+        #expect(damaged == 1 && reply?.content(size: data.count) == data)
+    }
 }

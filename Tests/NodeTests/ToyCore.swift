@@ -58,7 +58,7 @@ struct ToyCore: NodeCore {
             case .disk(let operation, .done):
                 guard let (peer, frame) = answers.removeValue(forKey: operation) else { break }
                 effects.append(.send(peer, frame))
-            case .start, .frame, .connected, .clientKey, .disconnected, .measure, .disk,
+            case .start, .frame, .connected, .clientKey, .disconnected, .measure, .stop, .disk,
                 .surroundings:
                 break
             }

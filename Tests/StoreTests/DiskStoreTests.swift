@@ -71,7 +71,7 @@ private struct StoreModel {
                 let tail = UInt64(sets[index].records.count) - sets[index].committed
                 let kept = sets[index].committed + UInt64(random.below(Int(tail) + 1))
                 newEpoch(index, keeping: kept)
-            case 22: run.now = run.now + .milliseconds(30)
+            case 22: run.now = run.now + Limits.markDelay
             case 23: check()
             case 24: run.disk.refusesWrites = random.chance(1, of: 3)
             default: _ = run.step()
@@ -280,7 +280,7 @@ struct DiskStoreTests {
             }
         }
         run.settle()
-        run.now = run.now + .milliseconds(30)
+        run.now = run.now + Limits.markDelay
         run.settle()
         var harmed = 0
         for file in run.disk.inventory.files where file.file != .superblock {

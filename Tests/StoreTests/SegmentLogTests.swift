@@ -212,7 +212,7 @@ private struct PowerCutModel {
                 if durable.contains(fresh.last!) { Issue.record("\(fresh.last!) was reused") }
                 contents[fresh.last!] = new
             }
-            if random.chance(1, of: 9) { run.now = run.now + .milliseconds(30) }
+            if random.chance(1, of: 9) { run.now = run.now + Limits.markDelay }
             run.take(run.log.flush(now: run.now))
             _ = run.step()
             durable.formUnion(fresh.filter { $0 <= run.durable })

@@ -225,7 +225,7 @@ struct LogRun {
     /// Lets the mark of an idle log be written.
     mutating func idle() {
         settle()
-        now = now + .milliseconds(25)
+        now = now + Limits.markDelay
         settle()
     }
 

@@ -193,7 +193,7 @@ package enum Limits {
     /// The payload of a record.
     package static let recordPayload = 1 << 20
     /// An idle log marks its last group as synced after this.
-    package static let markDelay = Interval.milliseconds(20)
+    package static let markDelay = Interval.milliseconds(250)
     /// Bytes of memory that the index of a disk may take (decision 0021).
     package static let indexMemory = 1 << 30
     /// Within it a scrub reads everything on a disk once (C18): 14 days.

@@ -259,6 +259,8 @@ extension DiskStore {
 
     // Writing
 
+    package mutating func expediteMark() { log.expediteMark() }
+
     /// Writes the index down, so that the next start is quick. `.stopped` tells when it is.
     package mutating func stop() -> [StoreOutput] {
         checkpoints.isStopping = true

@@ -123,6 +123,7 @@ package struct SegmentLog: Sendable {
     /// Some durable record is not yet covered by the `syncedThrough` of a later group.
     var isUnmarked = false
     var lastGroup = Instant.zero
+    private var markDelay = Limits.markDelay
     var prewriting = Prewriting()
     /// nil if the open segment gets no footer.
     var footer: FooterBuilder?
@@ -140,7 +141,7 @@ package struct SegmentLog: Sendable {
     /// The time at which `flush` must be called, even without other events.
     package var wakeTime: Instant {
         let isIdle = phase == .ready && isUnmarked && inFlight == nil && queue.isEmpty
-        let mark = isIdle ? lastGroup + Limits.markDelay : Instant(nanoseconds: .max)
+        let mark = isIdle ? lastGroup + markDelay : Instant(nanoseconds: .max)
         let retry = phase == .ready && canGrow ? retryAt : nil
         return min(mark, prewriteTime, retry ?? mark, spaceTime)
     }
@@ -256,6 +257,10 @@ package struct SegmentLog: Sendable {
         return segmentSize - SegmentHeader.pageSize - overhead - footer - Limits.groupAlignment
     }
 
+    /// Makes the mark due at once, because the process is stopping. A group in flight needs no
+    /// mark: it confirms its predecessor, and nothing in it has been acknowledged.
+    package mutating func expediteMark() { markDelay = .zero }
+
     /// Writes the next group if none is in flight, or the mark of an idle log if it is due. Call it
     /// at the end of each loop iteration.
     package mutating func flush(now: Instant) -> [LogOutput] {
@@ -264,7 +269,7 @@ package struct SegmentLog: Sendable {
         let made = again + giveBack(now) + createAhead(now)
         guard inFlight == nil else { return made }
         if queue.isEmpty {
-            guard isUnmarked, now >= lastGroup + Limits.markDelay else {
+            guard isUnmarked, now >= lastGroup + markDelay else {
                 return made + prewriteIfDue(now: now)
             }
         }
