@@ -23,9 +23,12 @@ struct LoopMeter {
     /// cause.
     mutating func answered(_ request: ClientBudget.Request, at now: Instant) -> String? {
         let time = now - request.since
-        requests[request.number, default: Distribution()].add(time)
+        var times = requests[request.number].take() ?? Distribution()
+        times.add(time)
+        requests[request.number] = times
+        guard time >= Self.slow.request else { return nil }
         let name = RequestNames.all[request.number]
-        guard time >= Self.slow.request, !RequestNames.isPatient(name) else { return nil }
+        guard !RequestNames.isPatient(name) else { return nil }
         let sync = slowSyncs.filter { $0.end > request.since }.map { $0.end - $0.since }.max()
         let disk = sync.map { "a write to this disk took \($0.nanoseconds / 1_000_000) ms" }
         return "slow: \(name) took \(time.nanoseconds / 1_000_000) ms: "
@@ -65,12 +68,5 @@ struct LoopMeter {
         let all = ofCore + own + times + Measure.ofProcess
         for hear in waiting { hear(all) }
         waiting = []
-    }
-}
-
-extension [Distribution?] {
-    fileprivate subscript(_ index: Int, default empty: Distribution) -> Distribution {
-        get { self[index] ?? empty }
-        set { self[index] = newValue }
     }
 }

@@ -48,10 +48,12 @@ private final class Mailbox: Sendable {
         wake?()
     }
     func open(_ wake: @escaping @Sendable () -> Void) { state.withLock { $0.wake = wake } }
-    func take() -> [NodeEvent] {
+    /// Appends the completions to `events`. Both arrays keep their memory.
+    func move(to events: inout [NodeEvent]) {
         state.withLock { state in
-            defer { state.events = [] }
-            return state.events
+            guard !state.events.isEmpty else { return }
+            events.append(contentsOf: state.events)
+            state.events.removeAll(keepingCapacity: true)
         }
     }
 }
@@ -95,9 +97,8 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private var clients: [ConnectionID: Link] = [:]
     private var budget = ClientBudget()
     private var meter = LoopMeter()
-    /// The links to flush at the end of the turn, in order of their first frame, and their tags.
+    /// The links to flush at the end of the turn, in order of their first frame.
     private var unflushed: [Link] = []
-    private var unflushedTags: Set<UInt64> = []
     private var isHolding = false
     private var admission: Admission
     private var gate = KeyGate()
@@ -211,13 +212,11 @@ extension NodeLoop {
     private func turn() {
         isTurnScheduled = false
         guard !isStopped, let core else { return }
-        let fromDisk = mailbox.take()
+        let received = inbox.count
+        mailbox.move(to: &inbox)
         let time = NodeTime.current
-        for case .disk(let operation, _) in fromDisk { meter.ended(operation, at: time.now) }
-        if inbox.isEmpty {
-            inbox = fromDisk
-        } else {
-            inbox.append(contentsOf: fromDisk)
+        for index in received..<inbox.count {
+            if case .disk(let operation, _) = inbox[index] { meter.ended(operation, at: time.now) }
         }
         lookAround(time.now)
         if hasNewSurroundings {
@@ -226,14 +225,13 @@ extension NodeLoop {
             let position = if case .start? = inbox.first { 1 } else { 0 }
             inbox.insert(.surroundings(surroundings), at: position)
         }
-        let events = inbox
-        inbox = []
-        let (effects, wakeTime) = core.step(events, time)
+        let (effects, wakeTime) = core.step(inbox, time)
+        inbox.removeAll(keepingCapacity: true)
         self.wakeTime = wakeTime
         if !hasVolumes, core.hasVolumes() { closeOlderLinks() }
         for effect in effects where !isStopped { carryOut(effect, time.now) }
         for link in unflushed {
-            unflushedTags.remove(link.tag)
+            link.awaitsFlush = false
             link.flush()
         }
         unflushed.removeAll(keepingCapacity: true)
@@ -399,7 +397,7 @@ extension NodeLoop {
     }
 
     private func flushLater(_ link: Link) {
-        if unflushedTags.insert(link.tag).inserted { unflushed.append(link) }
+        if !exchange(&link.awaitsFlush, with: true) { unflushed.append(link) }
     }
 
     private func route(_ peer: Peer) -> PeerRoute {

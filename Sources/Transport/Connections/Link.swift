@@ -68,6 +68,8 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     package var heldSince: NIODeadline?
     /// Of the owner's own; a number that names the link there.
     package var tag: UInt64 = 0
+    /// For the owner: it will flush the link at the end of its turn.
+    package var awaitsFlush = false
     /// Called if the link closes before it was open.
     var onFailedHandshake: (() -> Void)?
 
@@ -79,7 +81,6 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     private var opening: Phase
     private var context: ChannelHandlerContext?
     private let parser = FrameParser()
-    private var gatherer: FrameGatherer
     private var queue: SendQueue
     private var isWriting = false
     private var error: TransportError?
@@ -97,7 +98,6 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
         self.owner = owner
         self.counters = counters
         self.eventLoop = eventLoop
-        gatherer = FrameGatherer(allocator: ByteBufferAllocator())
         queue = SendQueue(isPaced: isSecure)
     }
     /// The side that dialed.
@@ -141,11 +141,6 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
         refuse(Refused(reason: .wrongKey, text: "the cell key has changed"))
         return true
     }
-    /// Sends what was gathered.
-    package func flush() {
-        queue.append(gatherer.take())
-        writeQueued()
-    }
     /// Stops or starts reading from the peer.
     package func pause(_ isPaused: Bool) {
         guard isPaused != self.isPaused, let context else { return }
@@ -159,7 +154,7 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
         if let context {
             phase = .leaving
             queue.stopPacing()
-            writeQueued()
+            flush()
             context.close(promise: nil)
         } else {
             finish()
@@ -181,24 +176,29 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
 
     private func gather(_ frame: Frame) {
         unsentBytes += Frame.headerSize + frame.bodyLength
-        gatherer.append(frame)
+        queue.append(frame)
     }
-    /// A batch usually completes within its flush. The loop then continues, instead of a recursion.
-    private func writeQueued() {
+    /// Sends the gathered frames.
+    package func flush() {
+        // A batch usually completes within its write. The loop then continues without recursion.
         guard !exchange(&isWriting, with: true) else { return }
         defer { isWriting = false }
-        while let context, case let batch = queue.takeBatch(), let last = batch.last {
-            let count = batch.reduce(0) { $0 + $1.readableBytes }
+        while let context, queue.beginBatch() {
+            var count = 0
+            var next = queue.take(counting: &count)
+            while !next.isLast {
+                context.write(NIOAny(next.buffer), promise: nil)
+                next = queue.take(counting: &count)
+            }
             counters.sent.add(UInt64(count), ordering: .relaxed)
-            for buffer in batch.dropLast() { context.write(NIOAny(buffer), promise: nil) }
             let promise = eventLoop.makePromise(of: Void.self)
             // A failed write also closes the channel, which tells the owner.
-            promise.futureResult.whenComplete { _ in
+            promise.futureResult.whenComplete { [count] _ in
                 self.unsentBytes -= count
                 self.queue.finishBatch()
-                self.writeQueued()
+                self.flush()
             }
-            context.writeAndFlush(NIOAny(last), promise: promise)
+            context.writeAndFlush(NIOAny(next.buffer), promise: promise)
         }
     }
 
@@ -290,7 +290,9 @@ extension Link {
         counters.received.add(UInt64(buffer.readableBytes), ordering: .relaxed)
         if closeIfKeyRetired() { return }
         do throws(DecodeError) {
-            while isListening, let frame = try parser.next(&buffer) { try receive(frame) }
+            while isListening, buffer.readableBytes > 0, let frame = try parser.next(&buffer) {
+                try receive(frame)
+            }
         } catch {
             counters.badFrames.add(1, ordering: .relaxed)
             refuse(Refused(reason: .badFrame, text: "\(error)"))

@@ -102,20 +102,25 @@ package struct Frame: Hashable, Sendable {
 
     /// The 32 bytes that go before head and payload.
     package var header: [UInt8] {
-        precondition(head.count <= Limits.frameHead, "frame head over its bound")
-        let payload = payloadLength
-        precondition(payload <= Limits.framePayload, "frame payload over its bound")
-        var writer = ByteWriter(capacity: Self.headerSize)
-        writer.write(Self.magic)
-        writer.write(Self.version)
-        writer.write(0 as UInt8)
-        writer.write(kind.rawValue)
-        writer.write(request)
-        writer.write(UInt32(head.count))
-        writer.write(UInt32(payload))
-        writer.write(Checksum(of: head).value)
-        writer.write(Checksum(of: writer.bytes).value)
-        return writer.bytes
+        var bytes = [UInt8](repeating: 0, count: Self.headerSize)
+        bytes.withUnsafeMutableBytes(writeHeader)
+        return bytes
+    }
+    /// Writes the header to the start of `room`.
+    package func writeHeader(to room: UnsafeMutableRawBufferPointer) {
+        precondition(isWithinLimits && room.count >= Self.headerSize, "frame over its bounds")
+        func store<Value: FixedWidthInteger & BitwiseCopyable>(_ value: Value, at offset: Int) {
+            room.storeBytes(of: value.littleEndian, toByteOffset: offset, as: Value.self)
+        }
+        store(Self.magic, at: 0)
+        store(Self.version, at: 4)
+        store(0 as UInt8, at: 5)
+        store(kind.rawValue, at: 6)
+        store(request, at: 8)
+        store(UInt32(head.count), at: 16)
+        store(UInt32(payloadLength), at: 20)
+        store(Checksum(of: head).value, at: 24)
+        store(Checksum(of: UnsafeRawBufferPointer(rebasing: room[..<28])).value, at: 28)
     }
 }
 

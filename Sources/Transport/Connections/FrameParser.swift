@@ -1,9 +1,9 @@
-// Frames in a stream of bytes: cut out of what was received, gathered into what is sent.
+// Parses the received bytes of a connection into frames.
 //
 // Invariants:
 //  1. No memory is set aside for a frame before its header is checked (Wire/Frame.swift).
-//  2. Large payloads are received into and sent from the frame's own arrays (SharedBytes); all
-//     else is copied once.
+//  2. Large payloads are received into the frame's own array (SharedBytes). All other bytes are
+//     copied once.
 
 import Base
 import NIOCore
@@ -117,48 +117,4 @@ final class FrameParser: RecvByteBufferAllocator, @unchecked Sendable {
     }
     /// Each read has a buffer of its own.
     func record(actualReadBytes: Int) -> Bool { true }
-}
-
-/// Gathers the frames of one turn, so that they leave with few system calls.
-struct FrameGatherer {
-    private var full: [ByteBuffer] = []
-    private var open: ByteBuffer?
-    private let allocator: ByteBufferAllocator
-
-    /// Takes its memory from a channel's allocator.
-    init(allocator: ByteBufferAllocator) { self.allocator = allocator }
-
-    /// Adds a frame.
-    mutating func append(_ frame: Frame) {
-        let header = frame.header
-        reserve(header.count + frame.head.count)
-        open?.writeBytes(header)
-        open?.writeBytes(frame.head)
-        for piece in frame.pieces {
-            if piece.count >= Limits.largePayload, let shared = ByteBuffer(sharing: piece) {
-                close()
-                full.append(shared)
-            } else {
-                reserve(piece.count)
-                piece.withUnsafeBytes { _ = open?.writeBytes($0) }
-            }
-        }
-    }
-
-    /// All that was added since the last time, in order.
-    mutating func take() -> [ByteBuffer] {
-        close()
-        defer { full = [] }
-        return full
-    }
-
-    private mutating func reserve(_ count: Int) {
-        if open == nil { open = allocator.buffer(capacity: max(count, 1_024)) }
-        // In place: a copy of the optional would copy all of its bytes.
-        open?.reserveCapacity(minimumWritableBytes: count)
-    }
-    private mutating func close() {
-        if let open { full.append(open) }
-        open = nil
-    }
 }
