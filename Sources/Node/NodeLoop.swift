@@ -581,6 +581,7 @@ extension NodeLoop {
         case .node(let route, _) where frame.kind == .keyReport:
             receiveKeyReport(frame, from: route.peer, on: link)
         case .node(let route, _):
+            link.delayAcknowledgements()
             add(.frame(from: route.peer, frame))
         case nil:
             preconditionFailure("a frame of a link that is not in use")

@@ -86,6 +86,8 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     private var error: TransportError?
     /// By which key it was opened.
     private var pass: KeyRing.Pass?
+    /// Only a TCP connection has one.
+    private var nextAcknowledgementDelay = NIODeadline.distantFuture
     private var nextOversizeLog = NIODeadline.distantPast
 
     private init(
@@ -147,6 +149,15 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
         self.isPaused = isPaused
         // Fails only on a channel that is closed, and then nothing is read anyway.
         try? context.channel.syncOptions?.setOption(.autoRead, value: !isPaused)
+    }
+    /// Lets TCP acknowledge several frames at once. It does so by itself only on a connection that
+    /// carries replies, and a server replies to another server on a connection of its own. Linux
+    /// resets the option after 40 ms of silence, so the owner calls this for each frame.
+    package func delayAcknowledgements() {
+        guard lastRead >= nextAcknowledgementDelay else { return }
+        nextAcknowledgementDelay = lastRead + .milliseconds(20)
+        // This fails only on a closed channel.
+        try? context?.channel.syncOptions?.setOption(.tcpOption(Self.quickAck), value: 0)
     }
     /// Ends the link; the owner hears `linkClosed`.
     package func close(because error: TransportError = .closed("by this side")) {
@@ -253,6 +264,7 @@ extension Link {
             try? options.setOption(.socketOption(.so_sndbuf), value: Self.socketBytes)
         } else {
             try? options.setOption(.tcpOption(Self.userTimeout), value: Self.unheardTime)
+            nextAcknowledgementDelay = .distantPast
         }
         // What comes encrypted is decrypted elsewhere first.
         if isSecure {
@@ -265,6 +277,7 @@ extension Link {
     }
     private static var socketBytes: SocketOptionValue { 1 << 20 }
     private static let userTimeout = NIOBSDSocket.Option(rawValue: TCP_USER_TIMEOUT)
+    private static let quickAck = NIOBSDSocket.Option(rawValue: TCP_QUICKACK)
     private static let unheardTime = SocketOptionValue(
         Limits.unheardTime.nanoseconds / 1_000_000)
     private static var readsPerTurn: UInt { 16 }
