@@ -25,6 +25,11 @@ package enum LockRank: UInt8, Sendable {
 extension Interval {
     /// A timed wait checks its condition at least this often, even without a wake-up.
     package static var poll: Interval { .milliseconds(100) }
+    /// The time until the next multiple of `poll`.
+    package static var untilPoll: Interval {
+        let now = BootClock.now()
+        return now.next(multipleOf: poll) - now
+    }
 }
 
 /// State behind a lock. Threads can wait for the state to change.
@@ -93,10 +98,11 @@ extension Interval {
         }
     }
 
-    /// Waits until `body` returns a value. Returns nil after `interval`.
-    package func wait<Result>(atMost interval: Interval, _ body: (inout State) -> Result?)
-        -> Result?
-    {
+    /// Waits until `body` returns a value. Returns nil after `interval`. `polling` may be false if
+    /// every change that `body` waits for wakes the thread.
+    package func wait<Result>(
+        atMost interval: Interval, polling: Bool = true, _ body: (inout State) -> Result?
+    ) -> Result? {
         let end = BootClock.now() + interval
         condition.lock()
         defer { condition.unlock() }
@@ -104,7 +110,7 @@ extension Interval {
             if let result = body(&state) { return result }
             let left = end - BootClock.now()
             guard left > .zero else { return nil }
-            condition.wait(nanoseconds: left.nanoseconds)
+            condition.wait(nanoseconds: left.nanoseconds, polling: polling)
         }
     }
 }
@@ -118,7 +124,7 @@ package struct Latch: Sendable {
     package func wait() { isSet.wait { $0 ? () : nil } }
     /// Returns false if the flag is still not set after `interval`.
     package func wait(atMost interval: Interval) -> Bool {
-        isSet.wait(atMost: interval) { $0 ? () : nil } != nil
+        isSet.wait(atMost: interval, polling: false) { $0 ? () : nil } != nil
     }
 }
 
@@ -166,9 +172,12 @@ package struct Latch: Sendable {
         guard Host.current == nil else { return wait(nanoseconds: .max) }
         pthread_cond_wait(variable, mutex)
     }
-    /// Sleeps until a wake-up, for at most `nanoseconds` and at most `Interval.poll`.
-    @usableFromInline func wait(nanoseconds: Int64) {
-        let length = max(0, min(nanoseconds, Interval.poll.nanoseconds))
+    /// Sleeps until a wake-up, for at most `nanoseconds`. Polling threads wake at the same
+    /// multiples of `Interval.poll`, so that an idle CPU wakes once for all of them. Other threads
+    /// wake after a second, because the clock of a condition variable stops during suspension.
+    @usableFromInline func wait(nanoseconds: Int64, polling: Bool = true) {
+        let limit = polling ? Interval.untilPoll : .seconds(1)
+        let length = max(0, min(nanoseconds, limit.nanoseconds))
         if let host = Host.current {
             unlock()
             host.sleep(for: ObjectIdentifier(self), until: host.now + Interval(nanoseconds: length))

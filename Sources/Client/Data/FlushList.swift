@@ -36,7 +36,7 @@ final class FlushList: Sendable {
     func close() { state.update { $0.isClosed = true } }
     /// Waits for `wake` or `interval`, and returns the files. Returns nil after `close`.
     func next(atMost interval: Interval) -> [OpenInode]? {
-        state.wait(atMost: interval) { state -> Void? in
+        state.wait(atMost: interval, polling: false) { state -> Void? in
             state.isWoken || state.isClosed ? () : nil
         }
         let isClosed = state.withLock { state in

@@ -76,7 +76,9 @@ final class Reporter: Sendable {
                 }
             }
             trimRecordNumbers()
-            state.wait(atMost: Self.interval) { exchange(&$0.isWoken, with: false) ? () : nil }
+            state.wait(atMost: Self.interval, polling: false) {
+                exchange(&$0.isWoken, with: false) ? () : nil
+            }
         }
     }
 

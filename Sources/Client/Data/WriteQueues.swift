@@ -353,7 +353,9 @@ final class WriteQueues: Sendable {
         }
         var isIdle = true
         while true {
-            let step = state.wait(atMost: isIdle ? Limits.retryLast : Limits.retryFirst) {
+            let step = state.wait(
+                atMost: isIdle ? Limits.retryLast : Limits.retryFirst, polling: false
+            ) {
                 state -> Step? in
                 if state.isClosed { return .closed }
                 let now = BootClock.now()

@@ -128,7 +128,7 @@ package final class FileSystem: Sendable {
             while threads.pause(FileMetadata.revalidationInterval) { kernelCache.revalidate() }
         }
         threads.start("page-expiry") { [self] in
-            while threads.pause(Deadline.poll) {
+            while threads.pause(.untilPoll) {
                 kernelCache.expirePages()
                 metadata.leases.sendOpens()
             }

@@ -39,7 +39,7 @@ struct SessionKeeper: Sendable {
     /// Runs until `threads` closes.
     mutating func run(in threads: BackgroundThreads) {
         var due = BootClock.now() + Limits.sessionRenewal
-        while threads.pause(Deadline.poll) {
+        while threads.pause(.untilPoll) {
             releaseForgotten()
             guard BootClock.now() >= due else { continue }
             let isRenewed = renew()

@@ -41,7 +41,8 @@ final class VolumeReleaser: Sendable {
     func run() {
         var nextTurn = BootClock.now() + Self.turn
         while !ending.isCancelled {
-            let recall = recalls.wait(atMost: nextTurn - BootClock.now()) { all -> VolumeRecall?? in
+            let recall = recalls.wait(atMost: nextTurn - BootClock.now(), polling: false) {
+                all -> VolumeRecall?? in
                 if ending.isCancelled { return .some(nil) }
                 // Writers of other clients may be waiting for a release.
                 return (all.filter { $0.kind == .release }.min() ?? all.min()).map { .some($0) }

@@ -102,7 +102,9 @@ final class FileDelegations: Sendable {
     /// Waits for work. `due` lists the recalled and the old delegations. `optional` lists those to
     /// release with them if their files are closed. Returns nil after `close`.
     func waitForWork() -> (due: [InodeID], optional: [InodeID])? {
-        state.wait(atMost: Self.lifetime / 2) { $0.isHurried || $0.isClosed ? () : nil }
+        state.wait(atMost: Self.lifetime / 2, polling: false) {
+            $0.isHurried || $0.isClosed ? () : nil
+        }
         let now = BootClock.now()
         return state.withLock { state in
             if state.isClosed { return nil }

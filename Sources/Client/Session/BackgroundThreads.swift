@@ -29,7 +29,7 @@ final class BackgroundThreads: Sendable {
     }
     /// Sleeps for `interval`. Returns false if the client is closing.
     func pause(_ interval: Interval) -> Bool {
-        state.wait(atMost: interval) { $0.isClosed ? () : nil } == nil
+        state.wait(atMost: interval, polling: false) { $0.isClosed ? () : nil } == nil
     }
     /// Joins all threads. The caller must have ended their work.
     func close() {

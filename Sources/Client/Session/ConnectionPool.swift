@@ -122,7 +122,7 @@ final class ConnectionPool: Sendable {
         }
         guard needsTimer else { return }
         let isStarted = timer.start("timeouts") { [self] in
-            while timer.pause(Deadline.poll) { checkTimeouts() }
+            while timer.pause(.untilPoll) { checkTimeouts() }
         }
         // The next request tries again. Until then, only the transport's own timeout applies.
         if !isStarted { state.withLock { $0.isTimerStarted = false } }

@@ -60,7 +60,7 @@ package final class LayerWorker: Sendable {
 
     /// Returns false if the worker is stopped.
     private func rest(_ interval: Interval) -> Bool {
-        isStopped.wait(atMost: interval) { $0 ? () : nil } == nil
+        isStopped.wait(atMost: interval, polling: false) { $0 ? () : nil } == nil
     }
 
     private func fetchJobs(declined: [LayerJob]) -> (jobs: [LayerJob], isSweeping: Bool) {

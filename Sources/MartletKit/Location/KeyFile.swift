@@ -32,9 +32,13 @@ package struct KeyFile: Sendable {
         self.cell = cell
     }
 
+    private static let kind = "cell key (`martlet init` creates one)"
+
     package init(reading path: String) throws(MartletError) {
-        let kind = "cell key (`martlet init` creates one)"
-        try self.init(try TextFile(reading: path, as: kind), from: path)
+        try self.init(try TextFile(reading: path, as: Self.kind), from: path)
+        warnIfReadable(path)
+    }
+    private func warnIfReadable(_ path: String) {
         guard let mode = LocalFile.status(path)?.st_mode, mode & S_IFMT == S_IFREG,
             mode & 0o044 != 0, !Self.hasWarned.exchange(true, ordering: .relaxed)
         else { return }
@@ -124,15 +128,20 @@ package struct KeyFile: Sendable {
         let log = Logger(label: "keys")
         return {
             var reported: String?
+            var unchanged: [UInt8]?
             while pause() {
                 // A pipe cannot be read twice.
                 guard LocalFile.status(path).map({ $0.st_mode & S_IFMT }) == S_IFREG else {
                     continue
                 }
                 do throws(MartletError) {
-                    let file = try KeyFile(reading: path)
+                    let bytes = try LocalFile.read(path, bound: 64 << 10, as: kind)
+                    guard bytes != unchanged || reported != nil else { continue }
+                    unchanged = nil
+                    let file = try KeyFile(TextFile(bytes), from: path)
+                    file.warnIfReadable(path)
                     guard file.keys != ring.all else {
-                        reported = nil
+                        (reported, unchanged) = (nil, bytes)
                         continue
                     }
                     guard file.cell ?? cell == cell, file.keyID == ring.current.client?.id else {
