@@ -31,12 +31,12 @@ package struct Ballot: Hashable, Comparable, Sendable, CustomStringConvertible {
     func encode(into writer: inout ByteWriter) {
         writer.write(configuration)
         writer.write(round)
-        writer.write(node)
+        writer.write(node.rawValue)
     }
     init(from reader: inout ByteReader) throws(DecodeError) {
         configuration = try reader.read()
         round = try reader.read()
-        node = try reader.read()
+        node = MasterID(rawValue: try reader.read())
     }
 }
 

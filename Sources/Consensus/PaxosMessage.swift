@@ -2,7 +2,7 @@
 
 package import Base
 
-/// A master's state, which it sends ten times a second (M8).
+/// A master's state, which it sends up to ten times a second (M8).
 package struct Heartbeat: Hashable, Sendable {
     /// The sender's clock.
     var sent: Instant
@@ -37,6 +37,8 @@ package struct Heartbeat: Hashable, Sendable {
     /// The sender's address; nil for the one in the log. Every heartbeat has it, because the
     /// receiver's log may be behind the sender's.
     var address: PeerAddress?
+    /// Encoded by the message's tag, because older releases know only heartbeats without it.
+    var lease: LeaseSignal?
 
     func encode(into writer: inout ByteWriter) {
         writer.write(sent.nanoseconds)
@@ -155,6 +157,14 @@ package enum PaxosMessage: Hashable, Sendable {
     case mend(Slot, ShortHash)
     case mended([PaxosEntry])
 
+    /// Whether the message only replicates entries or confirms reads. No election depends on it.
+    var isRoutine: Bool {
+        switch self {
+        case .accept, .accepted, .probe, .probeAnswer: true
+        default: false
+        }
+    }
+
     /// Writes a tag byte and the fields, in at most `Limits.frameHead` bytes. The tags 1, 2, 3, 10,
     /// 12, 13 and 14 are retired; they were earlier forms of 15 to 19.
     package func encode(into writer: inout ByteWriter) {
@@ -164,7 +174,13 @@ package enum PaxosMessage: Hashable, Sendable {
         }
         switch self {
         case .heartbeat(let heartbeat):
-            tag(15)
+            switch heartbeat.lease {
+            case nil: tag(15)
+            case .request: tag(24)
+            case .grant(let requested):
+                tag(25)
+                writer.write(requested.nanoseconds)
+            }
             heartbeat.encode(into: &writer)
         case .prepare(let ballot, let started):
             tag(16, ballot)
@@ -226,6 +242,12 @@ package enum PaxosMessage: Hashable, Sendable {
         let kind = try reader.read(UInt8.self)
         switch kind {
         case 15: self = .heartbeat(try Heartbeat(from: &reader))
+        case 24, 25:
+            let lease: LeaseSignal =
+                kind == 24 ? .request : .grant(Instant(nanoseconds: try reader.read()))
+            var heartbeat = try Heartbeat(from: &reader)
+            heartbeat.lease = lease
+            self = .heartbeat(heartbeat)
         case 21: self = .removed(try ConfigurationStart(from: &reader))
         case 22: self = .mend(try reader.read(), try ShortHash(from: &reader))
         case 23: self = .mended(try reader.readEntries())

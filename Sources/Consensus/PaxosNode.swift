@@ -1,5 +1,5 @@
-// One master's part in gap-free Multi-Paxos (rules S1-S10, M1-M8, M10, M19, M20). A node has an
-// acceptor and an election. While it leads, it also has a leader and a read index.
+// One master's part in gap-free Multi-Paxos (rules S1-S10, M1-M8, M10, M11, M19, M20). A node has
+// an acceptor and an election. While it leads, it also has a leader and a read index.
 //
 // The node is a pure state machine. Its *host*, the master's core, passes events to `step` and
 // executes the effects. A *slot* is a log position, and an entry is *chosen* once it is committed.
@@ -11,7 +11,7 @@
 //   message    promises, accepts     counts promises, votes    records heartbeats
 //   persisted  sends held replies    counts its own
 //   propose                          appends and sends
-//   readIndex                        probes a majority (M10)
+//   readIndex                        uses its lease, or probes
 //   order                            changes members (M17)
 //
 // Invariants:
@@ -98,6 +98,12 @@ package struct PaxosNode: Hashable, Sendable {
     var election: Election
     var leader: Leader?
     var reads = ReadIndex(peers: [], others: 0)
+    /// The lease that this master has granted to another (M11).
+    var grant: LeaseGrant
+    /// Whether this master requests a lease while it leads. All voters must support leases.
+    package var usesLease = false
+    /// A message since the last tick may have changed the election.
+    var hasNews = false
     private var wall = Timestamp.zero
     /// The membership as of the last delivered entry.
     package internal(set) var membership: Membership
@@ -125,6 +131,7 @@ package struct PaxosNode: Hashable, Sendable {
             id: id, disk: disk, configuration: members.number, base: base, records: records,
             hasRot: hasRot)
         election = Election(id: id, round: acceptor.promised.round, seed: seed, now: now)
+        grant = LeaseGrant(of: id, accepted: acceptor.accepted, now: now)
         membership = members
         acting = .none
         if members[id] != nil { act(in: members) }
@@ -157,7 +164,7 @@ package struct PaxosNode: Hashable, Sendable {
     package var accepted: Ballot { acceptor.accepted }
     /// The log in memory begins after this slot.
     package var start: Slot { acceptor.log.start }
-    package var isLeadingOrTrying: Bool { leader != nil }
+    package var isLeadingOrTrying: Bool { if case .some = leader { true } else { false } }
     /// The last slot of the log.
     package var end: Slot { acceptor.log.end }
     /// The last slot that is durable in the ballot `accepted`. This is the node's vote.
@@ -169,7 +176,12 @@ package struct PaxosNode: Hashable, Sendable {
     /// The number of proposals that are not chosen yet.
     package var undecided: Int { leader?.proposals.count ?? 0 }
     /// The time at which the node needs a tick, even without other events.
-    package var wakeTime: Instant { election.wakeTime }
+    package var wakeTime: Instant { min(election.wakeTime, grant.wakeTime) }
+    /// Whether a tick has work to do. Between the heartbeats of a stable leader, it has none.
+    package func needsTick(now: Instant) -> Bool {
+        hasNews || !election.isHappy || leader?.isServing == false
+            || now >= min(election.heartbeats.next, grant.wakeTime)
+    }
 
     /// The other masters, in ascending order.
     package func peers(now: Instant) -> [PaxosPeer] {
@@ -240,15 +252,19 @@ package struct PaxosNode: Hashable, Sendable {
     /// Handles one event. The host must execute the effects in order.
     package mutating func step(_ event: PaxosEvent, now: Instant) -> [PaxosEffect] {
         var effects: [PaxosEffect] = []
+        expireGrant(now: now, &effects)
         switch event {
         case .tick(let wall):
-            self.wall = wall
+            (self.wall, hasNews) = (wall, false)
             tick(now: now, &effects)
         case .message(let from, let message):
+            if !message.isRoutine { hasNews = true }
             receive(message, from: from, now: now, &effects)
         case .persisted(let ticket): acceptor.persisted(through: ticket, &effects)
         case .propose(let tag, let body): propose(tag, body, &effects)
-        case .readIndex(let tag): read(tag, now: now, &effects)
+        case .readIndex(let tag):
+            read(tag, now: now, &effects)
+            return effects
         case .order(let tag, let order):
             effects.append(.ordered(tag, carryOut(order, now: now, &effects)))
         }
@@ -296,6 +312,10 @@ package struct PaxosNode: Hashable, Sendable {
     private mutating func read(
         _ tag: PaxosTag, now: Instant, _ effects: inout [PaxosEffect]
     ) {
+        if leader?.lease.isValid(now: now) == true {
+            reads.confirmAll(&effects)
+            return effects.append(.readReady(tag, acceptor.chosen))
+        }
         guard isServing,
             let probe = reads.attach(tag, index: acceptor.chosen, now: now)
         else {
@@ -309,6 +329,37 @@ package struct PaxosNode: Hashable, Sendable {
         guard let leader else { return }
         for peer in probe.peers {
             effects.append(.send(peer, .probe(leader.ballot, nonce: probe.nonce)))
+        }
+    }
+
+    // MARK: The lease (M11)
+
+    private mutating func expireGrant(now: Instant, _ effects: inout [PaxosEffect]) {
+        guard let ballot = grant.expire(now: now), !isDismissed else { return }
+        acceptor.prepare(ballot, from: ballot.node, &effects)
+    }
+
+    private mutating func updateLease(
+        _ heartbeat: Heartbeat, from: MasterID, now: Instant, _ effects: inout [PaxosEffect]
+    ) {
+        if grant.isBinding {
+            grant.release(by: heartbeat, from: from)
+            // An election may follow, and its candidate needs recent contact with the others.
+            if !grant.isBinding { election.heartbeats.broadcast(now: now) }
+            expireGrant(now: now, &effects)
+        }
+        guard heartbeat.promised == acceptor.promised else { return }
+        switch heartbeat.lease {
+        case .request:
+            guard acceptor.isTrusted, acceptor.accepted == acceptor.promised,
+                acceptor.durable > .none
+            else { return }
+            grant.renew(heartbeat, now: now)
+            election.heartbeats.answerLeader(now: now)
+        case .grant(let requested):
+            guard heartbeat.isTrusted, acting.hasVote(from, on: heartbeat.disk) else { return }
+            leader?.lease.granted(requested, by: from, others: election.othersForQuorum)
+        case nil: break
         }
     }
 
@@ -326,26 +377,34 @@ package struct PaxosNode: Hashable, Sendable {
             leader?.handover = nil
         }
         let verdict = election.tick(
-            acceptor.state, promised: acceptor.promised, isLeading: leader != nil,
-            mayLead: mayLead && !isSick, now: now)
+            acceptor.state, promised: acceptor.promised, isLeading: isLeadingOrTrying,
+            mayLead: !grant.isBinding && !isSick && mayLead, now: now)
         if verdict.takesOver { takeOver(now: now, &effects) }
-        guard verdict.beats else { return }
-        beat(now: now, &effects)
+        guard let audience = verdict.audience else { return }
+        beat(to: audience, now: now, &effects)
         leader?.tick(acceptor, now: now, &effects)
         changeInTime(now: now, &effects)
         if isServing, let probe = reads.retry(now: now) { send(probe, &effects) }
     }
 
-    func beat(now: Instant, _ effects: inout [PaxosEffect]) {
-        for neighbour in election.neighbours {
+    mutating func beat(
+        to audience: HeartbeatSchedule.Audience = .all, now: Instant, _ effects: inout [PaxosEffect]
+    ) {
+        let wantsLease = usesLease && isServing && election.isHappy && leader?.handover == nil
+        if !wantsLease { leader?.lease.release(now: now) }
+        for neighbour in election.neighbours
+        where audience == .all || !neighbour.isContent(now: now) {
+            let lease =
+                wantsLease && neighbour.isVoter
+                ? .request : grant.signal(to: neighbour.id, promised: acceptor.promised)
             let heartbeat = Heartbeat(
                 sent: now, echo: neighbour.last?.sent, promised: acceptor.promised,
                 accepted: acceptor.accepted, start: acceptor.log.start, end: acceptor.log.end,
-                durable: acceptor.durable, chosen: acceptor.chosen, isLeading: leader != nil,
+                durable: acceptor.durable, chosen: acceptor.chosen, isLeading: isLeadingOrTrying,
                 isHappy: election.isHappy, isTrusted: acceptor.isTrusted && !isDismissed,
                 started: acceptor.started, disk: acceptor.disk,
                 told: neighbour.told, toldDisk: neighbour.toldDisk, checkpoints: checkpoints,
-                address: address)
+                address: address, lease: lease)
             effects.append(.send(neighbour.id, .heartbeat(heartbeat)))
             ask(neighbour.id, &effects)
         }
@@ -393,10 +452,10 @@ package struct PaxosNode: Hashable, Sendable {
             election.note(ballot)
             acceptor.note(started, &effects)
             acceptor.learnStart(&effects)
-            acceptor.prepare(ballot, from: from, &effects)
+            if !grant.defers(ballot) { acceptor.prepare(ballot, from: from, &effects) }
         case .lead(let ballot):
             guard mayLead, leader == nil, ballot.configuration == acting.number,
-                acceptor.promised <= ballot
+                acceptor.promised <= ballot, !grant.isBinding
             else { return }
             takeOver(now: now, &effects)
             beat(now: now, &effects)
@@ -473,5 +532,6 @@ package struct PaxosNode: Hashable, Sendable {
         {
             acceptor.learn(heartbeat.chosen)
         }
+        updateLease(heartbeat, from: from, now: now, &effects)
     }
 }

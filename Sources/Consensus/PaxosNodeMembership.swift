@@ -52,7 +52,7 @@ extension PaxosNode {
     }
     /// Whether another master was heard since the start.
     package func hasHeard(_ id: MasterID) -> Bool {
-        election.neighbours.contains { $0.id == id && $0.last != nil }
+        election.neighbours.contains { $0.id == id && $0.heard != nil }
     }
 
     mutating func act(in next: Membership) {
@@ -107,8 +107,7 @@ extension PaxosNode {
         guard isServing, let leader else { return Refusal(.noMajority, 0) }
         do throws(Refusal) {
             if case .transfer(let wanted) = order {
-                try handOver(to: wanted, now: now)
-                self.leader?.handOver(acceptor, &effects)
+                try handOver(to: wanted, now: now, &effects)
                 return nil
             }
             guard leader.isOpen, leader.membersSlot <= acceptor.delivered else {
@@ -133,7 +132,9 @@ extension PaxosNode {
         leader?.propose(next, &acceptor, &effects)
     }
 
-    private mutating func handOver(to wanted: MasterID?, now: Instant) throws(Refusal) {
+    private mutating func handOver(
+        to wanted: MasterID?, now: Instant, _ effects: inout [PaxosEffect]
+    ) throws(Refusal) {
         guard let leader else { return }
         if wanted == id { throw Refusal(.leadsAlready, UInt64(id.rawValue)) }
         if let wanted, membership[wanted] == nil {
@@ -149,6 +150,9 @@ extension PaxosNode {
         else { throw Refusal(.masterBehind, UInt64(wanted?.rawValue ?? 0)) }
         guard leader.isOpen else { throw Refusal(.changeOpen, UInt64(heir.id.rawValue)) }
         self.leader?.handover = Handover(to: heir.id, since: now)
+        // This heartbeat releases the lease, so that the successor need not wait for its end.
+        if usesLease { beat(now: now, &effects) }
+        self.leader?.handOver(acceptor, &effects)
     }
 
     /// Checks that a quorum of the next configuration is up and has caught up. Otherwise that
@@ -185,8 +189,7 @@ extension PaxosNode {
         else { return }
         if isSick {
             // If no other master can take over, this one keeps leading.
-            try? handOver(to: nil, now: now)
-            self.leader?.handOver(acceptor, &effects)
+            try? handOver(to: nil, now: now, &effects)
             return
         }
         let located = located

@@ -24,5 +24,8 @@ extension PaxosNode {
     }
 
     /// Clears the state that only determines when an election starts.
-    package mutating func forgetTimes() { election.forgetTimes() }
+    package mutating func forgetTimes() {
+        election.forgetTimes()
+        (grant, hasNews) = (LeaseGrant(), false)
+    }
 }

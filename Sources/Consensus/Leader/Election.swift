@@ -30,6 +30,14 @@ struct Election: Hashable {
         var told = Ballot.none
         var toldDisk = DiskID.none
 
+        func isReached(now: Instant) -> Bool {
+            twoWay.map { now - $0 < Limits.quorumLoss } ?? false
+        }
+        /// Whether the peer follows a working leader and hears this master.
+        func isContent(now: Instant) -> Bool {
+            last?.isHappy == true && last?.isLeading == false && isReached(now: now)
+        }
+
         /// Whether the peer's vote counts, according to its last heartbeat.
         var counts: Bool {
             guard isVoter, let last, last.isTrusted else { return false }
@@ -45,7 +53,7 @@ struct Election: Hashable {
     private var unhappySince: Instant
     private var jitter: Interval
     private var random: SeededRandom
-    private var nextBeat: Instant
+    var heartbeats: HeartbeatSchedule
     private var lastTick: Instant
     /// After a stall of this process, silence is ignored until this time, because heartbeats may
     /// still be queued.
@@ -58,7 +66,7 @@ struct Election: Hashable {
         random = SeededRandom(seed: seed &+ UInt64(id.rawValue))
         jitter = .zero
         unhappySince = now
-        nextBeat = now
+        heartbeats = HeartbeatSchedule(now: now)
         lastTick = now
         forgiveUntil = now
     }
@@ -103,10 +111,10 @@ struct Election: Hashable {
 
     /// Whether a quorum of voters was heard in both directions within `silence`.
     func hasQuorum(within silence: Interval, now: Instant) -> Bool {
-        let others = neighbours.filter { neighbour in
+        let others = neighbours.count { neighbour in
             neighbour.counts && neighbour.twoWay.map { now - $0 < silence } ?? false
         }
-        return others.count >= othersForQuorum
+        return others >= othersForQuorum
     }
 
     /// Records that a peer promised a ballot, or accepted entries in it.
@@ -119,27 +127,29 @@ struct Election: Hashable {
 
     /// Whether there was recent two-way contact with a master.
     func isReached(_ id: MasterID, now: Instant) -> Bool {
-        let neighbour = neighbours.first { $0.id == id }
-        return neighbour?.twoWay.map { now - $0 < Limits.quorumLoss } ?? false
+        neighbours.contains { $0.id == id && $0.isReached(now: now) }
     }
 
     /// The happy leader with the highest ballot, if that ballot is at least `promised`.
     func leader(above promised: Ballot, now: Instant) -> MasterID? {
-        let candidates = neighbours.filter { neighbour in
-            guard let heard = neighbour.heard, let last = neighbour.last else { return false }
-            return now - heard < Limits.takeOver && last.isLeading && last.isHappy
-                && last.promised >= promised && last.promised.node == neighbour.id
+        var best: Ballot?
+        for neighbour in neighbours {
+            guard let heard = neighbour.heard, now - heard < Limits.takeOver,
+                let last = neighbour.last, last.isLeading, last.isHappy,
+                last.promised >= best ?? promised, last.promised.node == neighbour.id
+            else { continue }
+            best = last.promised
         }
-        return candidates.max { $0.last!.promised < $1.last!.promised }?.id
+        return best?.node
     }
 
     struct Verdict {
-        var beats = false
+        var audience: HeartbeatSchedule.Audience?
         var takesOver = false
     }
 
     /// Updates `isHappy` and decides what to do. `isLeading` includes being a candidate. `mayLead`
-    /// means that this master has a vote and a healthy disk.
+    /// means that this master has a vote and a healthy disk, and that no lease binds it.
     mutating func tick(
         _ state: PromiseState, promised: Ballot, isLeading: Bool, mayLead: Bool, now: Instant
     ) -> Verdict {
@@ -157,8 +167,8 @@ struct Election: Hashable {
         }
         var verdict = Verdict()
         verdict.takesOver = !isLeading && mayLead && mayTakeOver(state, now: now)
-        verdict.beats = now >= nextBeat || was != isHappy || verdict.takesOver
-        if verdict.beats { nextBeat = now + Limits.masterHeartbeat }
+        if was != isHappy || verdict.takesOver { heartbeats.broadcast(now: now) }
+        verdict.audience = heartbeats.takeDue(now: now)
         return verdict
     }
 
@@ -190,20 +200,21 @@ struct Election: Hashable {
         isHappy = false
         unhappySince = now
         drawJitter()
-        nextBeat = now
+        heartbeats.broadcast(now: now)
     }
 
     /// A candidate counts as happy from the start, so that no other master competes.
     mutating func startedLeading(now: Instant) {
         isHappy = true
-        nextBeat = now
+        heartbeats.broadcast(now: now)
     }
 
     /// See `PaxosNode.forgetTimes`.
     mutating func forgetTimes() {
         random = SeededRandom(seed: 0)
         (jitter, isHappy) = (.zero, false)
-        (unhappySince, nextBeat, lastTick, forgiveUntil) = (.zero, .zero, .zero, .zero)
+        (unhappySince, lastTick, forgiveUntil) = (.zero, .zero, .zero)
+        heartbeats = HeartbeatSchedule(now: .zero)
         for index in neighbours.indices {
             (neighbours[index].told, neighbours[index].toldDisk) = (.none, .none)
         }
@@ -213,6 +224,6 @@ struct Election: Hashable {
     var wakeTime: Instant {
         if neighbours.isEmpty { return Instant(nanoseconds: .max) }
         let attempt = unhappySince + jitter
-        return isHappy || attempt <= lastTick ? nextBeat : min(nextBeat, attempt)
+        return isHappy || attempt <= lastTick ? heartbeats.next : min(heartbeats.next, attempt)
     }
 }

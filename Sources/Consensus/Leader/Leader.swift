@@ -88,6 +88,7 @@ struct Leader: Hashable {
     private(set) var membersSlot = Slot.none
     /// The leadership transfer in progress, if any.
     var handover: Handover?
+    var lease = LeaderLease()
 
     init(ballot: Ballot, membership: Membership, now: Instant) {
         self.ballot = ballot
@@ -104,13 +105,13 @@ struct Leader: Hashable {
     mutating func advance(
         _ acceptor: inout Acceptor, wall: Timestamp, now: Instant, _ effects: inout [PaxosEffect]
     ) {
-        if phase == .promising, acceptor.promiseDurable == ballot {
+        if case .promising = phase, acceptor.promiseDurable == ballot {
             phase = .preparing
             since = now
             for follower in followers { ask(follower.id, acceptor, &effects) }
         }
-        if phase == .preparing { choose(&acceptor, wall: wall, now: now, &effects) }
-        if phase == .leading { decide(&acceptor) }
+        if case .preparing = phase { choose(&acceptor, wall: wall, now: now, &effects) }
+        if case .leading = phase, acceptor.chosen < acceptor.log.end { decide(&acceptor) }
     }
 
     /// Selects the best log, once a majority has promised (M2).
@@ -268,7 +269,7 @@ struct Leader: Hashable {
         _ state: Acceptance, by id: MasterID, _ acceptor: Acceptor, now: Instant,
         _ effects: inout [PaxosEffect]
     ) {
-        guard phase == .leading, state.durable <= state.end, state.end <= acceptor.log.end,
+        guard case .leading = phase, state.durable <= state.end, state.end <= acceptor.log.end,
             let index = followers.firstIndex(where: { $0.id == id })
         else { return }
         if followers[index].state != .streaming {

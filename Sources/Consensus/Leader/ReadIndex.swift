@@ -1,4 +1,4 @@
-// Linearizable reads without a log entry (M10).
+// Linearizable reads without a log entry, while the leader has no lease (M10).
 //
 // Invariants:
 //  1. Each nonce is used once. A retry gets a new one.
@@ -85,6 +85,12 @@ struct ReadIndex: Hashable {
         let count = waiting.prefix { $0.nonce <= proven }.count
         defer { waiting.removeFirst(count) }
         return waiting.prefix(count).map { .readReady($0.tag, $0.index) }
+    }
+    /// Completes all reads, because a lease has confirmed the leadership.
+    mutating func confirmAll(_ effects: inout [PaxosEffect]) {
+        for read in exchange(&waiting, with: []) {
+            effects.append(.readReady(read.tag, read.index))
+        }
     }
     /// Fails all reads, because the leadership has ended.
     func failAll() -> [PaxosEffect] { waiting.map { .readFailed($0.tag) } }

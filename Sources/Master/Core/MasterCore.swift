@@ -9,7 +9,7 @@
 //
 // Invariants:
 //  1. A change is answered only after it was chosen and applied (M7). A query is answered only
-//     after a read index (M10).
+//     under a lease or after a read index (M10, M11).
 //  2. `Leader` has only soft state. Whatever must survive an election is in the metadata.
 //  3. Chunk servers learn of an epoch only after its command was chosen (C1).
 
@@ -73,12 +73,19 @@ package struct MasterCore: NodeCore, Sendable {
             order(.transfer(nil))
         }
         local.resources.watchMemory(checkpointBlocks: local.checkpoints.blockCount, &context)
-        if let output = local.log.watchDamage(&context) { execute([output]) }
-        stepPaxos(.tick(wallTime))
-        local.roster.observe(&local.log, &context)
-        lead()
+        if local.log.needsTick(now: context.now) { tick() }
+        if isLeading { lead() }
         local.checkpoints.advance(local.roster.known.membership, &local.log, &context)
         if !retired.isEmpty, retired[0].releaseMemory() { retired.removeFirst() }
+    }
+
+    /// Runs the timers of Paxos. Turns that only serve requests or replicate entries skip this.
+    @inline(never) private mutating func tick() {
+        if let output = local.log.watchDamage(&context) { execute([output]) }
+        let usesLease = context.isEnabled(.leaderLease)
+        local.log.paxos?.usesLease = usesLease
+        stepPaxos(.tick(wallTime))
+        local.roster.observe(&local.log, &context)
     }
 
     /// Runs the leader's phases of a turn. `leader` can become nil in any step of Paxos.

@@ -27,6 +27,8 @@ struct ReplicatedLog: Sendable {
     var segments: SegmentLog
     /// This master's Paxos state; nil until the log has been replayed.
     var paxos: PaxosNode?
+    /// Whether `paxos` exists. Comparing that with nil would copy it.
+    private(set) var isReplayed = false
     private(set) var paths = PeerPaths()
     /// The acceptor's state in the checkpoint, and the records that follow it.
     private var base = PaxosBase.none
@@ -48,7 +50,6 @@ struct ReplicatedLog: Sendable {
                 segmentSize: configuration.segmentSize, hasCheckpoints: true))
     }
 
-    var isReplayed: Bool { paxos != nil }
     var lastRecord: LogNumber { LogNumber(rawValue: segments.nextNumber.rawValue - 1) }
 
     /// Whether Paxos accepts a proposal and has fewer than `limit` undecided entries. False on a
@@ -56,6 +57,8 @@ struct ReplicatedLog: Sendable {
     func acceptsEntry(undecidedBelow limit: Int = .max) -> Bool {
         paxos.map { $0.isOpen && $0.undecided < limit } ?? false
     }
+
+    func needsTick(now: Instant) -> Bool { paxos?.needsTick(now: now) ?? false }
 
     /// Whether this follower has applied everything that its leader reported as chosen.
     func hasCaughtUp(_ now: Instant) -> Bool {
@@ -82,7 +85,7 @@ struct ReplicatedLog: Sendable {
 
     mutating func send(_ message: PaxosMessage, to master: MasterID, _ context: inout MasterContext)
     {
-        var writer = ByteWriter(capacity: 128)
+        var writer = ByteWriter(capacity: 512)
         message.encode(into: &writer)
         var frame = Frame(kind: .paxos, head: writer.bytes)
         // Padding is safe, because every release ignores the payload of a Paxos frame.
@@ -164,7 +167,7 @@ struct ReplicatedLog: Sendable {
 
     /// Starts Paxos from the checkpoint and the replayed records.
     mutating func join(_ members: Membership, _ context: inout MasterContext) {
-        ticketBase = lastRecord.rawValue
+        (ticketBase, isReplayed) = (lastRecord.rawValue, true)
         paxos = PaxosNode(
             id: context.id, disk: segments.superblock?.vote ?? .none, members: members, base: base,
             records: exchange(&replayed, with: []), hasRot: hasLostRecords,
