@@ -66,14 +66,17 @@ package struct Membership: Hashable, Coded {
     /// How many voters make a quorum: a majority; all of them while a disk is not known, so that no
     /// other disk under a known name ever makes one with those who missed something (M18).
     package var quorum: Int {
-        let voters = voters
-        return voters.contains { $0.disk == .none } ? voters.count : voters.count / 2 + 1
+        var (voters, knowsDisks) = (0, true)
+        for index in members.indices where members[index].isVoter {
+            voters += 1
+            if members[index].disk == .none { knowsDisks = false }
+        }
+        return knowsDisks ? voters / 2 + 1 : voters
     }
     package subscript(id: MasterID) -> MasterMember? { members.first { $0.id == id } }
     /// Whether what a master says from this disk is a vote (M18).
     package func hasVote(_ id: MasterID, on disk: DiskID) -> Bool {
-        guard let member = self[id], member.isVoter else { return false }
-        return member.disk == .none || member.disk == disk
+        members.contains { $0.id == id && $0.isVoter && ($0.disk == .none || $0.disk == disk) }
     }
 
     // MARK: Changes

@@ -23,6 +23,7 @@ struct MasterRoster: Sendable {
     private var standing = Standing.member
     /// When the cell lost its leader, and the last cause that this master logged.
     private var outage: (since: Instant, cause: String?)?
+    private var nextCheck = Instant.zero
     private var hasReportedDuplicate = false
     private var options: OverriddenOptions
 
@@ -71,8 +72,11 @@ struct MasterRoster: Sendable {
             isAlarm: true)
     }
 
-    /// Announces changed addresses, and logs a missing leader or a lost vote. Runs in every turn.
+    /// Announces changed addresses, and logs a missing leader or a lost vote. While the cell has a
+    /// leader, one check for each heartbeat interval is enough.
     mutating func observe(_ log: inout ReplicatedLog, _ context: inout MasterContext) {
+        guard outage != nil || context.now >= nextCheck else { return }
+        nextCheck = context.now + Limits.masterHeartbeat
         if located(log) != announced { announceAddresses(&log, &context) }
         guard let paxos = log.paxos else { return }
         if standing == .member { watchLeader(paxos, &context) }

@@ -1,6 +1,6 @@
 // Holds the requests of clients until they can be answered.
 //
-//   query    queued -> waits for a read index -> waits for earlier entries -> answered
+//   query    queued -> lease or read index -> waits for earlier entries -> answered
 //   change   (deferred ->) queued -> proposed in an entry -> applied -> answered
 //
 // Either kind is parked while it conflicts with another client, and then starts again.
@@ -86,10 +86,16 @@ struct RequestPipeline: Sendable {
     }
 
     mutating func takeReadyQueries() -> [QueuedQuery] {
+        let applied = lastApplied
+        if reads.count == 1, reads[0].isConfirmed,
+            reads[0].queries.allSatisfy({ $0.awaitedEntry <= applied })
+        {
+            return reads.removeLast().queries
+        }
         var ready: [QueuedQuery] = []
         for index in reads.indices where reads[index].isConfirmed {
             for query in exchange(&reads[index].queries, with: []) {
-                if query.awaitedEntry <= lastApplied {
+                if query.awaitedEntry <= applied {
                     ready.append(query)
                 } else {
                     reads[index].queries.append(query)
