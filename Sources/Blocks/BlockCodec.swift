@@ -127,6 +127,11 @@ package enum BlockCodec {
         }
     }
 
+    /// Whether the payload of a raw extent matches its page checksums.
+    package static func hasIntactPages(_ extent: Extent) -> Bool {
+        extent.payload.withUnsafeBytes { (try? verifyPages(of: extent, content: $0)) != nil }
+    }
+
     private static func isSound(_ extent: Extent) -> Bool {
         extent.length > 0 && extent.start < Limits.block
             && extent.length <= UInt32(Limits.block) - extent.start

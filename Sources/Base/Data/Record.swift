@@ -75,6 +75,17 @@ package struct Extent: Hashable, Sendable {
         return Int((start + length + page - 1) / page - start / page)
     }
 
+    /// Reduces a raw extent to `bytes`, which begin at `offset` of the block. Each of their ends
+    /// must be a page boundary or an end of the extent, so that the page checksums stay valid.
+    package mutating func narrow(to bytes: ArraySlice<UInt8>, at offset: Int) {
+        payload = bytes
+        guard bytes.count < length else { return }
+        pages.removeFirst(offset / Limits.page - Int(start) / Limits.page)
+        (start, length) = (UInt32(offset), UInt32(bytes.count))
+        pages.removeLast(pages.count - Self.pageCount(start: start, length: length))
+        stored = Checksum(of: bytes)
+    }
+
     /// All but the payload.
     package func encodeHeader(into writer: inout ByteWriter) {
         writer.write(chunk)

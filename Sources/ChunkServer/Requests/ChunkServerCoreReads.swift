@@ -171,11 +171,17 @@ extension ChunkServerCore {
         let request = read.request
         if request.count == 0 { return replyStored(read) }
         let tag = pending.add(.read(read))
+        let (set, through) = (request.context.set, read.epoch == nil ? read.through : nil)
+        if let pages = read.asker.pages {
+            return apply(
+                store.read(
+                    token: tag, set: set, chunk: request.chunk, block: Int(request.block),
+                    pages: pages, through: through))
+        }
         apply(
             store.read(
-                token: tag, set: request.context.set, chunk: request.chunk,
-                blocks: blocks(of: request),
-                through: read.epoch == nil ? read.through : nil))
+                token: tag, set: set, chunk: request.chunk, blocks: blocks(of: request),
+                through: through))
     }
 
     /// How much there is of each block: the index knows.
@@ -209,11 +215,10 @@ extension ChunkServerCore {
         }
         if let epoch = read.epoch {
             // Tested after the data was read (C11).
-            let replica = sets[read.set].replica
-            guard replica.isServing, replica.promised == epoch else {
+            guard sets[read.set].replica.isServing, sets[read.set].replica.promised == epoch else {
                 return refuse(read.asker, .notServing, read.set)
             }
-            guard replica.hasLease(now: now) else {
+            guard sets[read.set].replica.hasLease(now: now) else {
                 return awaitLease(read.asker, read.request, read.set)
             }
         } else {

@@ -37,6 +37,8 @@ struct ReadJob: Sendable {
     var pieces: [[Piece?]] = []
     var isDamaged: [Bool] = []
     var record: Record?
+    /// Set while the job reads only some pages of its block.
+    var pages: PageRead?
 
     /// Where in a file an item is; nil: it was read by its number.
     func place(of item: ReadItem) -> DamagedPlace? {
@@ -69,6 +71,25 @@ extension DiskStore {
             ReadJob(
                 token: token, set: set, purpose: .blocks(chunk, blocks, through: through),
                 attempts: isExact ? ReadTable.attempts : 0))
+    }
+
+    /// Like `read` for one block, but the answer may be reduced to these pages of it.
+    package mutating func read(
+        token: UInt64, set: SetID, chunk: ChunkID, block: Int, pages: Range<Int>,
+        through: RecordNumber? = nil
+    ) -> [StoreOutput] {
+        let blocks = block..<block + 1
+        var job = ReadJob(token: token, set: set, purpose: .blocks(chunk, blocks, through: through))
+        // A second read could cost a hard disk a whole rotation.
+        guard reads.scheduler.kind == .solidState, let index = ledgerIndex(set),
+            !ledgers[index].isTailUnknown, ledgers[index].holes.isEmpty,
+            let read = PageRead(pages, of: piles(ledgers[index], chunk, blocks, through)[0])
+        else { return start(job) }
+        reads.lastJob += 1
+        let parts = read.parts(job: reads.lastJob)
+        if parts.isEmpty { return [.read(token: token, [.pieces([])])] }
+        job.pages = read
+        return schedule(parts, of: job)
     }
 
     /// How many bytes are stored of each of these blocks, with the records of `read`. nil: some
@@ -120,12 +141,16 @@ extension DiskStore {
         let items = plan(&job)
         if items.isEmpty { return [finish(job)] }
         reads.lastJob += 1
-        let id = reads.lastJob
-        for part in Self.parts(of: items, job: id) {
-            reads.scheduler.add(part)
-            job.waiting += 1
-        }
-        reads.jobs[id] = job
+        return schedule(Self.parts(of: items, job: reads.lastJob), of: job)
+    }
+
+    private mutating func schedule(
+        _ parts: [ReadScheduler.Part], of new: ReadJob
+    ) -> [StoreOutput] {
+        var job = new
+        job.waiting = parts.count
+        for part in parts { reads.scheduler.add(part) }
+        reads.jobs[parts[0].job] = job
         // Otherwise the parts wait for the end of the turn, so that later requests can join them.
         return reads.scheduler.isIdle ? issueReads() : []
     }
@@ -258,7 +283,8 @@ extension DiskStore {
                 outputs += completed(part, in: result, from: read.range.lowerBound)
             }
         }
-        return outputs + issueReads()
+        outputs += issueReads()
+        return outputs
     }
 
     /// `result` has the bytes of the part's segment from `offset` on.
@@ -267,6 +293,7 @@ extension DiskStore {
     ) -> [StoreOutput] {
         guard var job = reads.jobs.removeValue(forKey: part.job) else { return [] }
         var outputs: [StoreOutput] = []
+        job.pages?.receive(part, result.content, from: offset)
         for item in part.items {
             let stored = result.part(item.place, of: offset)
             if let record = verify(item, of: job.set, stored) {
@@ -288,6 +315,10 @@ extension DiskStore {
         if job.waiting > 0 {
             reads.jobs[part.job] = job
             return outputs
+        }
+        if let pages = exchange(&job.pages, with: nil) {
+            guard let pieces = pages.pieces(of: job.set, in: log) else { return start(job) }
+            return [.read(token: job.token, [.pieces(pieces)])]
         }
         if job.isStale, job.attempts < ReadTable.attempts {
             if case .blocks = job.purpose { job.attempts += 1 }
@@ -315,9 +346,12 @@ extension DiskStore {
     func verify(
         _ item: ReadItem, of set: SetID, _ bytes: ArraySlice<UInt8>
     ) -> Record? {
-        guard let found = log.decode(bytes, at: item.place) else { return nil }
-        var reader = ByteReader(found.header)
-        var payload = ByteReader(found.payload)
+        guard bytes.count == item.place.length, let frame = log.frame(in: bytes, at: item.place)
+        else { return nil }
+        let stored = bytes.suffix(Int(frame.payloadLength))
+        guard Checksum(of: stored) == frame.payloadChecksum else { return nil }
+        var reader = ByteReader(bytes.dropFirst(RecordFrame.size).dropLast(stored.count))
+        var payload = ByteReader(stored)
         guard (try? reader.read(RecordNumber.self)) != nil,
             let record = try? Record(from: &reader, payload: &payload), record.set == set,
             record.epoch == item.epoch, record.number == item.number
@@ -359,11 +393,11 @@ extension DiskResult {
 }
 
 extension SegmentLog {
-    /// The record at a place, from its bytes; nil if it is not the one that was written there, or
-    /// is damaged. Its payload shares the memory of `bytes`.
-    func decode(_ bytes: ArraySlice<UInt8>, at place: LogPlace) -> LogRecord? {
+    /// The fixed header at the start of `bytes`. Returns nil unless it and the body header are
+    /// intact, and were written at this place in the segment's current generation.
+    func frame(in bytes: ArraySlice<UInt8>, at place: LogPlace) -> RecordFrame? {
         guard let superblock, let frame = RecordFrame(decoding: bytes),
-            let generation = files.generation(of: place.segment), bytes.count == place.length
+            let generation = files.generation(of: place.segment)
         else { return nil }
         let identity = SegmentIdentity(
             cell: superblock.cell, disk: superblock.disk, generation: generation)
@@ -371,12 +405,6 @@ extension SegmentLog {
             frame.headerLength == place.headerLength,
             frame.payloadLength == place.payloadLength, frame.isIntact(bytes)
         else { return nil }
-        let header = bytes.startIndex + RecordFrame.size
-        let payload = header + Int(frame.headerLength)
-        guard Checksum(of: bytes[payload...]) == frame.payloadChecksum else { return nil }
-        var record = LogRecord(
-            frame, segment: place.segment, header: Array(bytes[header..<payload]))
-        record.payload = bytes[payload...]
-        return record
+        return frame
     }
 }

@@ -20,6 +20,7 @@ struct ReadScheduler: Sendable {
         var job: UInt64
         var segment: UInt32
         var range: Range<Int>
+        /// Empty for a `PageRead`, which verifies its own parts.
         var items: [ReadItem]
     }
     /// One disk read.
@@ -40,6 +41,7 @@ struct ReadScheduler: Sendable {
     /// Bytes after which a run yields. A hard disk transfers them in the time of four seeks.
     private static let runLimit = 8 << 20
 
+    let kind: DiskKind
     /// Reads in flight.
     private let depth: Int
     /// A read takes no more parts once it has this many bytes.
@@ -58,6 +60,7 @@ struct ReadScheduler: Sendable {
     private var late = 0
 
     init(_ kind: DiskKind) {
+        self.kind = kind
         switch kind {
         case .rotational: (depth, joinLimit, gap) = (2, 4 << 20, 128 << 10)
         case .solidState: (depth, joinLimit, gap) = (32, Limits.diskWrite / 2, ReadTable.gap)

@@ -48,13 +48,8 @@ package struct PageRequest: Message {
             guard extent.codec == .raw else { return nil }
             // A page's checksum also covers bytes that a truncation has hidden.
             let kept = (start..<start + Int(extent.length)).clamped(to: wanted)
-            extent.start = UInt32(kept.lowerBound)
-            extent.length = UInt32(kept.count)
-            extent.payload = extent.payload.dropFirst(kept.lowerBound - start).prefix(kept.count)
-            extent.stored = Checksum(of: extent.payload)
-            let skipped = kept.lowerBound / Limits.page - start / Limits.page
-            let count = Extent.pageCount(start: extent.start, length: extent.length)
-            extent.pages = Array(extent.pages[skipped..<skipped + count])
+            let bytes = extent.payload.dropFirst(kept.lowerBound - start).prefix(kept.count)
+            extent.narrow(to: bytes, at: kept.lowerBound)
             narrowed.append(Piece(extent: extent, visible: UInt32(visible.count)))
         }
         return narrowed
