@@ -20,6 +20,13 @@ enum DiskAccess {
     case direct
     /// Past it; reads may start and end at any sector.
     case directBySector
+
+    /// Reads start and end at multiples of this.
+    var unit: Int { self == .cached ? 1 : self == .direct ? Limits.page : Limits.sector }
+    /// The smallest readable range that contains `range`.
+    func align(_ range: Range<Int>) -> Range<Int> {
+        (range.lowerBound & -unit)..<((range.upperBound + unit - 1) & -unit)
+    }
 }
 
 /// An open folder. Paths and the lock; it holds no other state.
@@ -30,6 +37,8 @@ struct DiskDirectory {
     let segments: OwnedDescriptor
     /// How segments can be read and written here.
     let access: DiskAccess
+    /// Whether an `AsyncReader` may read the segments.
+    private(set) var allowsAsyncReads = false
 
     /// Makes the folder where it is not there, and takes its lock.
     init(_ path: String) throws(StorageError) {
@@ -46,6 +55,9 @@ struct DiskDirectory {
         try segments.sync(path + "/segments")
         segments.keepSpace()
         access = Self.probe(path + "/probe")
+        allowsAsyncReads =
+            access != .cached && Hardware.readsWithoutWaiting(in: segments)
+            && Hardware.kind(ofDevice: space.fileSystem) == .solidState
     }
 
     /// Lets another process open the folder. Nothing of it may be used afterwards.

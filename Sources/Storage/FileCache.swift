@@ -5,6 +5,7 @@
 //     error once the last descriptor is closed, so the disk syncs such a file before its eviction.
 //  2. The disks of a process share half of its descriptor limit equally; the rest is for sockets.
 //  3. No system call runs under `state`, so a hanging disk does not block other disks' lookups.
+//  4. The event loop borrows descriptors, but never closes one: that can wait for the disk (S15).
 
 import Base
 import Glibc
@@ -16,6 +17,8 @@ import Synchronization
 final class FileCache: Sendable {
     private struct Entry {
         let file: PosixFile
+        /// Nil if the event loop must not read the file.
+        let asyncDescriptor: Int32?
         var users = 0
         var lastUse: UInt64 = 0
     }
@@ -23,6 +26,10 @@ final class FileCache: Sendable {
         var entries: [DiskFile: Entry] = [:]
         /// Files with unsynced writes, least recently written first.
         var unsynced: [DiskFile] = []
+        /// Files whose descriptors the event loop is using.
+        var lent: [(name: DiskFile, file: PosixFile)] = []
+        /// Files that left the cache while they were lent. The next `trim` closes them.
+        var orphans: [PosixFile] = []
         var capacity = 0
         var clock: UInt64 = 0
 
@@ -42,7 +49,8 @@ final class FileCache: Sendable {
         }
         /// Evicts an eighth more than necessary, which amortizes the sort.
         mutating func trim() -> [PosixFile] {
-            entries.count > capacity ? evict(downTo: capacity - capacity / 8) : []
+            let evicted = entries.count > capacity ? evict(downTo: capacity - capacity / 8) : []
+            return evicted + exchange(&orphans, with: [])
         }
     }
     private static let all = Mutex<[FileCache]>([])
@@ -110,11 +118,32 @@ final class FileCache: Sendable {
             var access = DiskAccess.cached
             if case .segment = name { access = folder.access }
             let file = try PosixFile(folder.path(of: name), access, create: create)
+            let descriptor = folder.allowsAsyncReads ? file.prepareAsyncReads() : nil
             state.withLock { state in
-                state.entries[name] = Entry(file: file)
+                state.entries[name] = Entry(file: file, asyncDescriptor: descriptor)
                 _ = state.pin(name)
             }
             return file
+        }
+    }
+
+    /// The descriptor of a file that is already open, valid until `endLoans`.
+    func lend(_ name: DiskFile) -> Int32? {
+        state.withLock { state in
+            guard let index = state.entries.index(forKey: name),
+                let descriptor = state.entries.values[index].asyncDescriptor
+            else { return nil }
+            state.clock += 1
+            state.entries.values[index].lastUse = state.clock
+            state.lent.append((name, state.entries.values[index].file))
+            return descriptor
+        }
+    }
+    func endLoans() {
+        state.withLock { state in
+            while let (name, file) = state.lent.popLast() {
+                if state.entries[name]?.file !== file { state.orphans.append(file) }
+            }
         }
     }
 

@@ -24,6 +24,19 @@ package enum Hardware {
         return flag == 1 && !isVirtual ? .rotational : .solidState
     }
 
+    /// Whether a directory is on ext4 or XFS. Some other file systems accept RWF_NOWAIT, but read
+    /// metadata or even the data before io_submit returns.
+    static func readsWithoutWaiting(in directory: OwnedDescriptor) -> Bool {
+        // Swift does not import `struct statfs`, whose first word is the type.
+        typealias Query = @convention(c) (Int32, UnsafeMutablePointer<Int>) -> Int32
+        let (ext4, xfs) = (0xEF53, 0x5846_5342)
+        var status = [Int](repeating: 0, count: 32)
+        guard let symbol = dlsym(nil, "fstatfs"),
+            unsafeBitCast(symbol, to: Query.self)(directory.number, &status) == 0
+        else { return false }
+        return status[0] == ext4 || status[0] == xfs
+    }
+
     /// Bytes of physical memory, or the limit of the process's cgroup (version 2) if that is lower.
     package static let memory: UInt64 = {
         let pages = UInt64(max(0, sysconf(Int32(_SC_PHYS_PAGES))))

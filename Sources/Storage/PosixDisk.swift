@@ -3,7 +3,7 @@
 // Changes wait in a lane for each file. A few threads take lanes in turn; a lane's thread carries
 // out all that waits in it, with one sync for all of it, and reports. Large writes are cut into
 // parts that several threads write at once. Reads have threads of their own, which start
-// on demand; the store has already ordered them.
+// on demand; the store has already ordered them. Small reads may go through an `AsyncReader`.
 //
 // Invariants:
 //  1. A lane is carried out by one thread at a time, in the order of issue (contract 1).
@@ -64,8 +64,10 @@ package final class PosixDisk: Sendable {
 
     /// What was there at the start.
     package let inventory: DiskInventory
-    private let folder: DiskDirectory
-    private let cache: FileCache
+    let folder: DiskDirectory
+    let cache: FileCache
+    let stalls: Monitor<StallDetector>
+    let clock: @Sendable () -> Instant
     private let completion: Completion
     private let logger: Logger
     private let changes = Monitor(Changes())
@@ -79,12 +81,19 @@ package final class PosixDisk: Sendable {
     /// `openFiles` bounds the cache of open files, as does the descriptor limit of the process.
     package init(
         folder path: String, capacity: UInt64? = nil, openFiles: Int = 1_024, logger: Logger,
-        completion: @escaping Completion
+        clock: (@Sendable () -> Instant)? = nil, completion: @escaping Completion
     ) throws(StorageError) {
         folder = try DiskDirectory(path)
         inventory = try folder.inventory(limit: capacity)
         cache = FileCache(folder, limit: openFiles)
-        self.completion = completion
+        let stalls = Monitor(StallDetector())
+        let clock = clock ?? { @Sendable in BootClock.now() }
+        self.stalls = stalls
+        self.clock = clock
+        self.completion = { operation, result in
+            stalls.withLock { $0.ended(at: clock()) }
+            completion(operation, result)
+        }
         self.logger = logger
         if folder.access == .cached {
             logger.notice("\(path): no O_DIRECT here; writing through the page cache")
@@ -105,8 +114,11 @@ package final class PosixDisk: Sendable {
     /// The file system that its folder is on, and the bytes that are free there now; 0: unknown.
     package var space: (fileSystem: UInt64, free: UInt64) { folder.space }
 
+    var hasFailed: Bool { files.withLock { $0.failure != nil } }
+
     /// Starts an operation. Operations on one file take effect in the order of the calls.
     package func perform(_ effect: DiskEffect) {
+        stalls.withLock { $0.began(at: clock()) }
         if case .read = effect { return enqueue(read: effect) }
         let file = effect.file
         changes.change { changes in
@@ -139,7 +151,7 @@ extension PosixDisk {
     /// A hard disk has one arm; the second thread only keeps it busy between reads.
     private var readThreads: Int { inventory.kind == .rotational ? 2 : 8 }
 
-    private func enqueue(read effect: DiskEffect) {
+    func enqueue(read effect: DiskEffect) {
         var needsThread = false
         reads.change { reads in
             precondition(!reads.isClosing, "a closed disk")

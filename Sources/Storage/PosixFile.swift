@@ -40,6 +40,17 @@ final class PosixFile: @unchecked Sendable {
         }
     }
 
+    /// Removes two waits that RWF_NOWAIT does not cover: the journal entry for the access time, and
+    /// loading ext4's extent tree. Returns the descriptor, or nil if reads could still wait.
+    func prepareAsyncReads() -> Int32? {
+        let noAccessTime: Int32 = 0o1000000
+        guard isDirect, fcntl(plain.number, F_SETFL, directFlag | noAccessTime) == 0 else {
+            return nil
+        }
+        // XFS does not know EXT4_IOC_PRECACHE_EXTENTS, and does not need it.
+        return ioctl(plain.number, 0x6612) == 0 || errno == ENOTTY ? plain.number : nil
+    }
+
     /// Empties the file and sets `size` bytes of zeros aside. Gives an errno, 0 for success.
     ///
     /// Where the file system can't, the C library writes a byte into each page, which O_DIRECT
@@ -114,9 +125,8 @@ final class PosixFile: @unchecked Sendable {
     /// Reads up to `length` bytes; fewer at the end of the file. Direct I/O reads whole sectors or
     /// pages.
     func read(at offset: Int, length: Int, pool: StagingBuffers) -> DiskResult {
-        let unit = access == .cached ? 1 : access == .direct ? Limits.page : Limits.sector
-        let first = offset / unit * unit
-        let wanted = (offset + length + unit - 1) / unit * unit - first
+        let aligned = access.align(offset..<offset + length)
+        let (unit, first, wanted) = (access.unit, aligned.lowerBound, aligned.count)
         var failure: Int32 = 0
         let bytes: ArraySlice<UInt8>
         if isDirect, wanted <= Limits.diskWrite {

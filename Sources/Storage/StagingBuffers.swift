@@ -10,7 +10,7 @@ import Synchronization
 
 /// Page-aligned buffers of `Limits.diskWrite` bytes. Their number follows the threads in use.
 final class StagingBuffers: Sendable {
-    private static let hugePage = 2 << 20
+    static let hugePage = 2 << 20
 
     private struct State: @unchecked Sendable {
         var regions: [UnsafeMutableRawPointer] = []
@@ -30,10 +30,15 @@ final class StagingBuffers: Sendable {
         return body(.init(start: .init(bitPattern: start), count: Limits.diskWrite))
     }
 
-    private static func grow(_ state: inout State) {
+    static func allocateHugePage() -> UnsafeMutableRawPointer {
         let region = UnsafeMutableRawPointer.allocate(byteCount: hugePage, alignment: hugePage)
         // A kernel without huge pages refuses the advice, and supplies ordinary pages.
         _ = madvise(region, hugePage, MADV_HUGEPAGE)
+        return region
+    }
+
+    private static func grow(_ state: inout State) {
+        let region = allocateHugePage()
         state.regions.append(region)
         state.free += stride(from: 0, to: hugePage, by: Limits.diskWrite).map { region + $0 }
     }
