@@ -86,6 +86,8 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
 
     // Only the event loop accesses the remaining fields.
     private var core: HostedCore?
+    /// Nil if the disk's threads perform all reads.
+    private var reader: AsyncReader?
     private var wakeTime = Instant(nanoseconds: .max)
     private var inbox: [NodeEvent] = []
     private var isTurnScheduled = false
@@ -131,6 +133,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
             throw .storage(error)
         }
         let node = NodeLoop(configuration, disk, mailbox, logger, halted)
+        if configuration.identity.role == .chunkServer { node.startReader() }
         do throws(TransportError) {
             let listener = try Listener.open(
                 network: configuration.network, socket: configuration.socket,
@@ -180,6 +183,22 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
         }
     }
 
+    /// Runs before the loop has any work.
+    private func startReader() {
+        reader = AsyncReader(disk)
+        guard let signal = reader?.signal else {
+            return logger.info("asynchronous reads are not available on this disk; using threads")
+        }
+        do {
+            try ReadSignal.watch(signal, on: eventLoop) {
+                self.reader?.collect { self.add(.disk($0, $1)) }
+            }
+        } catch {
+            logger.notice("cannot wait for asynchronous reads: \(error); using threads")
+            exchange(&reader, with: nil)?.close()
+        }
+    }
+
     /// Closes all connections, waits for pending disk operations, and ends all threads. Blocks, so
     /// it must not be called on an event loop.
     package func stop() {
@@ -192,6 +211,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
             self.wake?.task.cancel()
             listener?.close()
             for link in self.links { link.close() }
+            exchange(&self.reader, with: nil)?.close()
         }
         // These waits fail only if `stop` is called twice.
         try? closing.wait()
@@ -230,6 +250,7 @@ extension NodeLoop {
         self.wakeTime = wakeTime
         if !hasVolumes, core.hasVolumes() { closeOlderLinks() }
         for effect in effects where !isStopped { carryOut(effect, time.now) }
+        reader?.submit()
         for link in unflushed {
             link.awaitsFlush = false
             link.flush()
@@ -266,7 +287,7 @@ extension NodeLoop {
         switch effect {
         case .disk(let effect):
             meter.began(effect, at: now)
-            disk.perform(effect)
+            if reader?.add(effect) != true { disk.perform(effect) }
         case .send(let peer, let frame):
             send(frame, to: peer, now)
         case .measured(let measures): meter.hear(measures, counters.statistics)
