@@ -12,6 +12,8 @@ import Glibc
 /// monitor that the thread holds. The order is checked under a `ThreadHost`, so in the simulator.
 /// A `Mutex` of the client is always innermost.
 package enum LockRank: UInt8, Sendable {
+    /// The client's `WalkPredictor`.
+    case walks
     /// The client's `HeldLocks`.
     case fileLocks
     /// The client's `DelegationCache`, `OpenTable`, `FlushList` and `ExtendQueue`.

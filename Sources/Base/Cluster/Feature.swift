@@ -17,6 +17,7 @@ package enum Feature: Sendable {
     // Protocol 7, log format 4.
     case archive, deletedOrigins, eventAuthors, relay, reachSurvey, faultHistory, pathProbes
     case mirrorClaims, retention, goalChecks, spaceReserve, cloneFlags, futureTimes
+    case snapshotListings
     case sessionGrace, orphanHandover, repeatedRestores, leaderLease
 
     /// The log format that this release writes.
@@ -31,6 +32,7 @@ package enum Feature: Sendable {
         case .sharedWriters, .fileDelegations, .orphanOwners, .keyRenewal, .restoreAudit: 3
         case .archive, .deletedOrigins, .eventAuthors, .relay, .reachSurvey, .faultHistory: 4
         case .pathProbes, .mirrorClaims, .retention, .goalChecks, .spaceReserve, .cloneFlags: 4
+        case .snapshotListings: 4
         case .futureTimes, .sessionGrace, .orphanHandover, .repeatedRestores, .leaderLease: 4
         }
     }

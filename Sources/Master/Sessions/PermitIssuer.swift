@@ -35,6 +35,16 @@ struct PermitIssuer: Sendable {
             return .permitted(
                 issue(for: chain.layout.chunks.map(\.chunk), key, session, context) + frozen, reply)
         }
+        if case .volume(.listings(let listings, _)) = reply {
+            let permits = listings.flatMap(\.entries).compactMap { entry -> Permit? in
+                guard let top = entry.top,
+                    let rights = context.metadata.tree.rights(
+                        on: entry.attributes.inode, with: key, by: session)
+                else { return nil }
+                return sign(rights, on: top, key, session, context)
+            }
+            return permits.isEmpty ? reply : .permitted(permits, reply)
+        }
         let named: [LayoutChunk] =
             switch reply {
             case .outcome(.created(_, let layout)), .outcome(.opened(_, let layout)),

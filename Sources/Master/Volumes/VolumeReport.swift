@@ -33,6 +33,14 @@ struct VolumeReport {
             let volume = (try? metadata.tree.attributes(of: inode))?.volume ?? .none
             guard let cell = servers.statistics(context) else { return .outcome(.retry) }
             return .volume(.space(space(in: volume, of: cell)))
+        case .listings(let directories, let cookie, let isWalk)
+        where directories.count <= VolumeQuery.page:
+            let listings = try metadata.tree.snapshotListings(
+                of: directories, after: cookie, isWalk: isWalk
+            ) { metadata.mayRead($0, session) }
+            let sets = Set(listings.flatMap { $0.entries.compactMap { $0.top?.set } }).sorted()
+            let views = sets.compactMap { servers.locate($0, context) }
+            return .volume(.listings(listings, sets: views.prefix(fitting: Limits.frameHead / 4)))
         default: return .volume(try page(query, by: session))
         }
     }

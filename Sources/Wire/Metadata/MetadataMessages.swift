@@ -117,6 +117,7 @@ package enum MetadataQuery: Hashable, Sendable {
             .checksums(let inode, _), .entries(let inode, _), .volume(.chain(let inode, _)):
             [inode]
         case .lease(let request): [request.directory]
+        case .volume(.listings(let directories, _, _)): directories
         case .look(let files): files.map(\.inode)
         case .obstacle(let lock), .awaitLock(let lock, _): [lock.inode]
         case .permits(let chunks): chunks.map(\.inode)

@@ -18,6 +18,9 @@ package enum VolumeQuery: Hashable, Coded {
     case deletedFiles(DeletedQuery, DeletedScope)
     /// How long a write that found a disk full should wait for a purge. -> spaceWait
     case spaceWait
+    /// A page of the first of these directories of a snapshot. In a walk, also the others and all
+    /// descendants, as far as they fit. -> listings
+    case listings([InodeID], after: UInt64, isWalk: Bool)
 
     // The remaining queries require the cell key.
 
@@ -53,6 +56,7 @@ package enum VolumeQuery: Hashable, Coded {
         case .volumeDetails, .snapshotDetails, .staleMirrors: Feature.retention.version
         case .deletedFiles: Feature.deletedOrigins.version
         case .spaceWait: Feature.spaceReserve.version
+        case .listings: Feature.snapshotListings.version
         case .shortfalls: Feature.goalChecks.version
         default: Feature.volumes.version
         }
@@ -63,7 +67,8 @@ package enum VolumeQuery: Hashable, Coded {
 
     package var needsCellKey: Bool {
         switch self {
-        case .snapshotDirectory, .space, .chain, .flushed, .deleted, .deletedFiles, .spaceWait:
+        case .snapshotDirectory, .space, .chain, .flushed, .deleted, .deletedFiles, .spaceWait,
+            .listings:
             false
         default: true
         }
@@ -90,6 +95,8 @@ package enum VolumeQuery: Hashable, Coded {
         case .volumeDetails(let last): writer.put(tag: 24, last)
         case .snapshotDetails(let volume): writer.put(tag: 25, volume)
         case .staleMirrors: writer.write(26 as UInt8)
+        case .listings(let directories, let cookie, let isWalk):
+            writer.put(tag: 32, directories, cookie, isWalk)
         }
     }
 
@@ -114,6 +121,7 @@ package enum VolumeQuery: Hashable, Coded {
         case 24: self = try .volumeDetails(after: reader.get())
         case 25: self = try .snapshotDetails(reader.get())
         case 26: self = .staleMirrors
+        case 32: self = try .listings(reader.get(), after: reader.get(), isWalk: reader.get())
         case let tag: throw .invalid(field: "volume query", value: UInt64(tag))
         }
     }
@@ -141,6 +149,7 @@ package enum VolumeReply: Hashable, Coded {
     case probe(DirectoryProbe)
     case spaceWait(seconds: UInt32)
     case shortfalls([GoalShortfall], next: UInt64?)
+    case listings([SnapshotListing], sets: [SetView])
     /// These two equal `volumes` and `snapshots`, but their encoding includes the supplements.
     case volumeDetails([VolumeStatus], next: VolumeID?, isEnabled: Bool, conflict: [UInt8]?)
     case snapshotDetails([VolumeSnapshot])
@@ -164,6 +173,7 @@ package enum VolumeReply: Hashable, Coded {
         case .probe(let probe): writer.put(tag: 15, probe)
         case .spaceWait(let seconds): writer.put(tag: 16, seconds)
         case .shortfalls(let files, let next): writer.put(tag: 17, files, next)
+        case .listings(let listings, let sets): writer.put(tag: 32, listings, sets)
         case .volumeDetails(let volumes, let next, let isEnabled, let conflict):
             writer.put(tag: 24, volumes.map { WithSupplement($0) }, next, isEnabled, conflict)
         case .snapshotDetails(let snapshots):
@@ -199,6 +209,7 @@ package enum VolumeReply: Hashable, Coded {
         case 25:
             let snapshots: [WithSupplement<VolumeSnapshot>] = try reader.get()
             self = .snapshotDetails(snapshots.map(\.value))
+        case 32: self = try .listings(reader.get(), sets: reader.get())
         case let tag: throw .invalid(field: "volume reply", value: UInt64(tag))
         }
     }
