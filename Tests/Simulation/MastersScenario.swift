@@ -25,6 +25,7 @@ final class MastersScenario: Scenario, WorldObserver {
     private let chaos: Chaos
     private let history = MetadataHistory()
     private var clients: [MetadataClient] = []
+    private let allowsStale: Bool
     private let ids: [MasterID]
     private let watch: MembershipWatch
     private let changes: MasterOperator
@@ -67,8 +68,9 @@ final class MastersScenario: Scenario, WorldObserver {
         let founders = addresses
         let watch = MembershipWatch(founders: Membership(founders: founders), nodes: ids.count)
         let segment = [64 << 10, 256 << 10, 1 << 20][random.below(3)]
-        // Only reads of chunks trust clocks: here they may go as wrong as they like (S1).
-        let drift = [0, 0, 10_000, 50_000, 1_000_000][random.below(5)]
+        // Beyond a drift of 10 %, queries may be stale (M11). Changes must still be safe (S1).
+        let drift = [0, 0, 10_000, 100_000, 1_000_000][random.below(5)]
+        allowsStale = drift > 100_000
         let checkpoints: UInt64 = [12, 30, 30, 100, 100_000][random.below(5)]
         var nodes: [SimNode] = []
         for (place, id) in ids.enumerated() {
@@ -403,7 +405,8 @@ final class MastersScenario: Scenario, WorldObserver {
             guard let found = durable(node), found.end >= last,
                 found.start > last || found.hash(at: last) == chosen.last ?? .none
             else { continue }
-            let replay = MetadataReplay(bodies)
+            var replay = MetadataReplay(bodies)
+            replay.allowsStale = allowsStale
             if let core = node.core as? MasterCore, core.applied == last,
                 replay.last.digest() != core.stateDigest
             {

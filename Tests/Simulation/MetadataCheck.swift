@@ -35,6 +35,8 @@ struct MetadataReplay {
     private var states: [MasterState] = []
     private var changes: [Key: [Found]] = [:]
     private var sessions: [UInt64: [Found]] = [:]
+    /// The clocks drift beyond their bound, so a query may see any earlier state (M11).
+    var allowsStale = false
     private(set) var fault: (check: String, detail: String)?
 
     /// Replays the bodies of slots 1, 2, 3 …
@@ -155,6 +157,7 @@ struct MetadataReplay {
         let found: [Found]
         switch operation.body {
         case .query(let query):
+            let low = allowsStale ? .none : low
             return verdict(query, reply, operation.session, low: low, high: operation.chosen)
         case .change(.openSession(let nonce, _)): found = sessions[nonce] ?? []
         case .change(.lock(_, waits: true)) where reply.isHeld:

@@ -408,7 +408,7 @@ final class ReplicasScenario: Scenario, WorldObserver {
     /// Clocks that were as wrong as no lease allows are right again: from now on no read is stale
     /// that begins when the leases of before are over.
     private func mendClocks() {
-        for node in world.nodes { node.clock.mend(at: world.now) }
+        for node in world.nodes { node.clock.setDrift(0, at: world.now) }
         settle("wild clocks")
         world.run(until: world.now + Limits.leaseWait)
         history.check.allowsStale = false

@@ -8,6 +8,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case log
     /// A group of masters with clients.
     case masters
+    /// The hazards of the leader lease. The seed selects a story.
+    case lease
     /// Chunk servers with their masters and clients.
     case replicas
     /// The same on disks that get full.
@@ -85,6 +87,7 @@ package func simulate(
         switch scenario {
         case .log: LogScenario(random: &random)
         case .masters: MastersScenario(random: &random)
+        case .lease: LeaseScenario(seed: seed, random: &random)
         case .replicas: ReplicasScenario(isFull: false, random: &random)
         case .full: ReplicasScenario(isFull: true, random: &random)
         case .gray: GrayScenario(random: &random)

@@ -35,12 +35,12 @@ package struct SimClock: Sendable {
         let (whole, rest) = virtual.nanoseconds.quotientAndRemainder(dividingBy: 1_000_000)
         return virtual.nanoseconds + whole * drift + rest * drift / 1_000_000
     }
-    /// From now on it runs as virtual time does.
-    mutating func mend(at virtual: Instant) {
-        let gained = Interval(nanoseconds: elapsed(at: virtual) - virtual.nanoseconds)
-        offset = Interval(nanoseconds: offset.nanoseconds + gained.nanoseconds)
-        wall = wall + gained
-        drift = 0
+    /// Changes the rate of the clocks without a jump.
+    mutating func setDrift(_ next: Int64, at virtual: Instant) {
+        let before = elapsed(at: virtual)
+        drift = next
+        let gained = Interval(nanoseconds: before - elapsed(at: virtual))
+        (offset, wall) = (offset + gained, wall + gained)
     }
     /// The virtual time at which CLOCK_BOOTTIME shows `local`, or a little later.
     func virtual(_ local: Instant) -> Instant {

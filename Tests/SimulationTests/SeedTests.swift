@@ -204,6 +204,16 @@ private func expectNoFailure(
             ])
     }
 
+    @Test("A leader lease causes no stale read and delays no failover (M11)")
+    func lease() async throws {
+        try await expectNoFailure(
+            "lease", from: 0, count: 900, batch: 90,
+            probes: [
+                "drift", "suspension", "restart", "handover", "learner", "removal", "crash", "deaf",
+                "older",
+            ])
+    }
+
     @Test("The chunk servers alone restore every unchanged file at any instant (A1 to A6)")
     func archive() async throws {
         try await expectNoFailure("archive", from: 0, count: 10, probes: ["checked-after-deletion"])
