@@ -211,6 +211,32 @@ import Wire
         #expect(read(0..<1)?.pieces.map(\.extent.payload) == [base.payload[..<3_996]])
     }
 
+    @Test("A page request reads one page from the disk, and damage in it is repaired (S14)")
+    func pageFromDisk() throws {
+        var cell = TestCell()
+        var random = SeededRandom(seed: 14)
+        let data = (0..<Limits.block).map { _ in UInt8(truncatingIfNeeded: random.next()) }
+        let pages = (0..<16).map { data[$0 * Limits.page..<($0 + 1) * Limits.page] }
+        var extent = cell.extent(data)
+        extent.pages = pages.map { Checksum(of: $0).value }
+        _ = cell.write(cell.primary, 1, [extent])
+        cell.run(.milliseconds(200))
+        func read() -> ReadReply? {
+            let block = ReadRequest(
+                context: cell.context(), chunk: extent.chunk, block: 0, count: 1, backupFrom: nil)
+            let request = cell.ask(cell.primary, PageRequest(read: block, pages: 9..<10))
+            cell.run(.milliseconds(600))
+            return cell.replies[request]?.last.flatMap { try? ReadReply($0) }
+        }
+        let before = cell.servers[cell.primary].disk.bytesRead
+        #expect(read()?.pieces.map(\.extent.payload) == [pages[9]])
+        #expect(cell.servers[cell.primary].disk.bytesRead - before <= Limits.page + Limits.sector)
+        #expect(cell.servers[cell.primary].disk.damage(Array(pages[9].prefix(100))) == 1)
+        #expect(read()?.status == .damaged)
+        cell.run(.seconds(2))
+        #expect(read()?.pieces.map(\.extent.payload) == [pages[9]])
+    }
+
     @Test("A disk whose write fails is reported, and its process ends (S4)")
     func diskFails() throws {
         var cell = TestCell()

@@ -13,6 +13,7 @@ struct InstantDisk {
     /// Every write fails from now on.
     var isBroken = false
     var capacity: UInt64 = 64 << 20
+    private(set) var bytesRead = 0
 
     var inventory: DiskInventory {
         let sizes = files.map { DiskFileSize(file: $0.key, size: $0.value.count) }
@@ -38,6 +39,7 @@ struct InstantDisk {
             }
         case .sync: if isBroken { return .failed(.system(errno: 5)) }
         case .read(_, let file, let offset, let length):
+            bytesRead += length
             let bytes = files[file] ?? []
             let end = min(bytes.count, offset + length)
             return .bytes(offset < end ? bytes[offset..<end] : [])

@@ -27,6 +27,8 @@ final class DataClient: SimClient {
         var member: Int?
         /// A read that must be answered by this member.
         var isPinned = false
+        /// The one page that a read requests; nil for the whole block.
+        var page: Int?
 
         /// What it reads or writes.
         var chunk: ChunkID? {
@@ -240,6 +242,9 @@ final class DataClient: SimClient {
         var item = Item(request: requests, work: work, set: set)
         item.member = member
         item.isPinned = isPinned
+        if case .read = work, !isPinned, !isStopping, requests % 3 == 0 {
+            item.page = Int(requests) % (Cell.count * Cell.size / Limits.page)
+        }
         items.append(item)
         send(items.count - 1)
     }
@@ -287,7 +292,9 @@ final class DataClient: SimClient {
             world.plan(
                 timer: Int(requests) << 8 | item.attempt & 0xFF, client: place,
                 after: .milliseconds(Int64(wait)))
-            post(request.frame(request: requests), to: target, view)
+            let partial = item.page.map { PageRequest(read: request, pages: $0..<$0 + 1) }
+            let frame = partial?.frame(request: requests) ?? request.frame(request: requests)
+            post(frame, to: target, view)
         }
     }
 
@@ -433,12 +440,12 @@ final class DataClient: SimClient {
             items[index].work = .read(
                 chunk: chunk, block: block, invoked: invoked, pieces: pieces)
             guard reply.isLast else { return }
-            items.remove(at: index)
+            let page = items.remove(at: index).page
             history.note(chunk.set, reply.number)
-            guard reply.blocks >= 1 else {
+            guard reply.blocks >= 1 || page != nil else {
                 return world.fail("read", "an answer without the block that was asked for")
             }
-            check(pieces, chunk, block, invoked)
+            check(pieces, chunk, block, page: page, invoked)
         case .outdated where appetite != .few: sendLater(index)
         case .damaged where history.lost.contains(BlockPlace(chunk: chunk.chunk, block: block)):
             items.remove(at: index)
@@ -454,9 +461,9 @@ final class DataClient: SimClient {
         }
     }
 
-    /// Lays the pieces over each other and checks every cell.
+    /// Lays the pieces over each other and checks every requested cell.
     private func check(
-        _ pieces: [Piece], _ chunk: SharedChunk, _ block: UInt16, _ invoked: Int
+        _ pieces: [Piece], _ chunk: SharedChunk, _ block: UInt16, page: Int?, _ invoked: Int
     ) {
         var content = [UInt8](repeating: 0, count: Cell.count * Cell.size)
         for piece in pieces {
@@ -469,7 +476,7 @@ final class DataClient: SimClient {
             content.replaceSubrange(start..<start + visible.count, with: visible)
         }
         history.reads += 1
-        for cell in 0..<Cell.count {
+        for cell in 0..<Cell.count where page == nil || page == cell * Cell.size / Limits.page {
             var stamps = ByteReader(content[cell * Cell.size..<(cell + 1) * Cell.size])
             let first = (try? stamps.read(UInt64.self)) ?? 0
             while let next = try? stamps.read(UInt64.self) {

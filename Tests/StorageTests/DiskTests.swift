@@ -10,7 +10,11 @@ import Testing
 
 /// A fresh folder, removed afterwards.
 final class TestFolder: Sendable {
-    let path = "/tmp/martlet-disk-\(getpid())-\(UInt32.random(in: 0...UInt32.max))"
+    let path: String
+
+    init(in parent: String = "/tmp") {
+        path = "\(parent)/martlet-disk-\(getpid())-\(UInt32.random(in: 0...UInt32.max))"
+    }
 
     func segment(_ number: Int) -> String {
         "\(path)/segments/" + "\(100_000_000 + number)".dropFirst()

@@ -12,6 +12,7 @@ struct TestDisk {
     private var unsynced: [DiskFile: [(offset: Int, bytes: [UInt8])]] = [:]
     private var durable: [DiskFile: [UInt8]] = [:]
     var capacity: UInt64 = 64 << 20
+    var kind = DiskKind.solidState
     /// Every write is durable at once: quick, and not to be crashed.
     var isSafe = false
     /// The file system has no space for checkpoints; how often it said so.
@@ -30,7 +31,7 @@ struct TestDisk {
     var inventory: DiskInventory {
         DiskInventory(
             files: files.keys.sorted().map { DiskFileSize(file: $0, size: files[$0]!.count) },
-            capacity: capacity)
+            capacity: capacity, kind: kind)
     }
 
     mutating func perform(_ effect: DiskEffect) -> DiskResult {
