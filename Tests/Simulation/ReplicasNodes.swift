@@ -24,6 +24,7 @@ extension ReplicasScenario {
         var checkpointEntries = Limits.checkpointEntries
         var spaceHeadroom: UInt64 = 8 << 20
         var grayPause = Interval.milliseconds(250)
+        var alternatesRounds = true
         /// Appended to the host names of chunk servers.
         var domain = ""
         var scrub: ScrubConfiguration
@@ -68,16 +69,16 @@ extension ReplicasScenario {
                 place: place, name: "master-\(address.id)", peer: .master(address.id),
                 capacity: masterCapacity, drift: sizes.drift, random: &random
             ) { node in
-                MasterCore(
-                    MasterConfiguration(
-                        cell: cell, id: address.id, masters: addresses, goal: goal,
-                        disk: masterDisk(place),
-                        seed: UInt64(node.run) << 8 | UInt64(place), segmentSize: masterSegment,
-                        repairDelay: sizes.repairDelay, trashTime: sizes.trashTime,
-                        grayPause: sizes.grayPause, grantPause: sizes.grantPause,
-                        checkpointEntries: sizes.checkpointEntries,
-                        spaceHeadroom: sizes.spaceHeadroom
-                    ).alternatingRounds(run: Int(node.run) + place))
+                let configuration = MasterConfiguration(
+                    cell: cell, id: address.id, masters: addresses, goal: goal,
+                    disk: masterDisk(place),
+                    seed: UInt64(node.run) << 8 | UInt64(place), segmentSize: masterSegment,
+                    repairDelay: sizes.repairDelay, trashTime: sizes.trashTime,
+                    grayPause: sizes.grayPause, grantPause: sizes.grantPause,
+                    checkpointEntries: sizes.checkpointEntries,
+                    spaceHeadroom: sizes.spaceHeadroom)
+                guard sizes.alternatesRounds else { return MasterCore(configuration) }
+                return MasterCore(configuration.alternatingRounds(run: Int(node.run) + place))
             }
         }
     }

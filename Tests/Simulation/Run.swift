@@ -32,6 +32,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case promises
     /// The round trips and the hazards of clients that share files.
     case sharing
+    /// Upper bounds for the turns, requests and syncs of common operations.
+    case costs
     /// Snapshots, clones, quotas and goals of a volume with writers.
     case volumes
     /// Recovery of the metadata from the chunk servers. The seed selects one of five stories.
@@ -98,6 +100,7 @@ package func simulate(
         case .files: FilesScenario(random: &random)
         case .promises: PromisesScenario(random: &random)
         case .sharing: SharingScenario(seed: seed, random: &random)
+        case .costs: CostsScenario(random: &random)
         case .volumes: VolumesScenario(random: &random)
         case .archive: ArchiveScenario(seed: seed, random: &random)
         case .keys where seed % 4 == 0: RightsScenario(withKeys: true, random: &random)

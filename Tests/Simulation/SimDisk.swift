@@ -55,6 +55,8 @@ package struct SimDisk {
     private var random: SeededRandom
     /// Bytes that were damaged at rest.
     package private(set) var damage = 0
+    /// The syncs and durable writes that were issued.
+    private(set) var syncs = 0
 
     /// An empty disk.
     package init(capacity: UInt64, random: SeededRandom) {
@@ -109,7 +111,8 @@ extension SimDisk {
             names.append(name)
             names.sort()
             files[name] = File(size: 0, isBeingCreated: true)
-        case .write(let operation, let name, let offset, let pieces, _):
+        case .write(let operation, let name, let offset, let pieces, let durable):
+            if durable { syncs += 1 }
             precondition(files[name] != nil, "a write to no file: \(name)")
             var bytes: [UInt8] = []
             bytes.reserveCapacity(pieces.reduce(0) { $0 + $1.count })
@@ -118,6 +121,7 @@ extension SimDisk {
                 Write(operation: operation, offset: offset, bytes: bytes))
         case .remove(_, let name): files[name]?.isBeingRemoved = true
         case .sync(let operation, let name):
+            syncs += 1
             barriers[operation] = files[name]?.unsynced.last?.operation
         case .read: break
         }

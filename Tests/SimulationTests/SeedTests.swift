@@ -195,6 +195,11 @@ private func expectNoFailure(
             probes: ["leader-restarted", "interrupted", "granted-despite-interrupt"])
     }
 
+    @Test("Common operations stay within their bounds of turns, requests, messages and syncs")
+    func costs() async throws {
+        try await expectNoFailure("costs", from: 0, count: 20, batch: 4, probes: ["costs"])
+    }
+
     @Test("Snapshots are consistent and never change, and quotas hold, under faults")
     func volumes() async throws {
         try await expectNoFailure(
