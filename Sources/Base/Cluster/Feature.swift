@@ -19,6 +19,7 @@ package enum Feature: Sendable {
     case mirrorClaims, retention, goalChecks, spaceReserve, cloneFlags, futureTimes
     case snapshotListings
     case sessionGrace, orphanHandover, repeatedRestores, leaderLease
+    case keptPages
 
     /// The log format that this release writes.
     package static let newestFormat: UInt16 = 4
@@ -33,6 +34,7 @@ package enum Feature: Sendable {
         case .archive, .deletedOrigins, .eventAuthors, .relay, .reachSurvey, .faultHistory: 4
         case .pathProbes, .mirrorClaims, .retention, .goalChecks, .spaceReserve, .cloneFlags: 4
         case .snapshotListings: 4
+        case .keptPages: 4
         case .futureTimes, .sessionGrace, .orphanHandover, .repeatedRestores, .leaderLease: 4
         }
     }

@@ -75,7 +75,13 @@ extension FileTree {
         let old = inodes[slot].modified
         let new = min(file.modified, context.time)
         // The time of these writes is known, for instance because somebody set it after them.
-        if new == old, file.end <= inodes[slot].size { return .done(attributes(slot)) }
+        if new == old, file.end <= inodes[slot].size {
+            // One write can take several commits, and each must change the file's tag (K11).
+            if context.format >= Feature.keptPages.format, !context.isReplay, !inodes.isPartial {
+                noteChange(slot)
+            }
+            return .done(attributes(slot))
+        }
         setSize(slot, max(inodes[slot].size, file.end))
         // A writer that has set the time after its writes reports that same time.
         let isReplaced =
