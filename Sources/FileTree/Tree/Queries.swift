@@ -74,6 +74,17 @@ extension FileTree {
         return self.directory(slot).entries.map(\.inode)
     }
 
+    /// The inodes in a session's delegated directories; nil if there are more than `limit`.
+    package func entries(delegatedTo session: SessionID, atMost limit: Int) -> [InodeID]? {
+        var found: [InodeID] = []
+        for inode in locks.lockedInodes(of: session) {
+            guard let slot = try? directorySlot(inode) else { continue }
+            guard found.count + Int(inodes[slot].size) <= limit else { return nil }
+            found += directory(slot).entries.map(\.inode)
+        }
+        return found
+    }
+
     /// The subdirectories of a directory; empty if it has more than `Limits.grantedNames` entries.
     package func subdirectories(of directory: InodeID) -> [InodeID] {
         guard let slot = try? directorySlot(directory), inodes[slot].links > 2,

@@ -88,6 +88,7 @@ struct Leader: Sendable {
         case (.schedule(let volume), let outcome?):
             if volumes.finishSchedule(of: volume, outcome, &context) { announceBarrier(context) }
         case (.tick, .some), (.skipRestore, .some):
+            sharing.observeFences(sessions, supervisor.cluster, context)
             let expired = sessions.takeExpired(context) { sharing.sessions + volumes.sessions }
             for session in expired { end(session) }
             supervisor.announceFences(version: context.metadata.sessions.fenceVersion)
@@ -117,6 +118,7 @@ struct Leader: Sendable {
         switch progress.step {
         case .observe: supervisor.shareFaults(with: local.roster.known.membership, &context)
         case .inspect:
+            sharing.observeFences(sessions, supervisor.cluster, context)
             FormatUpgrade.propose(local.masters, &context)
             sessions.confirmFences(supervisor.cluster, &context)
             volumes.applyReceipts(supervisor.cluster, &context)

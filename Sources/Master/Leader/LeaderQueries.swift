@@ -152,6 +152,9 @@ extension Leader {
             return .sets(sets.compactMap { supervisor.cluster.servers.locate($0, context) })
         case .look(let files):
             return .outcome(.extended(revalidate(files: files, by: session, context)))
+        case .abandoned(let version):
+            return .abandoned(
+                try sharing.abandonedFiles(since: version, for: session, sessions, context))
         case .downgrade(let leases, let term):
             return .outcome(sharing.downgrade(leases, term: term, of: session, context))
         case .volume(let query):
@@ -208,7 +211,7 @@ extension MetadataQuery {
     /// Whether the query needs a live session, because the leader keeps per-session state for it.
     fileprivate var needsSession: Bool {
         switch self {
-        case .open, .openForWriting, .writing, .awaitLock, .wanted: true
+        case .open, .openForWriting, .writing, .awaitLock, .wanted, .abandoned: true
         default: false
         }
     }

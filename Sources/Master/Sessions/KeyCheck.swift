@@ -187,7 +187,7 @@ extension MasterState {
         case .attributes, .readLink, .extendedAttribute, .extendedAttributes, .layout, .open,
             .obstacle, .awaitLock, .look, .permits, .close, .opened, .unshare, .wanted, .sets,
             .statistics, .masters, .keys, .report, .openForWriting, .writing, .flushed, .downgrade,
-            .withdraw, .format, .volume:
+            .withdraw, .format, .volume, .abandoned:
             wanted = []
         }
         for inode in query.subjects {

@@ -49,6 +49,7 @@ struct FileWriters: Sendable {
 
     /// The sessions that have registered as writers, in ascending order.
     var sessions: [SessionID] { writers.keys.sorted() }
+    func files(of session: SessionID) -> Set<InodeID> { writers[session]?.files ?? [] }
 
     mutating func add(_ session: SessionID, to inode: InodeID) {
         guard writers[session, default: Writer()].files.insert(inode).inserted else { return }

@@ -23,6 +23,7 @@ struct Sharing: Sendable {
     var locks = LockQueue()
     private var lookups = RecentLookups()
     private(set) var writes: RecentWrites
+    @Indirect private var lost: LostWriters
 
     init(term: UInt64, grantPause: Interval, _ context: MasterContext) {
         let older = context.metadata.sessions.views.map(\.id)
@@ -32,6 +33,7 @@ struct Sharing: Sendable {
             GrantPauses(unit: grantPause), GrantPauses(unit: grantPause)
         )
         writes = RecentWrites(since: context.logTime)
+        lost = LostWriters(older: older, fenceVersion: context.metadata.sessions.fenceVersion)
     }
 
     var wakeTime: Instant { min(locks.wakeTime, recalls.wakeTime) }
@@ -49,11 +51,13 @@ struct Sharing: Sendable {
         leases.end(session)
         writers.end(session)
         recalls.end(session)
+        lost.end(session)
     }
 
     mutating func forget(_ connection: ConnectionID) {
         _ = locks.remove { $0.address.peer == .client(connection) }
         recalls.forget(connection)
+        lost.forget(connection)
     }
 
     /// Registers a query on arrival, and determines which proposed entry its reply must wait for.
@@ -80,7 +84,11 @@ struct Sharing: Sendable {
         case .open(let file), .openForWriting(let file):
             files.open(file, by: session)
             queued.awaitedEntry = requests.lastRemoval
-        case .wanted(_, let term): leases.renew(session, term: term, now: now)
+        case .wanted(_, let term):
+            leases.renew(session, term: term, now: now)
+            let peer = queued.address.peer
+            let isRegistered = term == leases.term && !context.isOlder(peer, than: .sharedWriters)
+            lost.notePoll(of: session, from: peer, isRegistered: isRegistered, now: now)
         case .share(let directory, let number, let term):
             guard term == leases.term, !leasePauses.isPaused(directory, now: now),
                 leases.add(directory, number: number, of: session)
@@ -163,6 +171,27 @@ struct Sharing: Sendable {
             found.formUnion(files.holders(of: inode))
         }
         return found.filter(context.metadata.sessions.contains).sorted()
+    }
+
+    // MARK: Lost writers
+
+    /// Follows the expiry and the fencing of sessions. Must precede `end` for an expired session,
+    /// and the release of its delegations.
+    mutating func observeFences(
+        _ sessions: SessionRegistry, _ cluster: LiveCluster, _ context: MasterContext
+    ) {
+        lost.recordExpiries(writers, sessions, context)
+        lost.confirmFences(cluster, context)
+    }
+
+    /// The files that may have changed without a commit (K11).
+    mutating func abandonedFiles(
+        since version: UInt64, for session: SessionID, _ sessions: SessionRegistry,
+        _ context: MasterContext
+    ) throws(FileError) -> AbandonedFiles {
+        guard context.isEnabled(.keptPages) else { throw .notSupported }
+        lost.recordExpiries(writers, sessions, context)
+        return lost.files(since: version, for: session, writers, context)
     }
 
     // MARK: Buffered writes

@@ -99,6 +99,8 @@ package enum MetadataQuery: Hashable, Sendable {
     /// -> content: the entry with this name and a few that follow it; none if the name is absent
     case entries(InodeID, from: [UInt8])
     indirect case volume(VolumeQuery)
+    /// -> abandoned: of the silent sessions, and of those that expired after this fence version
+    case abandoned(since: UInt64)
 
     package var openedFile: InodeID? {
         switch self {
@@ -156,6 +158,7 @@ package struct MetadataRequest: Message {
         case .query(.cell(.archive)): Feature.archive.version
         case .query(.cell(.grayFaults)): Feature.faultHistory.version
         case .query(.cell(.space)): Feature.spaceReserve.version
+        case .query(.abandoned): Feature.keptPages.version
         case .query(.cell), .query(.report): Feature.diagnostics.version
         case .query(.openForWriting), .query(.writing), .query(.flushed),
             .change(.truncate(_, Change.currentSize)):
@@ -237,6 +240,7 @@ package enum MetadataReply: Message {
     case format(UInt16)
     case checksums(NameChecksums)
     indirect case volume(VolumeReply)
+    case abandoned(AbandonedFiles)
 }
 
 /// What one master knows of all of them.

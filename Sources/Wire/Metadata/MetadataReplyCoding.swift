@@ -65,6 +65,7 @@ extension MetadataReply {
         case .format(let format): writer.put(tag: 42, format)
         case .checksums(let page): writer.put(tag: 43, page)
         case .volume(let reply): writer.put(tag: 44, reply)
+        case .abandoned(let files): writer.put(tag: 45, files)
         }
     }
 
@@ -127,6 +128,7 @@ extension MetadataReply {
         case 42: self = try .format(reader.get())
         case 43: self = try .checksums(reader.get())
         case 44: self = try .volume(reader.get())
+        case 45: self = try .abandoned(reader.get())
         default: throw .invalid(field: "metadata reply", value: UInt64(tag))
         }
     }

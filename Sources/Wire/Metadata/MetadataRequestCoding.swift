@@ -129,6 +129,7 @@ extension MetadataQuery {
             writer.write(inode)
         case .writing(let inodes): writer.put(tag: 35, inodes)
         case .flushed(let inodes): writer.put(tag: 36, inodes)
+        case .abandoned(let version): writer.put(tag: 44, version)
         }
     }
 
@@ -184,6 +185,7 @@ extension MetadataQuery {
         case 41: self = try .checksums(reader.get(), after: reader.get())
         case 42: self = try .entries(reader.get(), from: reader.readName())
         case 43: self = try .volume(reader.get())
+        case 44: self = try .abandoned(since: reader.get())
         default: throw .invalid(field: "metadata query", value: UInt64(tag))
         }
     }
