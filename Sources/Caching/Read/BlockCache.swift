@@ -128,6 +128,14 @@ package struct BlockCache: Sendable {
         free.append(place)
     }
 
+    /// Forgets all blocks of some files.
+    package mutating func removeFiles(where isStale: (InodeID) -> Bool) {
+        for place in slots.indices.dropFirst() {
+            let key = slots[place].key
+            if isStale(key.inode) { remove(key.inode, key.block) }
+        }
+    }
+
     // Slot 0 stands between the newest (its `older`) and the oldest (its `newer`).
     private mutating func linkNewest(_ place: Int) {
         let second = slots[0].older

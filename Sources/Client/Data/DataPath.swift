@@ -10,6 +10,7 @@ final class DataPath: Sendable {
     let flushList = FlushList()
     let invalidations = InvalidationQueue()
     let locks = HeldLocks()
+    let cache: Monitor<BlockCache>
     let routes: SetRoutes
     let pool: ConnectionPool
     let losses: LossLog
@@ -26,7 +27,7 @@ final class DataPath: Sendable {
 
     init(metadata: MetadataClient, routes: SetRoutes, pool: ConnectionPool, options: ClientOptions)
     {
-        let cache = Monitor(BlockCache(bound: options.cacheBytes))
+        cache = Monitor(BlockCache(bound: options.cacheBytes))
         self.routes = routes
         self.pool = pool
         losses = LossLog(names: names)

@@ -13,7 +13,7 @@ final class FileMetadata: Sendable {
     /// The interval at which files in the kernel's cache are revalidated.
     static let revalidationInterval = Interval.milliseconds(400)
     /// The maximum age of a cached size or block when a call uses it.
-    private static let cacheAge = Interval.milliseconds(500)
+    static let cacheAge = Interval.milliseconds(500)
 
     private let metadata: MetadataClient
     private let routes: SetRoutes

@@ -270,6 +270,15 @@ struct InodeState {
         new.size == attributes.size && new.modified == attributes.modified
     }
 
+    /// A lost client may have written to the file without changing its attributes (K11).
+    mutating func discardContent() {
+        let seen = validity.changedAt
+        validity.noteRemoteChange()
+        // A suspicion must not cost buffered writes when the session ends (K14).
+        validity.disregardChanges(since: seen)
+        invalidate()
+    }
+
     /// Invalidates everything that was read, in the client and in the kernel.
     private mutating func invalidate() {
         validity.retag(attributes, truncation: map.truncation)

@@ -49,6 +49,7 @@ final class OpenInode: Sendable {
             // Record a loss under the lock, before a waiting sync can see the buffer clean.
             if after.failures > before.failures {
                 state.writes.noteLoss()
+                state.pages.retention.markDiverged()
                 budget.noteLoss()
                 report(lostBytes: after.lost - before.lost, state, wasDeferred: wasDeferred)
             }

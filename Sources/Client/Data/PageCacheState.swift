@@ -10,6 +10,7 @@ import Platform
 /// The kernel's cache of one file.
 struct PageCacheState {
     var order: InvalidationOrder
+    var retention = PageRetention()
     /// The kernel may have current pages of the file.
     private(set) var isCached = false
     /// The last change that has outdated some pages.
@@ -19,12 +20,23 @@ struct PageCacheState {
     private var planned: [Range<UInt64>] = []
     /// Prefills that are writing to the page cache now.
     private(set) var prefills = 0
+    /// The file has changed during one of them.
+    private(set) var hasStalePrefill = false
 
     init(size: UInt64) { order = InvalidationOrder(size: size) }
 
     var hasStalePages: Bool { order.finished < lastStaleChange }
+    /// The kernel has dropped the pages that predate the known changes, and gets no more of them.
+    var isSettled: Bool { order.isCurrent && !hasStalePrefill }
 
-    mutating func markCached() { isCached = true }
+    mutating func markCached() {
+        isCached = true
+        retention.markCached()
+    }
+    /// The kernel still has pages from an earlier open that had the same tag.
+    mutating func inherit(_ trust: PageRetention.Trust) {
+        (retention, isCached) = (PageRetention(trust), true)
+    }
     /// The kernel drops the pages of a file that it empties.
     mutating func markEmptied() { isCached = false }
 
@@ -34,6 +46,7 @@ struct PageCacheState {
         if isCached { lastStaleChange = order.changes }
         isCached = false
         scatter.forgetGiven()
+        if prefills > 0 { hasStalePrefill = true }
     }
 
     /// Reserves the ranges to prefill after a read of `count` bytes.
@@ -47,9 +60,16 @@ struct PageCacheState {
     mutating func endPlan(_ ranges: [Range<UInt64>]) { planned.removeAll(where: ranges.contains) }
     mutating func beginPrefill() {
         prefills += 1
-        isCached = true
+        markCached()
     }
-    mutating func endPrefill() { prefills -= 1 }
+    /// Returns false if the prefill may have stored outdated pages, which need an invalidation.
+    mutating func endPrefill() -> Bool {
+        prefills -= 1
+        defer { if prefills == 0 { hasStalePrefill = false } }
+        guard hasStalePrefill || !isCached else { return true }
+        order.noteChange()
+        return false
+    }
 }
 
 /// The files whose invalidations are due.

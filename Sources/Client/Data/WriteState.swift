@@ -77,6 +77,8 @@ struct HandleCounts {
     private(set) var mappers = 0
     /// Opens that the leader counts.
     private(set) var opens = 0
+    /// The file has been open outside a delegation, where other clients can change it.
+    private(set) var isShared = false
 
     mutating func retain() { users += 1 }
     mutating func release() { users -= 1 }
@@ -85,7 +87,7 @@ struct HandleCounts {
         if options.write { writers += delta }
         if options.write, options.read { mappers += delta }
     }
-    mutating func countOpen() { opens += 1 }
+    mutating func countOpen() { (opens, isShared) = (opens + 1, true) }
     /// Returns the number of opens, and resets it.
     @discardableResult mutating func takeOpens() -> Int { exchange(&opens, with: 0) }
 }

@@ -54,6 +54,8 @@ final class DirectoryReleaser: Sendable {
         let directories = leaving.map(\.directory)
         try settleFiles(in: directories, deadline)
         for inode in leaving.flatMap(\.files) { try registerOpen(inode, deadline) }
+        // The leader does not know of closed files, so they must not stay in the table (K11).
+        for node in data.flushList.nodes { table.release(node) }
         try downgrade(leaving.map { ($0.directory, $0.cachedUntil) }, in: session, deadline)
         if delegations.journalReturn(of: directories, in: session) {
             try delegations.confirm(deadline)

@@ -79,7 +79,7 @@ package final class FileSystem: Sendable {
         accesses = AccessTimes(options.accessRule)
         data = DataPath(metadata: metadata, routes: routes, pool: pool, options: options)
         reporter = Reporter(metadata: metadata, data: data, connector: connector)
-        table = OpenTable(leases: metadata.leases)
+        table = OpenTable(leases: metadata.leases, references: references)
         directoryReleaser = DirectoryReleaser(metadata: metadata, data: data, table: table)
         fileReleaser = FileReleaser(metadata: metadata, data: data, table: table)
         delegator = DirectoryDelegator(
@@ -90,7 +90,7 @@ package final class FileSystem: Sendable {
             metadata: metadata, data: data, table: table, volumes: volumeReleaser)
         locks = FileLocks(metadata: metadata, data: data, recalls: recalls)
         kernelCache = KernelCache(
-            delegations: delegations, data: data, table: table, references: references)
+            metadata: metadata, data: data, table: table, references: references)
         (timeout, fileTimeout) = (options.deadline, options.fileDeadline)
     }
 

@@ -16,7 +16,7 @@ import Synchronization
 
 /// The version of a file's content. There is none while this client may be changing it.
 private struct ContentVersion: Equatable {
-    let tag: CacheTag
+    let changes: UInt64
     let writes: UInt64
     let size: UInt64
 
@@ -26,7 +26,7 @@ private struct ContentVersion: Equatable {
         else {
             return nil
         }
-        (tag, writes, size) = (state.validity.tag, state.buffer.tick, state.size)
+        (changes, writes, size) = (state.pages.order.changes, state.buffer.tick, state.size)
     }
 }
 
@@ -38,6 +38,7 @@ package final class KernelCache: Sendable {
     /// The deadline for reading the content of one prefill.
     private static let timeout = Interval.seconds(1)
 
+    package let keeper: PageKeeper
     private let delegations: DelegationCache
     private let data: DataPath
     private let table: OpenTable
@@ -46,9 +47,10 @@ package final class KernelCache: Sendable {
     private let prefills = Mutex(0)
 
     init(
-        delegations: DelegationCache, data: DataPath, table: OpenTable, references: InodeReferences
+        metadata: MetadataClient, data: DataPath, table: OpenTable, references: InodeReferences
     ) {
-        self.delegations = delegations
+        keeper = PageKeeper(metadata: metadata, data: data, table: table)
+        delegations = metadata.delegations
         self.data = data
         self.table = table
         self.references = references
@@ -102,7 +104,8 @@ package final class KernelCache: Sendable {
     func expirePages() {
         let oldest = BootClock.now() + Self.pageAge * -1
         guard data.invalidations.isFollowed, data.invalidations.checkedAt < oldest else { return }
-        for node in table.nodes where !delegations.isLeased(node.inode) {
+        for node in table.nodes where !node.inode.isHistorical && !delegations.isLeased(node.inode)
+        {
             node.state.withLock {
                 if $0.pages.isCached, $0.validity.validatedAt < oldest { $0.pages.invalidate() }
             }
@@ -116,6 +119,7 @@ package final class KernelCache: Sendable {
         let nodes = table.nodes
         data.files.revalidateCached(nodes)
         dropStalePages(of: nodes)
+        keeper.revalidate(nodes)
     }
 
     private func dropStalePages(of nodes: [OpenInode]) {
@@ -190,11 +194,8 @@ package final class KernelCache: Sendable {
         }
         guard isSame else { return false }
         give(range.lowerBound, UnsafeRawBufferPointer(buffer))
-        let isRight = node.state.update { state in
-            state.pages.endPrefill()
-            return state.validity.tag == mark.tag && state.pages.isCached
-        }
-        if !isRight { invalidate(file) }
+        let isRight = node.state.update { $0.pages.endPrefill() }
+        if !isRight { data.invalidations.request(node) }
         return isRight
     }
 }

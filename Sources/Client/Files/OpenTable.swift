@@ -16,6 +16,7 @@ final class OpenTable: Sendable {
         fileprivate let departures: Int
     }
     private struct State {
+        var pages: PageLedger
         var departed = RecentTable<InodeID, (number: Int, attributes: Attributes)>(
             generation: OpenTable.mostDeparted)
         var nodes: [InodeID: OpenInode] = [:]
@@ -35,9 +36,12 @@ final class OpenTable: Sendable {
     private static let mostDeparted = 4_096
     private let departures = Atomic(0)
     private let leases: LeaseCache
-    private let known = Monitor(State(), rank: .table)
+    private let known: Monitor<State>
 
-    init(leases: LeaseCache) { self.leases = leases }
+    init(leases: LeaseCache, references: InodeReferences) {
+        self.leases = leases
+        known = Monitor(State(pages: PageLedger(references)), rank: .table)
+    }
 
     var count: Int { known.withLock { $0.nodes.count } }
     func isOpen(_ inode: InodeID) -> Bool { known.withLock { $0.nodes[inode] != nil } }
@@ -87,8 +91,31 @@ final class OpenTable: Sendable {
     func noteLoss(of inodes: [InodeID]) {
         known.withLock { known in
             for inode in inodes { known.nodes[inode]?.state.update { $0.buffer.noteLoss() } }
+            for inode in inodes {
+                known.nodes[inode]?.state.withLock { $0.pages.retention.markDiverged() }
+                known.pages.discard(inode)
+            }
             known.lost += inodes.filter { known.nodes[$0] == nil }
             known.lost.removeFirst(max(0, known.lost.count - Self.mostLost))
+        }
+    }
+    /// Marks the kernel's pages of some files as stale. Returns the open ones among those files.
+    func discardPages(of inodes: [InodeID]) -> [OpenInode] {
+        known.withLock { known in
+            for inode in inodes {
+                known.pages.discard(inode)
+                known.nodes[inode]?.state.update { $0.discardContent() }
+            }
+            return inodes.compactMap { known.nodes[$0] }
+        }
+    }
+    /// Makes the next open of each file drop the kernel's pages.
+    func outdatePages() {
+        known.withLock { known in
+            known.pages.discardAll()
+            for inode in known.nodes.keys.sorted() {
+                known.nodes[inode]?.state.withLock { $0.pages.retention.markOutdated() }
+            }
         }
     }
     /// Runs `body`, which opens or changes a file. The file's entry is kept meanwhile, because the
@@ -121,6 +148,7 @@ final class OpenTable: Sendable {
             node.state.withLock { state in
                 state.handles.retain()
                 if hasLoss { state.buffer.noteLoss() }
+                known.pages.restore(inode, &state)
             }
             known.nodes[inode] = node
             return (node, true)
@@ -148,6 +176,7 @@ final class OpenTable: Sendable {
                 else { return 0 }
                 if known.nodes[node.inode] === node {
                     known.nodes[node.inode] = nil
+                    known.pages.save(node.inode, state)
                     if state.writes.hasCommitted {
                         let number = departures.add(1, ordering: .releasing).newValue
                         known.departed.set(node.inode, to: (number, state.attributes))

@@ -166,6 +166,8 @@ package final class ReplyOrder: Sendable {
             return state.size
         }
         guard !isEmptied else { return }
+        // An outdated prefill could store its pages after the kernel has dropped the others.
+        node.state.wait(atMost: Limits.lockPark) { $0.pages.hasStalePrefill ? nil : () }
         awaitInvalidation(of: node)
         guard mayLackSize, !file.isLocal else { return }
         kernel.extend(node.inode, to: size)

@@ -3,6 +3,7 @@
 // kernel forgets it (K13).
 
 import Base
+import FileTree
 import Synchronization
 
 final class InodeReferences: Sendable {
@@ -27,7 +28,18 @@ final class InodeReferences: Sendable {
             size = new
         }
     }
-    private struct Reference {
+    /// What the kernel's pages of a closed file contain (`PageLedger`).
+    struct Pages: Equatable {
+        static let absent = Pages(value: 0)
+        static let diverged = Pages(value: 2)
+        private let value: Int
+
+        private init(value: Int) { self.value = value }
+        init(hash: Int) { value = hash | 1 }
+    }
+    private struct Reference: Keyed {
+        let key: InodeID
+        var pages = Pages.absent
         var count: UInt64 = 0
         var copy: Copy
         /// The last name under which the kernel received the file.
@@ -36,7 +48,8 @@ final class InodeReferences: Sendable {
     private static let mostNames = 256
 
     private struct State {
-        var references: [InodeID: Reference] = [:]
+        /// A dictionary would need up to four times the memory while it grows.
+        var references = OrderedTable<Reference>()
         /// The kernel keeps a name that another client has removed until it looks that name up.
         var earlierNames: [InodeID: [NamePlace]] = [:]
         var removed: Set<InodeID> = []
@@ -46,9 +59,7 @@ final class InodeReferences: Sendable {
             (earlierNames[inode] ?? []) + (references[inode]?.name.map { [$0] } ?? [])
         }
         mutating func removeName(_ name: NamePlace, of inode: InodeID) {
-            if let index = references.index(forKey: inode), references.values[index].name == name {
-                references.values[index].name = nil
-            }
+            references.update(inode) { if $0.name == name { $0.name = nil } }
             guard !earlierNames.isEmpty else { return }
             earlierNames[inode]?.removeAll { $0 == name }
         }
@@ -57,7 +68,7 @@ final class InodeReferences: Sendable {
             if references[inode]?.name != nil {
                 earlierNames[inode] = names(of: inode).suffix(InodeReferences.mostNames)
             }
-            references[inode]?.name = name
+            references.update(inode) { $0.name = name }
         }
     }
     private let state = Mutex(State())
@@ -66,30 +77,37 @@ final class InodeReferences: Sendable {
     func add(_ inode: InodeID, named name: NamePlace?, _ first: Copy, update: (inout Copy) -> Void)
     {
         state.withLock { state in
-            var reference = state.references[inode] ?? Reference(copy: first, name: name)
+            var reference =
+                state.references[inode] ?? Reference(key: inode, copy: first, name: name)
             reference.count += 1
             update(&reference.copy)
-            state.references[inode] = reference
+            state.references.insert(reference)
             if let name, reference.name != name { state.addName(name, of: inode) }
         }
     }
     /// Runs `body` under the lock, if the kernel refers to the file.
     func update(_ inode: InodeID, _ body: (inout Copy) -> Void) {
         state.withLock { state in
-            guard let index = state.references.index(forKey: inode) else { return }
-            body(&state.references.values[index].copy)
+            _ = state.references.update(inode) { body(&$0.copy) }
         }
     }
-    func contains(_ inode: InodeID) -> Bool { state.withLock { $0.references[inode] != nil } }
+    func contains(_ inode: InodeID) -> Bool { state.withLock { $0.references.contains(inode) } }
+
+    func pages(of inode: InodeID) -> Pages {
+        state.withLock { $0.references[inode]?.pages ?? .absent }
+    }
+    func setPages(of inode: InodeID, to pages: Pages) {
+        state.withLock { state in _ = state.references.update(inode) { $0.pages = pages } }
+    }
 
     /// Returns true if this dropped the last reference to a removed file.
     func drop(_ inode: InodeID, count: UInt64) -> Bool {
         state.withLock { state in
             if state.references[inode]?.count ?? 0 > count {
-                state.references[inode]?.count -= count
+                state.references.update(inode) { $0.count -= count }
                 return false
             }
-            state.references[inode] = nil
+            state.references.remove(inode)
             state.earlierNames[inode] = nil
             return state.removed.remove(inode) != nil
         }
@@ -109,7 +127,7 @@ final class InodeReferences: Sendable {
             var names: [NamePlace] = []
             for inode in state.removed.sorted() {
                 names += state.names(of: inode)
-                state.references[inode]?.name = nil
+                state.references.update(inode) { $0.name = nil }
                 state.earlierNames[inode] = nil
             }
             return names

@@ -38,9 +38,11 @@ final class FileHandle: KernelHandle, Sendable {
     let file: OpenFile
     /// Reads and writes through this handle bypass the page cache; mappings do not.
     let isDirect: Bool
-    init(file: OpenFile, isDirect: Bool) {
+    let pages: PageKeeper.Decision
+    init(file: OpenFile, isDirect: Bool, pages: PageKeeper.Decision) {
         self.file = file
         self.isDirect = isDirect
+        self.pages = pages
     }
 }
 
@@ -57,6 +59,8 @@ extension FuseRequest {
 }
 
 extension FuseOperations {
+    var keeper: PageKeeper { fileSystem.kernelCache.keeper }
+
     private func options(_ flags: Int32) -> OpenOptions {
         let access = flags & O_ACCMODE
         return OpenOptions(
@@ -76,16 +80,17 @@ extension FuseOperations {
             ? options.append && !options.read
             : !isExclusive && DirectMapping.isAllowed && order.hasUnstableSize(file)
         if isDirect { info.pointee.direct_io = 1 }
-        // The cached pages are valid if no other client can have changed the file.
-        if isExclusive {
-            info.pointee.keep_cache = 1
-            if !isDirect { fileSystem.kernelCache.markCached(file) }
-            // Reads from the page cache do not reach the mount, so record the access now.
-            if !options.write, info.pointee.flags & MARTLET_O_NOATIME == 0 {
+        let pages = keeper.decide(file)
+        if pages.keepsPages { info.pointee.keep_cache = 1 }
+        if options.read, info.pointee.flags & MARTLET_O_DIRECT == 0 {
+            if isDirect || !pages.isWarm {
+                fileSystem.prefetchIfSmall(file)
+            } else if !options.write, info.pointee.flags & MARTLET_O_NOATIME == 0 {
+                // Reads from the page cache do not reach the mount, so record the access now.
                 fileSystem.noteAccess(file)
             }
         }
-        FileHandle(file: file, isDirect: isDirect).give(to: info)
+        FileHandle(file: file, isDirect: isDirect, pages: pages).give(to: info)
     }
 
     func open(
@@ -98,6 +103,7 @@ extension FuseOperations {
             let (file, attributes) = try contended.watching(inode) { () throws(FileError) in
                 try fileSystem.open(inode, options: options, cancellation)
             }
+            keeper.confirm(file, cancellation)
             guard options.truncate else { return file }
             do throws(FileError) {
                 try dropPrivileges(request, inode, attributes, cancellation)
@@ -110,9 +116,6 @@ extension FuseOperations {
         guard let opened else { return }
         order.willOpen(opened, isEmptied: options.truncate)
         handle(opened, options, info)
-        if options.read, info.pointee.keep_cache == 0, info.pointee.flags & MARTLET_O_DIRECT == 0 {
-            fileSystem.prefetchIfSmall(opened)
-        }
         if !request.reply(open: info) { releaseHandle(info) }
     }
 
@@ -150,12 +153,13 @@ extension FuseOperations {
                 }
             }
             guard let made else { throw .stale }
+            keeper.confirm(made.0, cancellation)
             return made
         }
         guard let (file, attributes) = created else { return }
-        handle(file, options, info)
         _ = retain(attributes, at: try? .init(parent, self.name(name)), for: request)
         order.willOpen(file, isEmptied: attributes.size == 0)
+        handle(file, options, info)
         let isTaken = withCacheTTL(parent) {
             request.reply(created: attributes, ttl: $0, info)
         }
@@ -187,6 +191,7 @@ extension FuseOperations {
         _ request: FuseRequest, _ size: Int, _ offset: off_t, _ info: UnsafePointer<fuse_file_info>
     ) {
         let file = FileHandle.of(info).file
+        keeper.didUse(file, FileHandle.of(info).pages)
         let wantsDirect = info.pointee.flags & MARTLET_O_DIRECT != 0
         // A read for a mapped page has no lock owner.
         let isDirect = FileHandle.of(info).isDirect && info.pointee.lock_owner != 0
@@ -228,7 +233,8 @@ extension FuseOperations {
         // A mapped page is written through any open file of the inode, with no flags.
         let flags = info.pointee.writepage != 0 ? 0 : info.pointee.flags
         let appends = flags & O_APPEND != 0
-        let taken = request.attempt { (cancellation) throws(FileError) in
+        if info.pointee.writepage == 0 { keeper.didUse(handle.file, handle.pages) }
+        let taken = change(handle.file, request) { (cancellation) throws(FileError) in
             if handle.isDirect { try fileSystem.dropCapability(handle.file.inode, cancellation) }
             try dropPrivileges(request, handle.file.inode, nil, cancellation)
             if !handle.isDirect { fileSystem.kernelCache.markCached(handle.file) }
@@ -243,9 +249,28 @@ extension FuseOperations {
             } else if start != UInt64(offset) {
                 fileSystem.kernelCache.invalidate(handle.file)
             }
+            // A cached read that overlaps with a direct write can leave the old bytes in a page.
+            if count < bytes.count || flags & MARTLET_O_DIRECT != 0 {
+                keeper.markDiverged(handle.file)
+            }
             return count
         }
         if let taken { request.reply(written: taken) }
+    }
+
+    /// Like `attempt`, for a change of content. After a failure, the kernel's pages may have a
+    /// part of the change that the file lacks, or the reverse.
+    private func change<Value>(
+        _ file: OpenFile, _ request: FuseRequest, _ body: (Cancellation) throws(FileError) -> Value
+    ) -> Value? {
+        request.attempt { (cancellation) throws(FileError) in
+            do throws(FileError) {
+                return try body(cancellation)
+            } catch {
+                keeper.markDiverged(file)
+                throw error
+            }
+        }
     }
 
     /// Clears set-uid and set-gid. The kernel misses two cases: append-only handles, and set-gid
@@ -267,7 +292,8 @@ extension FuseOperations {
     ) {
         let known =
             MARTLET_FALLOC_KEEP_SIZE | MARTLET_FALLOC_PUNCH_HOLE | MARTLET_FALLOC_ZERO_RANGE
-        request.perform { (cancellation) throws(FileError) in
+        let done: Void? = change(FileHandle.of(info).file, request) {
+            (cancellation) throws(FileError) in
             guard mode & ~known == 0 else { throw .notSupported }
             guard offset >= 0, length > 0 else { throw .invalid }
             let (end, isOver) = UInt64(offset).addingReportingOverflow(UInt64(length))
@@ -278,15 +304,16 @@ extension FuseOperations {
                 isZeroed: mode & (MARTLET_FALLOC_PUNCH_HOLE | MARTLET_FALLOC_ZERO_RANGE) != 0,
                 keepsSize: mode & MARTLET_FALLOC_KEEP_SIZE != 0, cancellation)
         }
+        if done != nil { request.replyDone() }
     }
 
     func copy(
         _ request: FuseRequest, _ source: UnsafePointer<fuse_file_info>, _ offset: off_t,
         _ target: UnsafePointer<fuse_file_info>, _ start: off_t, _ count: Int, _ flags: Int32
     ) {
-        let copied = request.attempt { (cancellation) throws(FileError) in
+        let target = FileHandle.of(target).file
+        let copied = change(target, request) { (cancellation) throws(FileError) in
             guard flags == 0, offset >= 0, start >= 0 else { throw .invalid }
-            let target = FileHandle.of(target).file
             try dropPrivileges(request, target.inode, nil, cancellation)
             return try fileSystem.copy(
                 FileHandle.of(source).file, from: UInt64(offset), to: target, at: UInt64(start),

@@ -9,7 +9,7 @@
 //  1. The kernel's node numbers are inode ids or their aliases (`DirectoryNodes`); 1 is the mounted
 //     directory. Inode ids are never reused (S8), so an old handle cannot refer to another file.
 //  2. The kernel caches attributes and names for one tick (decision 0004), or for the TTL that
-//     `KernelCache` grants. It caches the pages of open files until they are invalidated.
+//     `KernelCache` grants. It caches pages until an invalidation or an open drops them (K11).
 
 import Base
 import CFuse

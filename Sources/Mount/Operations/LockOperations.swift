@@ -107,7 +107,8 @@ extension FuseOperations {
         }
         guard let isNews else { return }
         // The page cache may predate the writes of the previous holder.
-        if isNews { order.invalidateNow(FileHandle.of(info).file) }
+        let file = FileHandle.of(info).file
+        if isNews, !keeper.keepsPages(afterLocking: file) { order.invalidateNow(file) }
         request.replyDone()
     }
 }

@@ -1,0 +1,92 @@
+// Discards the cached content of files that a lost client may have overwritten (K11). A write
+// reaches the chunk servers before the masters, so a crash can leave new data under the old tag.
+//
+// One query covers all files. A mount sends it only while it opens files or has cached ones open.
+
+import Base
+import Caching
+import Logging
+import Platform
+import Wire
+
+final class AbandonedFileCheck: Sendable {
+    private struct State {
+        /// The session and the send time of the last attempt.
+        var attempt: (session: SessionID, at: Instant)?
+        var isAsking = false
+        var hasSucceeded = false
+        /// Files were cached under masters whose commits do not always change the tag.
+        var hasSeenOldMasters = false
+        var fenceVersion: UInt64 = 0
+    }
+
+    private let masters: MasterSession
+    private let data: DataPath
+    private let table: OpenTable
+    private let state = Monitor(State())
+
+    init(masters: MasterSession, data: DataPath, table: OpenTable) {
+        (self.masters, self.data, self.table) = (masters, data, table)
+    }
+
+    var hasRun: Bool { state.withLock { $0.attempt != nil } }
+
+    /// Asks the leader, unless that was tried within `maxAge`. Returns whether the leader has
+    /// answered, so that an unchanged tag proves unchanged content.
+    @discardableResult
+    func run(maxAge: Interval = FileMetadata.cacheAge, _ deadline: Deadline) -> Bool {
+        guard let session = masters.liveSession else { return false }
+        let start = BootClock.now()
+        let turn = try? state.wait(deadline) { state -> (last: State, isDue: Bool)? in
+            if let last = state.attempt, last.session == session.id, start - last.at < maxAge,
+                // A call without a time limit does not accept the timeout of another one.
+                state.hasSucceeded || state.hasSeenOldMasters || deadline.end != nil
+            {
+                return (state, false)
+            }
+            return exchange(&state.isAsking, with: true) ? nil : (state, true)
+        }
+        guard let turn else { return false }
+        guard turn.isDue else { return turn.last.hasSucceeded }
+        let new = ask(after: turn.last, in: session, deadline)
+        state.update { $0 = new }
+        return new.hasSucceeded
+    }
+
+    private func ask(after last: State, in session: ClientSession, _ deadline: Deadline) -> State {
+        var new = last
+        (new.attempt, new.isAsking) = ((session.id, BootClock.now()), false)
+        // The session may have ended in a restore, which can revert the content of files.
+        if let previous = last.attempt, previous.session != session.id { discardAll() }
+        do throws(FileError) {
+            let query = MetadataQuery.abandoned(since: last.fenceVersion)
+            let reply = try masters.sendQuery(query, session: session, deadline)
+            guard case .abandoned(let files) = reply else { throw .io }
+            if !files.isComplete || last.hasSeenOldMasters { discardAll() }
+            if !files.inodes.isEmpty { discard(files.inodes) }
+            new.fenceVersion = files.fenceVersion
+            (new.hasSucceeded, new.hasSeenOldMasters) = (true, false)
+        } catch {
+            clientLog.debug("cannot check for abandoned files: \(error)")
+            new.hasSucceeded = false
+            if error == .notSupported { new.hasSeenOldMasters = true }
+        }
+        return new
+    }
+
+    /// Fetches go first, then blocks, then pages, because each fills the next.
+    private func discard(_ inodes: [InodeID]) {
+        for node in inodes.compactMap(table.node) { node.state.update { $0.reads.poisonAll() } }
+        let listed = Set(inodes)
+        data.cache.withLock { $0.removeFiles(where: listed.contains) }
+        for node in table.discardPages(of: inodes) { data.invalidations.request(node) }
+    }
+
+    /// Open files keep their pages until their next open. Otherwise one lost client could make
+    /// every host of the cell fetch all its mapped files at once.
+    private func discardAll() {
+        for node in table.nodes { node.state.update { $0.reads.poisonAll() } }
+        data.cache.withLock { $0.removeFiles { _ in true } }
+        table.outdatePages()
+    }
+}
