@@ -161,6 +161,8 @@ package struct ChunkServerCore: NodeCore {
         switch (frame.kind, peer) {
         case (.writeRequest, .client(let connection)), (.fillRequest, .client(let connection)):
             takeWrite(frame, Asker(connection: connection, request: frame.request))
+        case (.overlayWrite, .client(let connection)):
+            takeOverlayWrite(frame, Asker(connection: connection, request: frame.request))
         case (.reserveRequest, .client(let connection)):
             takeClaim(frame, Asker(connection: connection, request: frame.request))
         case (.readRequest, .client(let connection)), (.pageRequest, .client(let connection)):

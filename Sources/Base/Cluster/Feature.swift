@@ -20,6 +20,7 @@ package enum Feature: Sendable {
     case snapshotListings
     case sessionGrace, orphanHandover, repeatedRestores, leaderLease
     case keptPages
+    case overlays
 
     /// The log format that this release writes.
     package static let newestFormat: UInt16 = 4
@@ -36,6 +37,7 @@ package enum Feature: Sendable {
         case .snapshotListings: 4
         case .keptPages: 4
         case .futureTimes, .sessionGrace, .orphanHandover, .repeatedRestores, .leaderLease: 4
+        case .overlays: 4
         }
     }
 

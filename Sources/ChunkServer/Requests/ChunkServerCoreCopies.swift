@@ -28,12 +28,19 @@ extension ChunkServerCore {
         guard admit(asker) else {
             return send(asker, WriteReply(.busy, sets[target].replica.promised))
         }
-        clients.beginCopy(request, for: asker)
+        clients.beginCopy(.blocks(request), for: asker)
         startRead(asker, request.source, source)
     }
 
     /// The content of the old blocks is there, as of a moment since the request came.
-    mutating func write(_ copy: CopyRequest, _ blocks: [StoredBlock], _ asker: Asker) {
+    mutating func write(_ copy: LocalCopy, _ blocks: [StoredBlock], _ asker: Asker) {
+        switch copy {
+        case .blocks(let request): write(request, blocks, asker)
+        case .fill(let request, let layer): resume(request, inheriting: blocks, from: layer, asker)
+        }
+    }
+
+    private mutating func write(_ copy: CopyRequest, _ blocks: [StoredBlock], _ asker: Asker) {
         guard let index = sets.index(of: copy.context.set) else { return }
         let epoch = sets[index].replica.promised
         // A read under the same number may have asked for more.

@@ -67,8 +67,8 @@ extension ChunkServerCore {
     }
 
     private mutating func refuse(_ asker: Asker, _ status: ChunkStatus, _ index: Int) {
-        if clients.takeCopy(of: asker) != nil {
-            return finish(asker, WriteReply(.notServing))
+        if let copy = clients.takeCopy(of: asker) {
+            return finish(asker, WriteReply(copy.refusal))
         }
         finish(asker, Self.refusal(status, sets[index].replica.promised))
     }

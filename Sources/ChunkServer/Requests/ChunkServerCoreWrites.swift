@@ -26,6 +26,8 @@ struct PendingWrite: Sendable {
     enum Kind: Hashable, Sendable {
         case write
         case fill(needsChunk: Bool)
+        /// A write to one block, which must exist or be filled first.
+        case overlay(fill: Extent?)
     }
 }
 
@@ -38,6 +40,14 @@ extension ChunkServerCore {
         guard let request = fill?.write ?? (try? WriteRequest(frame)),
             isWellFormed(request, allowsLoss: mayLose), fill?.hasDistinctBlocks ?? true
         else { return send(asker, WriteReply(.invalid)) }
+        let kind = fill.map { PendingWrite.Kind.fill(needsChunk: $0.needsChunk) } ?? .write
+        enqueue(request, kind, size: frame.payload.count, asker)
+    }
+
+    /// Queues a well-formed write for its set, or refuses it.
+    mutating func enqueue(
+        _ request: WriteRequest, _ kind: PendingWrite.Kind, size: Int, _ asker: Asker
+    ) {
         let chunks = request.extents.lazy.map(\.chunk)
         if let status = clients.refusal(asker, request.context, chunks, .write, fences, now: now) {
             return send(asker, WriteReply(status))
@@ -50,13 +60,11 @@ extension ChunkServerCore {
         if let status = isFenced ? .fenced : refusal(request.context, index) {
             return send(asker, WriteReply(status, sets[index].replica.promised))
         }
-        let size = frame.payload.count
         guard backlog.hasRoom(for: size), admit(asker) else {
             return send(asker, WriteReply(.busy, sets[index].replica.promised))
         }
         clients.usage.add(
             request.context.session, bytes: request.extents.reduce(0) { $0 + Int($1.length) })
-        let kind = fill.map { PendingWrite.Kind.fill(needsChunk: $0.needsChunk) } ?? .write
         sets[index].waiting.append(
             PendingWrite(asker: asker, request: request, size: size, kind: kind))
         backlog.add(bytes: size, to: index)
@@ -64,7 +72,7 @@ extension ChunkServerCore {
 
     /// Extents with good checksums, of one chunk if there are cuts: truncation and cuts are said
     /// once for all.
-    private func isWellFormed(_ request: WriteRequest, allowsLoss: Bool) -> Bool {
+    func isWellFormed(_ request: WriteRequest, allowsLoss: Bool) -> Bool {
         let chunk = request.extents[0].chunk
         return request.extents.allSatisfy {
             ($0.chunk == chunk || request.context.cuts.isEmpty) && ($0.codec != .lost || allowsLoss)
@@ -192,6 +200,11 @@ extension ChunkServerCore {
             store.hasRoom(forData: write.size) && sets[index].replica.othersFill == .roomy
         guard hasRoom || !hasNew else { return .noSpace }
         let chunk = request.extents[0].chunk
+        if case .overlay(let fill) = write.kind,
+            let status = prepend(fill, to: &drafts, of: request, index, &taken)
+        {
+            return status
+        }
         if context.cuts.contains(where: { $0.truncation > truncation(of: chunk, index) }) {
             number(&taken, index)
             logCuts(context, chunk, index)

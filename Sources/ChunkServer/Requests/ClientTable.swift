@@ -12,6 +12,16 @@ struct Asker: Hashable, Sendable {
     var pages: Range<Int>?
 }
 
+/// A request that writes blocks which it first reads from this disk.
+enum LocalCopy: Sendable {
+    case blocks(CopyRequest)
+    /// The write that follows the fill, and the layer that supplies it.
+    case fill(WriteRequest, from: ChunkLayer)
+
+    /// The reply if the blocks cannot be read.
+    var refusal: ChunkStatus { if case .fill = self { .damaged } else { .notServing } }
+}
+
 /// The keys, open requests and usage of clients.
 struct ClientTable: Sendable {
     var permits = PermitBook()
@@ -21,7 +31,7 @@ struct ClientTable: Sendable {
     private var keys: [ConnectionID: UInt64] = [:]
     private var openRequests: [ConnectionID: Int] = [:]
     /// The server-side copies that are reading their source blocks.
-    private var copies: [Asker: CopyRequest] = [:]
+    private var copies: [Asker: LocalCopy] = [:]
 
     mutating func authenticate(_ connection: ConnectionID, key: UInt64) { keys[connection] = key }
     func hasCellKey(_ asker: Asker) -> Bool { keys[asker.connection] == nil }
@@ -44,8 +54,10 @@ struct ClientTable: Sendable {
         openRequests[asker.connection] = open - 1
     }
 
-    mutating func beginCopy(_ copy: CopyRequest, for asker: Asker) { copies[asker] = copy }
-    mutating func takeCopy(of asker: Asker) -> CopyRequest? { copies.removeValue(forKey: asker) }
+    /// Bounds the memory of the writes that wait for a local read (S10).
+    var hasRoomForCopy: Bool { copies.count < 256 }
+    mutating func beginCopy(_ copy: LocalCopy, for asker: Asker) { copies[asker] = copy }
+    mutating func takeCopy(of asker: Asker) -> LocalCopy? { copies.removeValue(forKey: asker) }
 
     /// Checks the permits of a request. Returns nil if the access is allowed.
     mutating func refusal(

@@ -8,7 +8,7 @@ extension Frame {
     package var busy: Frame? {
         switch kind {
         case .metadataRequest, .relayRequest: MetadataReply.outcome(.retry).frame(request: request)
-        case .writeRequest, .copyRequest, .fillRequest, .reserveRequest:
+        case .writeRequest, .copyRequest, .fillRequest, .overlayWrite, .reserveRequest:
             WriteReply(status: .busy, epoch: .none, number: .none).frame(request: request)
         case .readRequest, .pageRequest:
             ReadReply(

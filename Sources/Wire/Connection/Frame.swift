@@ -33,6 +33,7 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case copyRequest = 36
     case pageRequest = 37
     case fillRequest = 38
+    case overlayWrite = 46
     case reserveRequest = 47
     case replication = 48
     case paxos = 64

@@ -31,7 +31,7 @@ package enum RequestNames {
     package static func number(of frame: Frame) -> Int {
         switch frame.kind {
         case .readRequest, .pageRequest: return 1
-        case .writeRequest, .fillRequest: return 2
+        case .writeRequest, .fillRequest, .overlayWrite: return 2
         case .copyRequest: return 3
         case .metadataRequest, .relayRequest:
             var tags = frame.head.dropFirst(MetadataRequest.tagOffset)
