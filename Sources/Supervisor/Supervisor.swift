@@ -152,9 +152,11 @@ package struct Supervisor: Sendable {
 
     /// Chooses the set of a new chunk, or returns nil if no set is open. `fixed` is the replication
     /// goal of the chunk's volume, or 0 for the cell's goal. If the primary of the chosen set is on
-    /// a server in `avoiding`, another member is asked to take over.
+    /// a server in `avoiding`, another member is asked to take over. A set with the same primary as
+    /// `neighbour` is preferred while all links work.
     package mutating func chooseSet(
-        fixed: UInt8, avoiding: Set<ServerID>, _ context: inout MasterContext
+        fixed: UInt8, avoiding: Set<ServerID>, near neighbour: SetID? = nil,
+        _ context: inout MasterContext
     ) -> SetID? {
         let goal = context.goal.overridden(by: fixed)
         guard let view = cluster.views[fixed],
@@ -162,7 +164,11 @@ package struct Supervisor: Sendable {
                 for: goal, in: view, avoiding: avoiding, random: &context.random)
         else { return nil }
         if !avoiding.isEmpty { movePrimary(of: choice.set, awayFrom: avoiding, &context) }
-        return choice.set
+        guard let neighbour, avoiding.isEmpty, view.links.isIntact,
+            let primary = cluster.servers.locate(neighbour, context)?.configuration.primary
+        else { return choice.set }
+        return PlacementPolicy.alternative(to: choice, ledBy: primary, for: goal, in: view)
+            ?? choice.set
     }
 
     /// Chooses the sets in which a client may place new files without contacting the leader.

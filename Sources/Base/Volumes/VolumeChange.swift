@@ -12,6 +12,9 @@ package enum VolumeChange: Hashable, Coded {
     case refreshed(UInt32)
     /// Prepares a file for writes after a barrier (V3). -> opened
     case thaw(InodeID)
+    /// A thaw that also gives one chunk a top layer, if the set can take it. The leader chooses the
+    /// set, and adds the chunk's chain to its reply. -> opened
+    case overlay(InodeID, index: UInt32, set: SetID)
     /// All items or none; their targets must be in one volume. -> cloned
     case clone([CloneItem])
     /// Gives a deleted file or directory a name again. -> entry
@@ -56,6 +59,7 @@ package enum VolumeChange: Hashable, Coded {
         case .keepSnapshot, .schedule, .snapshot(_, _, .weekly, _), .snapshot(_, _, .monthly, _):
             Feature.retention.format
         case .restoreDeleted: Feature.deletedOrigins.format
+        case .overlay: Feature.overlays.format
         case .reapplyGoal: Feature.goalChecks.format
         default: Feature.volumes.format
         }
@@ -64,7 +68,7 @@ package enum VolumeChange: Hashable, Coded {
     package var needsCellKey: Bool {
         switch self {
         case .acquire, .release, .refreshed, .thaw, .clone, .undelete, .restoreDeleted: false
-        case .claim(nil), .claim(.clone?): false
+        case .claim(nil), .claim(.clone?), .overlay: false
         default: true
         }
     }
@@ -89,6 +93,7 @@ package enum VolumeChange: Hashable, Coded {
         case .mirror(let volume, let state): writer.put(tag: 15, volume, state)
         case .restoreDeleted(let undeletion): writer.put(tag: 16, undeletion)
         case .reapplyGoal(let volume): writer.put(tag: 17, volume)
+        case .overlay(let inode, let index, let set): writer.put(tag: 18, inode, index, set)
         case .claim(let claim): writer.put(tag: 24, claim)
         case .keepSnapshot(let snapshot, let name, let origin, let identity):
             writer.put(tag: 25, snapshot, name, origin, identity)
@@ -117,6 +122,7 @@ package enum VolumeChange: Hashable, Coded {
         case 15: self = try .mirror(reader.get(), reader.get())
         case 16: self = try .restoreDeleted(reader.get())
         case 17: self = try .reapplyGoal(reader.get())
+        case 18: self = try .overlay(reader.get(), index: reader.get(), set: reader.get())
         case 24: self = try .claim(reader.get())
         case 25:
             self = try .keepSnapshot(

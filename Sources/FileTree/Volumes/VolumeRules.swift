@@ -31,7 +31,8 @@ extension FileTree {
             if let slot = try? slot(inode) { preserve(slot) }
         }
         switch change {
-        case .truncate(let file, _), .allocate(let file, _, _), .volume(.thaw(let file)):
+        case .truncate(let file, _), .allocate(let file, _, _), .volume(.thaw(let file)),
+            .volume(.overlay(let file, _, _)):
             let slot = try fileSlot(file)
             guard inodes[slot].truncation < .max - 1 else { throw .tooLarge }
             thaw(slot)
@@ -43,7 +44,7 @@ extension FileTree {
     /// The layer worker thaws files and allocates chunks in mirrors too.
     private func changesContent(_ change: Change) -> Bool {
         switch change {
-        case .allocate, .volume(.thaw): false
+        case .allocate, .volume(.thaw), .volume(.overlay): false
         default: true
         }
     }
@@ -119,7 +120,7 @@ extension FileTree {
     /// The live inodes that a change of volumes reads or changes.
     func touched(by change: VolumeChange) -> [InodeID] {
         switch change {
-        case .thaw(let file): return [file]
+        case .thaw(let file), .overlay(let file, _, _): return [file]
         case .claim(.clone(let place, _, _)?): return [place.parent]
         case .clone(let items): return Set(items.map { $0.target }).sorted()
         case .undelete, .restoreDeleted: return change.undeletion.map(touched(by:)) ?? []
@@ -147,7 +148,7 @@ extension FileTree {
                 leases.remove(lease, &volumes)
             }
         case .refreshed(let number): if conversion?.number == number { noteRefreshed(session) }
-        case .thaw(let file):
+        case .thaw(let file), .overlay(let file, _, _):
             let slot = try fileSlot(file)
             return .opened(attributes(slot), headLayout(slot))
         case .clone(let items): return try clone(items, by: session)
@@ -217,6 +218,8 @@ extension VolumeChange {
             return items.lazy.filter { $0.action == .create }.compactMap { nameFault($0.name) }
                 .first
         case .undelete, .restoreDeleted: return undeletion.flatMap { nameFault($0.place.name) }
+        case .overlay(_, let index, _):
+            return UInt64(index) < Limits.fileSize / UInt64(Limits.chunk) ? nil : .tooLarge
         case .purge(let keys): return keys.count > Limits.purgedNames ? .invalid : nil
         case .acquire(_, _, let need):
             return need.bytes > 1 << 62 || need.files > 1 << 62 ? .invalid : nil

@@ -131,6 +131,13 @@ extension Leader {
                 sets.append(set)
             }
             change = .allocate(file, first: first, sets: sets)
+        case .volume(.overlay(let file, let index, _)):
+            // The primary can then read inherited blocks itself. The many clones of one file must
+            // not all write to its disk.
+            let below = try? context.metadata.tree.chain(of: file, index: index).layers.first
+            let neighbour = below?.chunk.inode == file ? below?.set : nil
+            let set = chooseSet(file, near: neighbour, session, &context)
+            change = .volume(.overlay(file, index: index, set: set ?? SetID.none))
         default: break
         }
         return .client(
@@ -140,13 +147,14 @@ extension Leader {
     /// Chooses a replica set for a new chunk. The set has the replication goal of the inode's
     /// volume. Primaries that the client cannot reach are avoided.
     private mutating func chooseSet(
-        _ inode: InodeID, _ session: SessionID, _ context: inout MasterContext
+        _ inode: InodeID, near neighbour: SetID? = nil, _ session: SessionID,
+        _ context: inout MasterContext
     )
         -> SetID?
     {
         supervisor.chooseSet(
             fixed: context.metadata.tree.goal(of: inode),
-            avoiding: sessions.reports.unreachable(from: session), &context)
+            avoiding: sessions.reports.unreachable(from: session), near: neighbour, &context)
     }
 
     // MARK: Completing
@@ -228,8 +236,8 @@ extension Leader {
         }
     }
 
-    /// Adds the content of delegated directories, or the parent's attributes, to a reply. This
-    /// saves the client a query.
+    /// Adds the content of delegated directories, a chain or the parent's attributes to a reply.
+    /// This saves the client a query.
     @inline(never) private func extendedReply(
         _ outcome: Outcome, to change: Change, by session: SessionID, _ context: MasterContext
     ) -> MetadataReply {
@@ -237,6 +245,14 @@ extension Leader {
             let held = directories.filter { context.metadata.tree.isHeld($0, by: session) }
             let grants = DirectoryGrant.all(of: held, for: session, context.metadata)
             return DirectoryGrant.reply(grants, supervisor.cluster.servers, context)
+        }
+        if case .volume(.overlay(let file, let index, _)) = change,
+            case .opened(let attributes, let layout) = outcome,
+            context.metadata.reaches(file, session),
+            let chain = try? VolumeReport(volumes.jobs, supervisor.cluster.servers, context)
+                .chain(of: file, index: index)
+        {
+            return .volume(.overlay(attributes, layout, chain))
         }
         guard let parent = change.directory, outcome.isSuccess else { return .outcome(outcome) }
         var notes = ReplyNotes()

@@ -42,7 +42,7 @@ extension Change {
     var addsMetadata: Bool {
         switch self {
         case .create, .link, .allocate, .setExtendedAttribute, .reserve, .volume(.snapshot),
-            .volume(.clone), .volume(.create):
+            .volume(.clone), .volume(.create), .volume(.overlay):
             true
         default: false
         }

@@ -25,7 +25,7 @@ struct PermitIssuer: Sendable {
         guard let key = context.metadata.keys.key(of: session), key.id == keyID else {
             return reply
         }
-        if case .volume(.chain(let chain)) = reply {
+        if let chain = reply.chain {
             // A frozen chunk's ID does not identify its files. Use the rights on the queried file.
             let rights =
                 context.metadata.tree.rights(on: chain.layout.inode, with: key, by: session) ?? []
@@ -93,6 +93,15 @@ struct PermitIssuer: Sendable {
             rights, on: layer.chunk, truncation: layer.bounds.truncation,
             for: .init(key: key.id, session: session, set: layer.set),
             until: start + Limits.permitTime, by: secret)
+    }
+}
+
+extension MetadataReply {
+    fileprivate var chain: ChunkChain? {
+        switch self {
+        case .volume(.chain(let chain)), .volume(.overlay(_, _, let chain)): chain
+        default: nil
+        }
     }
 }
 

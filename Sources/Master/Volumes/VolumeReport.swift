@@ -45,15 +45,19 @@ struct VolumeReport {
         }
     }
 
+    /// The layers of a chunk, with the locations of their sets.
+    func chain(of file: InodeID, index: UInt32) throws(FileError) -> ChunkChain {
+        var chain = try metadata.tree.chain(of: file, index: index)
+        chain.layout.sets = Set(chain.layers.prefix(Self.chainSets).map(\.set)).sorted()
+            .compactMap { servers.locate($0, context) }
+        return chain
+    }
+
     private func page(_ query: VolumeQuery, by session: SessionID) throws(FileError) -> VolumeReply
     {
         let tree = metadata.tree
         switch query {
-        case .chain(let file, let index):
-            var chain = try tree.chain(of: file, index: index)
-            chain.layout.sets = Set(chain.layers.prefix(Self.chainSets).map(\.set)).sorted()
-                .compactMap { servers.locate($0, context) }
-            return .chain(chain)
+        case .chain(let file, let index): return .chain(try chain(of: file, index: index))
         case .deleted(let path, let first):
             let page = metadata.deletedFiles(in: DeletedScope(), for: session).entries(
                 at: path, from: first)

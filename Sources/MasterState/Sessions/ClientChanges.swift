@@ -74,6 +74,10 @@ extension MasterState {
             guard accepted.count == missing.count || context.isReplay else { return .retry }
             for offset in accepted { cluster.addChunk(to: sets[offset]) }
             return try tree.allocate(inode, first, sets, at: accepted)
+        case .volume(.overlay(let inode, let index, let set))
+        where format >= Feature.overlays.format:
+            // If the set cannot take the chunk, the file is only thawed.
+            _ = try perform(.allocate(inode, first: index, sets: [set]), by: session, context)
         case .extend(_, let numbers): for number in numbers { cluster.note(number) }
         case .volume(.bypass(let bypass)): cluster.note(bypass.number)
         case .unlink(let parent, let name, let holders, _) where !holders.isEmpty:

@@ -238,6 +238,17 @@ package enum PlacementPolicy {
         return SetChoice(set: best.set, reason: best)
     }
 
+    /// An open set with this primary that can replace `choice`: it is as large, not slow, and at
+    /// most 10 points fuller. Returns nil if there is none.
+    package static func alternative(
+        to choice: SetChoice, ledBy primary: DiskID, for goal: Redundancy, in view: ClusterView
+    ) -> SetID? {
+        view.sets.filter { $0.primary == primary }.compactMap { assess($0, goal, view) }.filter {
+            !$0.isSlow && $0.members >= choice.reason.members
+                && $0.usedPercent <= choice.reason.usedPercent + 10
+        }.min { $0.usedPercent < $1.usedPercent }?.set
+    }
+
     /// What the set looks like to a new chunk; nil if it can't take one.
     private static func assess(
         _ set: ClusterView.OpenSet, _ goal: Redundancy, _ view: ClusterView

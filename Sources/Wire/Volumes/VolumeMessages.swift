@@ -130,6 +130,8 @@ package enum VolumeQuery: Hashable, Coded {
 /// `next` is the cursor of the following page, or nil on the last one. A page may be empty.
 package enum VolumeReply: Hashable, Coded {
     case chain(ChunkChain)
+    /// Answers `VolumeChange.overlay`: its outcome, and the present chain.
+    case overlay(Attributes, Layout, ChunkChain)
     case deleted([DeletedFile], next: DeletedKey?)
     /// `isEnabled`: the cell has had a volume, and refuses older releases. `conflict` is the path
     /// of the hard link that cancelled the last conversion, if one did.
@@ -173,6 +175,7 @@ package enum VolumeReply: Hashable, Coded {
         case .probe(let probe): writer.put(tag: 15, probe)
         case .spaceWait(let seconds): writer.put(tag: 16, seconds)
         case .shortfalls(let files, let next): writer.put(tag: 17, files, next)
+        case .overlay(let file, let layout, let chain): writer.put(tag: 18, file, layout, chain)
         case .listings(let listings, let sets): writer.put(tag: 32, listings, sets)
         case .volumeDetails(let volumes, let next, let isEnabled, let conflict):
             writer.put(tag: 24, volumes.map { WithSupplement($0) }, next, isEnabled, conflict)
@@ -209,6 +212,7 @@ package enum VolumeReply: Hashable, Coded {
         case 25:
             let snapshots: [WithSupplement<VolumeSnapshot>] = try reader.get()
             self = .snapshotDetails(snapshots.map(\.value))
+        case 18: self = try .overlay(reader.get(), reader.get(), reader.get())
         case 32: self = try .listings(reader.get(), sets: reader.get())
         case let tag: throw .invalid(field: "volume reply", value: UInt64(tag))
         }
