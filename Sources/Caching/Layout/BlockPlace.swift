@@ -7,8 +7,8 @@ package struct BlockPlace: Hashable, Sendable {
     package let set: SetID
     /// Nil for the file's own top layer.
     package let bounds: LayerBounds?
-    /// The chunk is one of several layers, and is known to have the block. If it has not, the block
-    /// is no hole: the chain has changed.
+    /// The chunk is one of several layers, and is expected to have the block. If it has not, the
+    /// block is no hole: the chain has changed, or a guess was wrong.
     package let isChained: Bool
 
     package init(_ top: LayoutChunk, isChained: Bool = false) {

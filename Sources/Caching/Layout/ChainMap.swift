@@ -42,9 +42,20 @@ package struct ChainMap: Sendable {
         }
     }
 
+    /// Assumes that the first layer has every block, which a read of the block then verifies.
+    /// Returns nil unless the chain has no top layer, and only one layer or one block.
+    package init?(guessing chain: ChunkChain) {
+        guard chain.top == nil, let first = chain.frozen.first,
+            chain.frozen.count == 1 || first.bounds.length <= Limits.block
+        else { return nil }
+        frozen = chain.frozen
+        let blocks = (Int(first.bounds.length) + Limits.block - 1) / Limits.block
+        owners = Array(repeating: 0, count: blocks)
+    }
+
     /// The position in `frozen` of the layer that supplies a block unless the top layer has it.
     package func position(of block: UInt16) -> Int? {
-        owners.isEmpty || owners[Int(block)] == .max ? nil : Int(owners[Int(block)])
+        Int(block) >= owners.count || owners[Int(block)] == .max ? nil : Int(owners[Int(block)])
     }
     /// The layer at that position.
     package func inherited(_ block: UInt16) -> ChunkLayer? {

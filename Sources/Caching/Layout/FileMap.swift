@@ -72,13 +72,19 @@ package struct FileMap: Sendable {
     }
 
     /// Takes the chain of a chunk, whose layout it has just learned. `version` is that of `layers`
-    /// before the query.
+    /// before the query, or nil if the chain is only for writers.
     package mutating func learn(
-        _ chain: ChainMap, of chunk: UInt32, truncation: UInt32, version: UInt64
+        _ chain: ChainMap, of chunk: UInt32, truncation: UInt32, version: UInt64?
     ) {
         guard isLayered, truncation == self.truncation else { return }
         layers.learn(chain, of: chunk, version: version)
     }
+    /// Takes a chain without block maps, whose layout it has just learned.
+    package mutating func learn(unsurveyed chain: ChunkChain, of chunk: UInt32) {
+        guard isLayered, chain.layout.truncation == truncation else { return }
+        layers.learn(unsurveyed: chain, of: chunk)
+    }
+    package mutating func noteSize(_ size: UInt64) { layers.isSingleBlock = size <= Limits.block }
     /// A write or a fill with this truncation number was acknowledged.
     package mutating func noteWritten(_ block: FileBlock, truncation: UInt32) {
         guard isLayered else { return }

@@ -85,9 +85,7 @@ final class BlockFetcher: Sendable {
             guard isMissing(span.block, state, node.inode),
                 case .at(let place) = state.map.source(of: span.block)
             else { return nil }
-            // Only a whole block shows whether a layer still has it.
-            let fetch = state.reads.add(
-                place, span.block, 1, place.isChained ? .read : .pages(pages))
+            let fetch = state.reads.add(place, span.block, 1, .pages(pages))
             return (fetch, state.context(of: span.block, at: place))
         }
         if let started { start([started], of: node) }

@@ -1,7 +1,7 @@
 // Copies inherited blocks into a file's top layer before a part of them is overwritten (V4).
 //
 // Invariants:
-//  1. A fill is acknowledged before the write that needs it is sent.
+//  1. A fill travels with the write that needs it, or is acknowledged before that write is sent.
 //  2. A fill carries the truncation number under which its bytes were inherited. It is never
 //     repeated under another one.
 
@@ -9,23 +9,66 @@ import Base
 import Blocks
 import Caching
 import Platform
+import Wire
 
 final class BlockFiller: Sendable {
     /// The number of blocks that are read and written together.
     static let batch = 64
 
+    /// Fills that are to travel with their writes.
+    struct Attachments {
+        /// More blocks are filled separately, in batches.
+        static let most = 16
+
+        fileprivate var truncation: UInt32 = 0
+        fileprivate var fills: [FileBlock: OverlayWrite.Fill] = [:]
+
+        func fill(of block: FileBlock, truncation: UInt32) -> OverlayWrite.Fill? {
+            truncation == self.truncation ? fills[block] : nil
+        }
+    }
     private struct Plan {
         let top: ChunkLayer
         let cuts: [Cut]
+        let probe: CompressionProbe
+        /// No block map has shown that the top layer lacks the blocks.
+        let isGuess: Bool
         var blocks: [(layer: ChunkLayer, block: UInt16)] = []
-        var probe: CompressionProbe
+
+        /// Returns nil if the chain is unknown.
+        init?(
+            _ wanted: ArraySlice<FileBlock>, _ place: LayoutChunk, _ state: InodeState,
+            _ inheritance: (FileBlock) -> FileLayers.Inheritance
+        ) {
+            let index = place.chunk.index
+            top = ChunkLayer(top: place, truncation: state.map.truncation)
+            (cuts, probe) = (state.map.cuts(of: index), state.writes.probe)
+            isGuess = state.map.layers.unsurveyed[index] != nil
+            guard state.map.place(of: index) == .at(place) else { return }
+            for block in wanted where block.chunk == index {
+                switch inheritance(block) {
+                case .unknown: return nil
+                case .nothing: break
+                case .from(let layer): blocks.append((layer, block.blockInChunk))
+                }
+            }
+        }
+        func inFile(_ block: UInt16) -> FileBlock {
+            FileBlock(chunk: top.chunk.index, block: block)
+        }
     }
+    private let masters: MasterSession
     private let files: FileMetadata
     private let layers: Layers
+    private let replicas: ReplicaReader
+    private let routes: SetRoutes
 
-    init(files: FileMetadata, layers: Layers) {
-        self.files = files
-        self.layers = layers
+    init(
+        masters: MasterSession, files: FileMetadata, layers: Layers, replicas: ReplicaReader,
+        routes: SetRoutes
+    ) {
+        (self.masters, self.files, self.layers) = (masters, files, layers)
+        (self.replicas, self.routes) = (replicas, routes)
     }
 
     /// Makes one attempt for those of the dirty blocks that lie in the chunk `top` and need a fill.
@@ -34,55 +77,139 @@ final class BlockFiller: Sendable {
         _ blocks: ArraySlice<FileBlock>, into top: LayoutChunk, of node: OpenInode,
         _ session: ClientSession, _ deadline: Deadline
     ) throws(FileError) {
-        let index = top.chunk.index
-        guard var plan = node.state.withLock({ Self.plan(blocks, top, $0) }) else {
-            return try files.resolve(index, of: node, deadline)
+        guard let plan = try plan(blocks, top, of: node, deadline) else { return }
+        try send(readForDirtyBlocks(plan, of: node, deadline), plan, of: node, session, deadline)
+    }
+
+    /// Like `fill`, but writes nothing. It reads only the blocks that the primary cannot read.
+    func prepare(
+        _ blocks: ArraySlice<FileBlock>, for top: LayoutChunk, of node: OpenInode,
+        _ session: ClientSession, _ deadline: Deadline
+    ) throws(FileError) -> Attachments {
+        let first = blocks[blocks.startIndex]
+        let guess = node.state.withLock { state -> Attachments? in
+            guard state.map.layers.guessesTop(for: first) else { return nil }
+            return Attachments(truncation: state.map.truncation, fills: [first: .omitted])
         }
-        guard !plan.blocks.isEmpty else { return }
-        guard let contents = try layers.read(plan.blocks, deadline) else {
-            return try startOver(index, of: node, deadline)
+        if let guess { return guess }
+        guard var plan = try plan(blocks, top, of: node, deadline) else { return Attachments() }
+        var result = Attachments(truncation: plan.top.bounds.truncation)
+        let local = localSets(of: plan, node, deadline)
+        for (layer, number) in exchange(&plan.blocks, with: []) {
+            guard let view = local[layer.set],
+                let permits = masters.cachedPermits(.read, on: [layer.chunk], session)
+            else {
+                plan.blocks.append((layer, number))
+                continue
+            }
+            let (block, place) = (plan.inFile(number), BlockPlace(frozen: layer))
+            let parts = node.state.withLock { $0.context(of: block, at: place) }
+            let read = replicas.request(place, block, 1, view, parts, session, permits)
+            result.fills[block] = .layer(read, length: layer.bounds.length)
         }
-        var extents: [Extent] = []
+        for extent in try readForDirtyBlocks(plan, of: node, deadline) {
+            result.fills[plan.inFile(extent.block)] = .content(extent)
+        }
+        return result
+    }
+
+    /// Fills the block of a write whose own fill was refused. Returns false if the write is
+    /// outdated. Errors as `fill`.
+    func fill(for job: WriteJob, in set: SetID, _ deadline: Deadline) throws(FileError) -> Bool {
+        let (node, top) = (job.node, LayoutChunk(chunk: job.extent.chunk, set: set))
+        while !job.session.isDead {
+            try deadline.check()
+            let (place, found) = node.state.withLock { state in
+                let plan = Plan([job.block], top, state, state.map.inheritance)
+                return (state.map.place(of: job.block.chunk), plan)
+            }
+            guard place != .unknown, let plan = found else {
+                try files.resolveInheritance(job.block.chunk, of: node, deadline)
+                continue
+            }
+            guard place == .at(top), plan.cuts.allSatisfy({ $0.truncation <= job.truncation })
+            else { return false }
+            if plan.blocks.isEmpty { return true }
+            let (extents, damaged) = try read(plan, of: node, deadline)
+            guard damaged.isEmpty else { throw .io }
+            try send(extents, plan, of: node, job.session, deadline)
+        }
+        return false
+    }
+
+    /// Returns nil if the chain had to be learned first.
+    private func plan(
+        _ blocks: ArraySlice<FileBlock>, _ top: LayoutChunk, of node: OpenInode,
+        _ deadline: Deadline
+    ) throws(FileError) -> Plan? {
+        let plan = node.state.withLock { Plan(blocks, top, $0, $0.hiddenContent) }
+        if plan == nil { try files.resolveInheritance(top.chunk.index, of: node, deadline) }
+        return plan
+    }
+
+    /// The sets of a plan's layers that the top layer's primary can read from its own disk. As a
+    /// backup, it needs a record number (C13).
+    private func localSets(of plan: Plan, _ node: OpenInode, _ deadline: Deadline)
+        -> [SetID: SetView]
+    {
+        let disk = routes.view(of: plan.top.set)?.configuration.primary
+        let heardAt = node.state.withLock { $0.validity.heardAt }
+        func mayServe(_ set: SetID, _ view: SetView) -> Bool {
+            view.configuration.primary == disk
+                || routes.numbers { $0.number(of: set, heard: heardAt) } != nil
+        }
+        var views: [SetID: SetView] = [:]
+        for (layer, _) in plan.blocks { views[layer.set] = routes.view(of: layer.set) }
+        views = views.filter { $0.value.locations.contains { $0.disk == disk } }
+        let unnumbered = views.filter { !mayServe($0.key, $0.value) }.keys.sorted()
+        if !unnumbered.isEmpty {
+            routes.refresh(unnumbered, within: MasterSession.briefTimeout, deadline)
+        }
+        return views.filter { mayServe($0.key, $0.value) }
+    }
+
+    /// Like `read`. The dirty bytes of a damaged block are lost.
+    private func readForDirtyBlocks(_ plan: Plan, of node: OpenInode, _ deadline: Deadline)
+        throws(FileError) -> [Extent]
+    {
+        let (extents, damaged) = try read(plan, of: node, deadline)
+        for block in damaged { node.change { $0.buffer.drop(block, .io) } }
+        return extents
+    }
+
+    /// Reads the inherited blocks. Returns nothing if the plan is outdated.
+    private func read(_ plan: Plan, of node: OpenInode, _ deadline: Deadline) throws(FileError)
+        -> (extents: [Extent], damaged: [FileBlock])
+    {
+        var (extents, damaged, probe) = ([Extent](), [FileBlock](), plan.probe)
+        let contents = try layers.read(plan.blocks, deadline) ?? []
         for ((layer, block), content) in zip(plan.blocks, contents) {
             switch content {
             case .content(let bytes):
                 extents.append(
-                    Layers.extent(bytes, block: block, for: top.chunk, probe: &plan.probe))
-            case .damaged:
-                node.change { $0.buffer.drop(FileBlock(chunk: index, block: block), .io) }
-            case .absent:
-                layers.forgetMap(of: layer.chunk)
-                return try startOver(index, of: node, deadline)
+                    Layers.extent(bytes, block: block, for: plan.top.chunk, probe: &probe))
+            // Another client may have replaced the damaged block.
+            case .damaged: if !plan.isGuess { damaged.append(plan.inFile(block)) }
+            case .absent: layers.forgetMap(of: layer.chunk)
             }
         }
-        let number = try layers.fill(
-            extents, into: plan.top, cuts: plan.cuts, needsChunk: false, session: session, deadline)
-        guard number != nil else { return try startOver(index, of: node, deadline) }
-        node.state.withLock { state in
-            for extent in extents {
-                let block = FileBlock(chunk: index, block: extent.block)
-                state.noteWritten(block, truncation: plan.top.bounds.truncation)
-            }
-        }
+        if extents.count + damaged.count == plan.blocks.count { return (extents, damaged) }
+        try startOver(plan.top.chunk.index, of: node, deadline)
+        return ([], [])
     }
 
-    /// Returns nil if the chain is unknown.
-    private static func plan(
-        _ blocks: ArraySlice<FileBlock>, _ top: LayoutChunk, _ state: InodeState
-    ) -> Plan? {
-        let index = top.chunk.index
-        var plan = Plan(
-            top: ChunkLayer(top: top, truncation: state.map.truncation),
-            cuts: state.map.cuts(of: index), probe: state.writes.probe)
-        guard state.map.place(of: index) == .at(top) else { return plan }
-        for block in blocks where block.chunk == index {
-            switch state.hiddenContent(of: block) {
-            case .unknown: return nil
-            case .nothing: break
-            case .from(let layer): plan.blocks.append((layer, block.blockInChunk))
+    private func send(
+        _ extents: [Extent], _ plan: Plan, of node: OpenInode, _ session: ClientSession,
+        _ deadline: Deadline
+    ) throws(FileError) {
+        let number = try layers.fill(
+            extents, into: plan.top, cuts: plan.cuts, needsChunk: false, session: session, deadline)
+        guard number != nil else { return try startOver(plan.top.chunk.index, of: node, deadline) }
+        node.state.withLock { state in
+            for extent in extents {
+                state.noteWritten(plan.inFile(extent.block), truncation: plan.top.bounds.truncation)
             }
         }
-        return plan
     }
 
     /// A merge or a truncation has changed the chain. The masters may report that a little later.

@@ -216,7 +216,9 @@ final class ChunkReader: Sendable {
                 }
                 let stored = chunkPieces(pieces, span.block)
                 if stored.isEmpty, fetch.place.isChained {
-                    replicas.forgetChain(at: fetch.place, span.block, of: node)
+                    // Empty pages may be a gap. Only the whole block shows that the layer lacks it.
+                    if !isPartial { replicas.forgetChain(at: fetch.place, span.block, of: node) }
+                    finish(id, span.block, keep: nil, view.tag, of: node)
                     content = try replicas.readFromAnyReplica(span.block, of: node, deadline)
                     break
                 }

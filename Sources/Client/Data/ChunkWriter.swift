@@ -61,7 +61,8 @@ final class ChunkWriter: Sendable {
                 } else {
                     let isDue = buffer(part, span, of: node, modified, defersFills: defersFills)
                     taken += part.count
-                    if isDue { waits += try seal([span.block], of: node, deadline) }
+                    var fills: BlockFiller.Attachments?
+                    if isDue { waits += try seal([span.block], of: node, &fills, deadline) }
                 }
                 if waits.count >= 2 {
                     enqueue(waits)
@@ -147,9 +148,11 @@ final class ChunkWriter: Sendable {
     }
 
     /// Encodes the dirty bytes of the first block as extents. Returns none if the block is clean or
-    /// must wait. If it needs a fill, the other blocks are filled with it.
+    /// must wait. If it needs a fill, the other blocks are filled with it. Unless `fills` is nil,
+    /// the fills are kept there, and travel with their writes.
     private func seal(
-        _ blocks: ArraySlice<FileBlock>, of node: OpenInode, _ deadline: Deadline
+        _ blocks: ArraySlice<FileBlock>, of node: OpenInode,
+        _ fills: inout BlockFiller.Attachments?, _ deadline: Deadline
     ) throws(FileError) -> [(SetID, WriteJob)] {
         let block = blocks[blocks.startIndex]
         while true {
@@ -158,9 +161,13 @@ final class ChunkWriter: Sendable {
             let sealing: Sealing
             do throws(FileError) {
                 place = try files.allocate(block.chunk, of: node, deadline)
-                sealing = node.change { Self.seal(block, at: place, in: session, &$0) }
+                sealing = node.change { Self.seal(block, at: place, in: session, fills, &$0) }
                 if case .needsFill = sealing {
-                    try filler.fill(blocks, into: place, of: node, session, deadline)
+                    if fills != nil, mayAttachFills(of: node, to: place.set, session) {
+                        fills = try filler.prepare(blocks, for: place, of: node, session, deadline)
+                    } else {
+                        try filler.fill(blocks, into: place, of: node, session, deadline)
+                    }
                 }
             } catch {
                 if error == .interrupted || error == .timedOut { throw error }
@@ -184,16 +191,27 @@ final class ChunkWriter: Sendable {
         }
     }
 
+    /// A closed file is filled first, because its writes must stay buffered if a disk is full.
+    private func mayAttachFills(of node: OpenInode, to set: SetID, _ session: ClientSession) -> Bool
+    {
+        session.supports(format: Feature.overlays.format) && queues.takesFills(for: set, session)
+            && !node.state.withLock { $0.buffer.isDeferred }
+    }
+
     private static func seal(
         _ block: FileBlock, at place: LayoutChunk, in session: ClientSession,
-        _ state: inout InodeState
+        _ fills: BlockFiller.Attachments?, _ state: inout InodeState
     ) -> Sealing {
         guard state.session === session, state.map.place(of: block.chunk) == .at(place) else {
             return .moved
         }
-        guard state.hiddenContent(of: block) == .nothing else { return .needsFill }
+        var ticket = Ticket(state, place, block)
+        if state.hiddenContent(of: block) != .nothing {
+            ticket.fill = fills?.fill(of: block, truncation: ticket.truncation)
+            if ticket.fill == nil { return .needsFill }
+        }
         guard let runs = state.buffer.seal(block) else { return .refused }
-        return .sealed(Ticket(state, place, block), runs)
+        return .sealed(ticket, runs)
     }
 
     /// The context that the extents of one block share.
@@ -206,6 +224,7 @@ final class ChunkWriter: Sendable {
         let end: UInt64
         let modified: Timestamp
         var probe: CompressionProbe
+        var fill: OverlayWrite.Fill?
 
         /// `end` is the minimum size of the file with these extents.
         init(
@@ -228,7 +247,7 @@ final class ChunkWriter: Sendable {
         func job(_ extent: Extent, _ node: OpenInode) -> WriteJob {
             WriteJob(
                 node: node, session: session, block: block, extent: extent, truncation: truncation,
-                cuts: cuts)
+                cuts: cuts, fill: fill)
         }
     }
 
@@ -242,15 +261,19 @@ final class ChunkWriter: Sendable {
         }
     }
 
-    /// Encodes blocks and sends them in ascending order, so that they share requests.
+    /// Encodes blocks and sends them in ascending order, so that they share requests. If the send
+    /// `isAwaited` and small, each fill shares a request with its write.
     func send(
-        _ blocks: [FileBlock], of node: OpenInode, _ deadline: Deadline
+        _ blocks: [FileBlock], of node: OpenInode, isAwaited: Bool = false, _ deadline: Deadline
     ) throws(FileError) {
         var waits: [(SetID, WriteJob)] = []
         defer { enqueue(waits) }
         let blocks = blocks.sorted()
+        let isUrgent = isAwaited && blocks.count <= BlockFiller.Attachments.most
+        var fills = isUrgent ? BlockFiller.Attachments() : nil
         for index in blocks.indices {
-            waits += try seal(blocks[index...].prefix(BlockFiller.batch), of: node, deadline)
+            waits += try seal(
+                blocks[index...].prefix(BlockFiller.batch), of: node, &fills, deadline)
             if waits.count >= WriteRequest.extents {
                 enqueue(waits)
                 waits = []

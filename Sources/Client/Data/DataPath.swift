@@ -32,9 +32,8 @@ final class DataPath: Sendable {
         self.pool = pool
         losses = LossLog(names: names)
         budget = WriteBudget(bound: options.writeBufferBytes)
-        queues = WriteQueues(metadata: metadata, routes: routes, pool: pool)
         layers = Layers(metadata: metadata, routes: routes, pool: pool)
-        gate = WriteGate(metadata: metadata, routes: routes)
+        gate = WriteGate(metadata: metadata, routes: routes, layers: layers)
         files = FileMetadata(
             metadata: metadata, routes: routes, layers: layers, gate: gate, locks: locks,
             invalidations: invalidations)
@@ -46,8 +45,12 @@ final class DataPath: Sendable {
         reader = ChunkReader(
             files: files, replicas: replicas, fetcher: fetcher,
             memory: ReadAheadMemory(cache: cache, cacheBytes: options.cacheBytes), cache: cache)
+        let filler = BlockFiller(
+            masters: metadata.masters, files: files, layers: layers, replicas: replicas,
+            routes: routes)
+        queues = WriteQueues(metadata: metadata, routes: routes, pool: pool, filler: filler)
         writer = ChunkWriter(
-            files: files, filler: BlockFiller(files: files, layers: layers), queues: queues,
+            files: files, filler: filler, queues: queues,
             cache: cache, budget: budget, flushList: flushList)
         flusher = Flusher(
             metadata: metadata, files: files, writer: writer, routes: routes, budget: budget,

@@ -76,16 +76,33 @@ final class FileMetadata: Sendable {
         let (version, index) = (node.state.withLock { $0.map.layers.version }, block.chunk)
         var chain = try layers.chain(of: node.inode, index: index, deadline)
         var stored: [[UInt32]] = []
-        if !chain.frozen.isEmpty {
+        let mayGuess = node.state.withLock {
+            $0.map.layers.mayGuess && !$0.attributes.flags.contains(.sparse)
+        }
+        let guess = mayGuess ? ChainMap(guessing: chain) : nil
+        if guess == nil, !chain.frozen.isEmpty {
             let surveyed = try layers.survey(chain, of: node.inode, index: index, deadline)
             (chain, stored) = (surveyed.chain, surveyed.stored)
         }
-        let map = ChainMap(chain, stored: stored)
+        let map = guess ?? ChainMap(chain, stored: stored)
         return node.state.update { state in
             state.learn(map, chain.layout, of: index, version: version)
             let isFresh = chain.layout.truncation == state.map.truncation
             return state.map.source(of: block, isFresh: isFresh)
         }
+    }
+
+    /// Learns what the blocks of a chunk inherit.
+    func resolveInheritance(_ chunk: UInt32, of node: OpenInode, _ deadline: Deadline)
+        throws(FileError)
+    {
+        guard let known = node.state.withLock({ $0.map.layers.unsurveyed[chunk] }) else {
+            return try resolve(chunk, of: node, deadline)
+        }
+        let found = try layers.survey(
+            known, of: node.inode, index: chunk, isForWriter: true, deadline)
+        let map = ChainMap(found.chain, stored: found.stored)
+        node.state.update { $0.learn(map, found.chain.layout, of: chunk, version: nil) }
     }
 
     /// Whether no layer of a chunk is allocated.
@@ -133,6 +150,14 @@ final class FileMetadata: Sendable {
                 continue
             }
             let session = node.session
+            if node.state.withLock({ $0.map.isLayered }),
+                let new = try layers.addOverlay(to: node.inode, index: chunk, session, deadline),
+                new.chain.top != nil
+            {
+                if chunk == 0 { delegations.learn(new.chain.layout) }
+                node.state.update { $0.learn(unsurveyed: new.chain, of: chunk) }
+                continue
+            }
             let outcome: Outcome
             do throws(FileError) {
                 outcome = try metadata.change(change, session: session, deadline)

@@ -89,7 +89,7 @@ final class Flusher: Sendable {
             }
             let (last, blocks) = node.change { $0.demandAll() }
             let hasArrived = try node.session.extends.expecting { () throws(FileError) in
-                try writer.send(blocks, of: node, deadline)
+                try writer.send(blocks, of: node, isAwaited: true, deadline)
                 if let sync { try delegateFile(node, for: sync, through: last, deadline) }
                 return try arrive(node, through: last, deadline)
             }

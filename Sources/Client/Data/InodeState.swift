@@ -26,7 +26,10 @@ struct InodeState {
     /// The session of the file's opens and writes. When it ends, the file resumes in a new one.
     private(set) var session: ClientSession
     private(set) var attributes: Attributes {
-        didSet { pages.order.noteAttributes(from: oldValue, to: attributes) }
+        didSet {
+            pages.order.noteAttributes(from: oldValue, to: attributes)
+            map.noteSize(attributes.size)
+        }
     }
     private(set) var map: FileMap
     /// The volume whose write lease the buffered writes need.
@@ -52,6 +55,7 @@ struct InodeState {
         stamp = layout.stamp
         // The replies to create and open contain the first chunk.
         map = FileMap(layout, first: 0, count: 1)
+        map.noteSize(attributes.size)
         validity = CacheValidity(attributes, truncation: layout.truncation)
         pages = PageCacheState(size: attributes.size)
     }
@@ -117,10 +121,16 @@ struct InodeState {
         map.noteWritten(block, truncation: truncation)
     }
     /// Applies a chain that was queried while the map's layers had `version`.
-    mutating func learn(_ chain: ChainMap, _ layout: Layout, of chunk: UInt32, version: UInt64) {
+    mutating func learn(_ chain: ChainMap, _ layout: Layout, of chunk: UInt32, version: UInt64?) {
         learn(layout, first: chunk, count: 1)
         map.learn(chain, of: chunk, truncation: layout.truncation, version: version)
         // A backup must have the blocks that a merge has copied.
+        validity.noteChain()
+    }
+    /// Applies the chain that came with a new top layer.
+    mutating func learn(unsurveyed chain: ChunkChain, of chunk: UInt32) {
+        learn(chain.layout, first: chunk, count: 1)
+        map.learn(unsurveyed: chain, of: chunk)
         validity.noteChain()
     }
     mutating func forgetChain(of chunk: UInt32) {

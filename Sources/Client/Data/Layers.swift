@@ -81,11 +81,35 @@ final class Layers: Sendable {
         }
     }
 
+    /// Thaws a file, allocates the top layer of a chunk and gets its chain, in one request. Returns
+    /// nil if the masters cannot do that. The chain lacks a top layer if no set is open.
+    func addOverlay(
+        to inode: InodeID, index: UInt32, _ session: ClientSession, _ deadline: Deadline
+    ) throws(FileError) -> (attributes: Attributes, layout: Layout, chain: ChunkChain)? {
+        do throws(FileError) {
+            if !session.hasAskedFormat { try metadata.masters.learnFormat(session, deadline) }
+            guard session.supports(format: Feature.overlays.format) else { return nil }
+            let change = Change.volume(.overlay(inode, index: index, set: .none))
+            let reply = try metadata.reply(to: change, session: session, deadline)
+            guard case .volume(.overlay(let file, let layout, let chain)) = reply else {
+                return nil
+            }
+            routes.learn(layout.sets + chain.layout.sets)
+            return (file, layout, chain)
+        } catch {
+            // Masters that are short of memory still allow a thaw.
+            guard error == .noSpace || error == .io && session.isDead else { throw error }
+            return nil
+        }
+    }
+
     /// Reads the block maps of a chain that the masters have just returned. The result may be of a
-    /// newer chain. Errors: io (a layer is damaged or lost), stale.
-    func survey(_ first: ChunkChain, of inode: InodeID, index: UInt32, _ deadline: Deadline)
-        throws(FileError) -> SurveyedChain
-    {
+    /// newer chain. A writer may use an older chain, and needs no confirmation of an empty top
+    /// layer, because the primary checks each fill. Errors: io (a layer is damaged or lost), stale.
+    func survey(
+        _ first: ChunkChain, of inode: InodeID, index: UInt32, isForWriter: Bool = false,
+        _ deadline: Deadline
+    ) throws(FileError) -> SurveyedChain {
         var chain = first
         while true {
             let layers = chain.layers
@@ -96,7 +120,8 @@ final class Layers: Sendable {
             let read = try blockMaps(of: unknown.map { layers[$0] }, cuts: cuts, deadline)
             for (position, map) in zip(unknown, read ?? []) { stored[position] = map }
             let empty = unknown.filter { !stored[$0].contains { $0 > 0 } }
-            if !empty.isEmpty {
+            if read == nil || empty.contains(where: { !isForWriter || layers[$0].bounds.isFrozen })
+            {
                 let confirmed = try self.chain(of: inode, index: index, deadline)
                 guard read != nil, confirmed.layers == layers else {
                     if confirmed.layers == layers { try deadline.pause(Limits.retryFirst * 5) }

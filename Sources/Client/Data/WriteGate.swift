@@ -21,6 +21,10 @@ final class WriteGate: Sendable {
             case .by(let count): count
             }
         }
+        func lastChunk(from size: UInt64) -> UInt32? {
+            let end = if case .upTo(let end) = self { end } else { size + bytes(from: size) }
+            return (1...Limits.fileSize).contains(end) ? FileBlock(at: end - 1).chunk : nil
+        }
     }
     /// A call's exclusive right to write or truncate a file, until `end`.
     struct Turn {
@@ -33,25 +37,32 @@ final class WriteGate: Sendable {
 
     private let metadata: MetadataClient
     private let routes: SetRoutes
+    private let layers: Layers
     private var leases: WriteLeases { metadata.writeLeases }
 
-    init(metadata: MetadataClient, routes: SetRoutes) {
+    init(metadata: MetadataClient, routes: SetRoutes, layers: Layers) {
         self.metadata = metadata
         self.routes = routes
+        self.layers = layers
     }
 
     /// Passes the gate and calls `beginWrite`. A truncation needs no thaw, because the masters
-    /// perform it if one is due. Errors: quota, readOnly, stale, interrupted, timedOut.
-    func begin(_ node: OpenInode, _ growth: Growth, thaws: Bool = true, _ deadline: Deadline)
-        throws(FileError) -> Turn
-    {
+    /// perform it if one is due. If the call `writes` data, a thaw also allocates the chunk of its
+    /// last byte. Errors: quota, readOnly, stale, interrupted, timedOut.
+    func begin(
+        _ node: OpenInode, _ growth: Growth, thaws: Bool = true, writes: Bool = false,
+        _ deadline: Deadline
+    ) throws(FileError) -> Turn {
         while true {
             let (label, known) = node.state.withLock { ($0.label, $0.size) }
             guard let pass = try enter(label, of: node, growth.bytes(from: known), deadline) else {
                 continue
             }
             do throws(FileError) {
-                if thaws, pass.barrier > .none { try thaw(node, for: pass.barrier, deadline) }
+                if thaws, pass.barrier > .none {
+                    let chunk = writes ? growth.lastChunk(from: known) : nil
+                    try thaw(node, for: pass.barrier, allocating: chunk, deadline)
+                }
                 try node.beginWrite(deadline)
             } catch {
                 leases.leave(pass, unused: pass.bytes)
@@ -147,14 +158,24 @@ final class WriteGate: Sendable {
     }
 
     /// Thaws a file unless it has been thawed since the barrier, or its session has ended.
-    private func thaw(_ node: OpenInode, for barrier: BarrierNumber, _ deadline: Deadline)
-        throws(FileError)
-    {
+    private func thaw(
+        _ node: OpenInode, for barrier: BarrierNumber, allocating chunk: UInt32? = nil,
+        _ deadline: Deadline
+    ) throws(FileError) {
         let (stamp, session) = node.state.withLock { ($0.stamp, $0.session) }
         guard stamp < barrier else { return }
         do throws(FileError) {
             try metadata.delegations.suspending(node.inode, deadline) {
                 () throws(FileError) -> (Void, Attributes?, Layout?) in
+                if let chunk,
+                    let new = try layers.addOverlay(to: node.inode, index: chunk, session, deadline)
+                {
+                    node.state.update {
+                        $0.adoptThaw(new.attributes, new.layout)
+                        $0.learn(unsurveyed: new.chain, of: chunk)
+                    }
+                    return ((), new.attributes, new.layout)
+                }
                 let change = Change.volume(.thaw(node.inode))
                 let outcome = try metadata.change(change, session: session, deadline)
                 guard case .opened(let attributes, let layout) = outcome else { throw .io }

@@ -10,6 +10,8 @@
 //  in flight   not primary, stale epoch, unknown   waiting for the set's new location
 //  any         no valid permit                     waiting for the masters: a new permit, or
 //                                                  finished as outdated or denied
+//  in flight   its fill is refused                 waiting for a separate fill; then in flight
+//                                                  without one, with the same numbers
 //  in flight   not serving, busy, no reply         waiting, with backoff, for ever (hard mount)
 //  waiting     its retry is due                    in flight with the same numbers (C15), unless
 //                                                  the primary is down and will be replaced
@@ -38,6 +40,8 @@ struct WriteJob: Sendable {
     var extent: Extent
     let truncation: UInt32
     let cuts: [Cut]
+    /// Set if the block may still be inherited (V4).
+    var fill: OverlayWrite.Fill?
 }
 
 final class WriteQueues: Sendable {
@@ -50,9 +54,15 @@ final class WriteQueues: Sendable {
         case chunk(ChunkID)
         /// All chunks without a pending truncation.
         case uncut
+        /// One block with its fill.
+        case overlay(ChunkID, block: UInt16)
 
         init(_ job: WriteJob) {
-            self = job.cuts.isEmpty ? .uncut : .chunk(job.extent.chunk)
+            if job.fill != nil {
+                self = .overlay(job.extent.chunk, block: job.extent.block)
+            } else {
+                self = job.cuts.isEmpty ? .uncut : .chunk(job.extent.chunk)
+            }
         }
         /// The number of small requests that may be in flight.
         var smallRequests: Int { self == .uncut ? 4 : 1 }
@@ -93,6 +103,9 @@ final class WriteQueues: Sendable {
         var needsRoute = false
         /// The last attempt found a disk full.
         var needsSpace = false
+        /// A separate fill has replaced that of the jobs.
+        var isFilled = false
+        var fill: OverlayWrite.Fill? { isFilled ? nil : jobs[0].fill }
         var chunks: [ChunkID] { jobs.map(\.extent.chunk) }
     }
     /// The queued extents of one batch, and the number of its requests in flight.
@@ -156,6 +169,8 @@ final class WriteQueues: Sendable {
         /// The first sequence number of a new queue.
         var nextSequence = RequestNumber(rawValue: 1)
         var waiting: [(due: Instant, request: Request)] = []
+        /// The requests that need a separate fill. Nil until the thread for them is started.
+        var unfilled: [Request]?
         var isClosed = false
 
         /// Puts a queue back, unless it is empty.
@@ -172,14 +187,18 @@ final class WriteQueues: Sendable {
     private let metadata: MetadataClient
     private let routes: SetRoutes
     private let pool: ConnectionPool
+    private let filler: BlockFiller
+    private let fillThread = BackgroundThreads()
+    private let ending = Cancellation()
     private let state = Monitor(State())
     private let space = SpaceWait()
     private var masters: MasterSession { metadata.masters }
 
-    init(metadata: MetadataClient, routes: SetRoutes, pool: ConnectionPool) {
+    init(metadata: MetadataClient, routes: SetRoutes, pool: ConnectionPool, filler: BlockFiller) {
         self.metadata = metadata
         self.routes = routes
         self.pool = pool
+        self.filler = filler
     }
 
     /// Queues extents for one set, and sends the frames that are ready. Does not block.
@@ -202,6 +221,12 @@ final class WriteQueues: Sendable {
             return Self.take(from: &setQueue, key)
         }
         for request in requests { send(request) }
+    }
+
+    /// Whether more writes with fills may be queued. The write budget does not count fills.
+    func takesFills(for set: SetID, _ session: ClientSession) -> Bool {
+        let key = Key(session: session.id, set: set)
+        return state.withLock { $0.setQueues[key]?.queues.count ?? 0 } < BlockFiller.batch
     }
 
     /// The replica sets with unanswered writes, in ascending order.
@@ -257,10 +282,12 @@ final class WriteQueues: Sendable {
                 permits: permits),
             sequence: request.sequence, firstUnacked: oldest,
             extents: request.jobs.map(\.extent))
+        let overlay = request.fill.map { OverlayWrite(message, fill: $0).frame() }
         // A repeated write waits for a failed server, or is a duplicate: neither measures the disk.
         pool.start(
-            message.frame(), to: primary, for: .writing, request.timeouts,
-            isMeasured: request.failures == 0
+            overlay ?? message.frame(), to: primary, for: .writing, request.timeouts,
+            isMeasured: request.failures == 0,
+            fallback: overlay == nil ? nil : .invalidWrite(before: .overlays)
         ) { self.receive($0, from: primary, to: request) }
     }
 
@@ -288,6 +315,8 @@ final class WriteQueues: Sendable {
             routes.numbers { $0.wrote(request.key.set, reply.number) }
             finish(request, .done)
         case .outdated: refuse(request, .outdated)
+        case .damaged where request.fill != nil, .invalid where request.fill != nil:
+            awaitFill(request)
         case .invalid:
             clientLog.error("set \(request.key.set): a write was refused as invalid")
             refuse(request, .failed(.io))
@@ -397,11 +426,56 @@ final class WriteQueues: Sendable {
             }
         }
     }
+
+    // MARK: Separate fills
+
+    /// Fills have their own thread, so that an unavailable layer delays no other retry.
+    private func awaitFill(_ request: Request) {
+        let needsThread = state.update { state -> Bool in
+            guard !state.isClosed else { return false }
+            defer { state.unfilled = (state.unfilled ?? []) + [request] }
+            return state.unfilled == nil
+        }
+        guard needsThread, !fillThread.start("fills", { [self] in runFills() }) else { return }
+        for request in state.withLock({ $0.unfilled.take() }) ?? [] {
+            wait(request, needsRoute: false)
+        }
+    }
+
+    private func runFills() {
+        while !ending.isCancelled {
+            let requests = state.wait(atMost: .seconds(60), polling: false) { state -> [Request]? in
+                if state.isClosed { return [] }
+                return state.unfilled?.isEmpty == false ? exchange(&state.unfilled, with: []) : nil
+            }
+            _ = inParallel(requests ?? [], threads: BlockFiller.Attachments.most) { [self] in
+                fillAndResend($0)
+            }
+        }
+    }
+
+    private func fillAndResend(_ request: Request) {
+        var request = request
+        do throws(FileError) {
+            let deadline = Deadline(request.timeouts.reply, ending)
+            request.isFilled = try filler.fill(for: request.jobs[0], in: request.key.set, deadline)
+            if request.isFilled { send(request) } else { finish(request, .outdated) }
+        } catch {
+            let isTransient = error == .timedOut || error == .interrupted || request.session.isDead
+            guard isTransient || error == .noSpace else { return finish(request, .failed(error)) }
+            request.needsSpace = !isTransient
+            wait(request, needsRoute: false)
+        }
+    }
+
     /// Ends `runRetries`; what waits is dropped.
     func close() {
+        ending.cancel()
+        defer { fillThread.close() }
         state.update { state in
             state.isClosed = true
             state.waiting = []
+            state.unfilled = []
         }
     }
 }

@@ -222,7 +222,8 @@ extension FileSystem {
         if let failure = file.takeWriteError() { throw failure }
         let count = UInt64(bytes.count)
         let turn = try data.gate.begin(
-            node, appends ? .by(count) : .upTo(min(offset, Limits.fileSize) + count), deadline)
+            node, appends ? .by(count) : .upTo(min(offset, Limits.fileSize) + count), writes: true,
+            deadline)
         defer { data.gate.end(turn) }
         // No other client can append to a delegated file.
         let home = appends ? delegations.enter(node.inode) : nil

@@ -23,6 +23,11 @@ final class ConnectionPool: Sendable {
     struct Fallback {
         let version: UInt16
         let frame: @Sendable () -> Frame
+
+        /// An older server closes the connection at an unknown request. It refuses this one.
+        static func invalidWrite(before feature: Feature) -> Fallback {
+            Fallback(version: feature.version) { Frame(kind: .writeRequest, head: []) }
+        }
     }
 
     private struct Key: Hashable {

@@ -37,10 +37,7 @@ struct ReserveClaim {
     private func ask(_ bytes: Int, _ deadline: Deadline) throws(FileError) -> Set<ChunkStatus?> {
         let members = data.routes.view(of: target.set)?.locations ?? []
         let request = ReserveRequest(chunk: target.chunk, bytes: UInt32(clamping: bytes)).frame()
-        // An older server would close the connection. It refuses an empty write instead.
-        let fallback = ConnectionPool.Fallback(version: Feature.spaceReserve.version) {
-            Frame(kind: .writeRequest, head: [])
-        }
+        let fallback = ConnectionPool.Fallback.invalidWrite(before: .spaceReserve)
         let calls = members.map {
             ReplicaCall(frame: request, location: $0, isMeasured: false, fallback: fallback)
         }
