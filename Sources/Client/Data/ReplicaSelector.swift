@@ -41,9 +41,14 @@ final class ReplicaSelector: Sendable {
     ) {
         guard view.locations.count > 1, let primary = SetRoutes.primary(of: view) else { return }
         let (set, now) = (fetch.place.set, BootClock.now())
-        let (isDue, session) = node.state.withLock {
-            ($0.reads.replicas.isDue(set, at: now), $0.session)
+        let (isDue, session, size) = node.state.withLock {
+            ($0.reads.replicas.isDue(set, at: now), $0.session, $0.size)
         }
+        // The two queries cost more than the read of a small file, unless its disk is degraded.
+        guard
+            size > Limits.frameData
+                || pool.readLatency(of: primary) > ReplicaReader.fetchTimeouts.silence
+        else { return }
         guard isDue ?? (pool.readLatency(of: primary) >= ReplicaChoice.busyLatency) else { return }
         let healthy = view.locations.filter(routes.isHealthy)
         guard healthy.contains(primary) else { return }
