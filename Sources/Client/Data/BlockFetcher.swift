@@ -53,7 +53,49 @@ final class BlockFetcher: Sendable {
     /// Starts fetches for the blocks that are not cached, buffered or in flight. Waits only for the
     /// choice of a replica, and only briefly.
     func fetch(_ blocks: [FileBlock], of node: OpenInode, _ origin: Fetch.Origin) {
-        let started = node.state.withLock { state -> [(Fetch, ChunkContextParts)] in
+        start(plan(blocks, of: node, origin), of: node)
+    }
+
+    /// Starts to fetch whole files. The requests for one server leave in one write.
+    func fetchWhole(_ nodes: [OpenInode], in session: ClientSession) {
+        let planned = nodes.flatMap { node in
+            let spans = FileBlock.spans(at: 0, count: Int(node.state.withLock { $0.size }))
+            return plan(spans.map(\.block), of: node, .read).map { (node, $0.0, $0.1) }
+        }
+        prepareRoutes(to: planned.map { $0.1.place }, session)
+        let servers = planned.map { node, fetch, _ in
+            routes.view(of: fetch.place.set).flatMap { selector.source(for: $0, of: node) }?.0
+                .server
+        }
+        for (index, (node, fetch, context)) in planned.enumerated() {
+            let isLast = !servers[(index + 1)...].contains(servers[index])
+            chooseReplica(for: fetch, context, of: node)
+            start(fetch, context, of: node, isUrgent: isLast)
+        }
+    }
+
+    /// Requests the locations and permits that did not fit into the replies with the layouts.
+    private func prepareRoutes(to places: [BlockPlace], _ session: ClientSession) {
+        let missing = places.filter { route(to: $0, session) == nil }
+        guard !missing.isEmpty else { return }
+        let deadline = Deadline(MasterSession.briefTimeout)
+        let sets = Set(missing.map(\.set)).filter { routes.view(of: $0) == nil }
+        // The permit for a frozen layer comes only with its chain.
+        let chunks = missing.filter { $0.bounds == nil }.map(\.chunk)
+        do throws(FileError) {
+            try routes.refresh(sets.sorted(), deadline)
+            _ = try metadata.permits(.read, on: chunks, session, deadline)
+        } catch {
+            // The fetch fails. Its reader repeats the query, and reports the error.
+            clientLog.debug("cannot prepare to read ahead: \(error)")
+        }
+    }
+
+    /// Adds fetches for the missing blocks to the file. The caller must start them.
+    private func plan(_ blocks: [FileBlock], of node: OpenInode, _ origin: Fetch.Origin)
+        -> [(Fetch, ChunkContextParts)]
+    {
+        node.state.withLock { state -> [(Fetch, ChunkContextParts)] in
             let wanted = blocks.filter { isMissing($0, state, node.inode) }
             var started: [(Fetch, ChunkContextParts)] = []
             var rest = wanted[...]
@@ -73,7 +115,6 @@ final class BlockFetcher: Sendable {
             state.reads.trim()
             return started
         }
-        start(started, of: node)
     }
 
     /// Starts a fetch of only the pages of a span, for the caller alone. Returns nil if the block
@@ -95,13 +136,16 @@ final class BlockFetcher: Sendable {
     private func start(_ started: [(Fetch, ChunkContextParts)], of node: OpenInode) {
         var previous: BlockPlace?
         for (fetch, context) in started {
-            if exchange(&previous, with: fetch.place) != fetch.place,
-                let (view, permits) = route(to: fetch.place, node.session)
-            {
-                selector.choose(for: fetch, of: node, view, context, permits)
+            if exchange(&previous, with: fetch.place) != fetch.place {
+                chooseReplica(for: fetch, context, of: node)
             }
             start(fetch, context, of: node)
         }
+    }
+
+    private func chooseReplica(for fetch: Fetch, _ context: ChunkContextParts, of node: OpenInode) {
+        guard let (view, permits) = route(to: fetch.place, node.session) else { return }
+        selector.choose(for: fetch, of: node, view, context, permits)
     }
 
     /// Repeats the failed fetches of a file in requests of full size, except for a block that the
@@ -134,7 +178,9 @@ final class BlockFetcher: Sendable {
         return (view, permits)
     }
 
-    private func start(_ fetch: Fetch, _ parts: ChunkContextParts, of node: OpenInode) {
+    private func start(
+        _ fetch: Fetch, _ parts: ChunkContextParts, of node: OpenInode, isUrgent: Bool = true
+    ) {
         let session = node.session
         guard let (view, permits) = route(to: fetch.place, session),
             let (location, number) = selector.source(for: view, of: node)
@@ -150,7 +196,7 @@ final class BlockFetcher: Sendable {
         let replies = Monitor<[Frame]>([])
         pool.start(
             partial ?? whole.frame(), to: location, for: .reading, ReplicaReader.fetchTimeouts,
-            fallback: partial == nil ? nil : whole
+            fallback: partial == nil ? nil : whole, isUrgent: isUrgent
         ) {
             switch $0 {
             case .failure(.overloaded): self.fail(fetch.id, of: node)

@@ -76,17 +76,18 @@ final class ChunkReader: Sendable {
     }
 
     /// Reads up to `buffer.count` bytes; less only at the end of the file. `isDirect` means that
-    /// the caller does its own caching.
+    /// the caller does its own caching, and `isKept` that the kernel keeps the pages across opens.
     func read(
         _ file: OpenFile, at offset: UInt64, into buffer: UnsafeMutableRawBufferPointer,
-        isDirect: Bool, _ deadline: Deadline
+        isDirect: Bool, isKept: Bool = false, _ deadline: Deadline
     ) throws(FileError) -> Int {
         let node = file.node
         try files.validate(node, deadline)
         var restarts = 0
         while true {
             let (changes, truncation) = try prepare(node, deadline)
-            let count = try readOnce(file, at: offset, into: buffer, isDirect: isDirect, deadline)
+            let count = try readOnce(
+                file, at: offset, into: buffer, isDirect: isDirect, isKept: isKept, deadline)
             let (isProven, isSame, size) = node.state.withLock { state in
                 (state.validity.isLayoutProven, state.contentVersion == changes, state.size)
             }
@@ -127,7 +128,7 @@ final class ChunkReader: Sendable {
 
     private func readOnce(
         _ file: OpenFile, at offset: UInt64, into buffer: UnsafeMutableRawBufferPointer,
-        isDirect: Bool, _ deadline: Deadline
+        isDirect: Bool, isKept: Bool, _ deadline: Deadline
     ) throws(FileError) -> Int {
         let node = file.node
         let size = node.state.withLock { $0.size }
@@ -139,7 +140,9 @@ final class ChunkReader: Sendable {
             ($0.note(offset: offset, count: count, size: size, share: share ?? 0), $0)
         }
         let spans = FileBlock.spans(at: offset, count: count)
-        var mode: Mode = !pattern.isStreaming && size <= Self.smallFile ? .keptBlocks : .blocks
+        // A lock drops the kernel's pages of a file with one block.
+        let cachedSize = isKept ? UInt64(Limits.block) : Self.smallFile
+        var mode: Mode = !pattern.isStreaming && size <= cachedSize ? .keptBlocks : .blocks
         if isDirect, pattern.isRandom, spans.count == 1, !spans[0].isWhole {
             mode = .pages
         } else {

@@ -20,6 +20,8 @@ final class DataPath: Sendable {
     let gate: WriteGate
     let files: FileMetadata
     let replicas: ReplicaReader
+    let fetcher: BlockFetcher
+    let readAhead: ReadAheadMemory
     let reader: ChunkReader
     let writer: ChunkWriter
     let flusher: Flusher
@@ -39,12 +41,12 @@ final class DataPath: Sendable {
             invalidations: invalidations)
         replicas = ReplicaReader(
             metadata: metadata, files: files, layers: layers, routes: routes, pool: pool)
-        let fetcher = BlockFetcher(
+        fetcher = BlockFetcher(
             metadata: metadata, files: files, replicas: replicas, routes: routes, pool: pool,
             cache: cache)
+        readAhead = ReadAheadMemory(cache: cache, cacheBytes: options.cacheBytes)
         reader = ChunkReader(
-            files: files, replicas: replicas, fetcher: fetcher,
-            memory: ReadAheadMemory(cache: cache, cacheBytes: options.cacheBytes), cache: cache)
+            files: files, replicas: replicas, fetcher: fetcher, memory: readAhead, cache: cache)
         let filler = BlockFiller(
             masters: metadata.masters, files: files, layers: layers, replicas: replicas,
             routes: routes)

@@ -13,6 +13,9 @@ final class ReadAheadMemory: Sendable {
         var budget: ReadAheadBudget
         var holders: [UInt64: Holder] = [:]
     }
+    /// The stream that stands for all prefetched files. Handles have numbers from 1.
+    private static let files: UInt64 = 0
+
     private let state: Mutex<State>
     private let cache: Monitor<BlockCache>
 
@@ -42,6 +45,21 @@ final class ReadAheadMemory: Sendable {
         file.node.state.withLock { $0.reads.setWindow(window, of: file.stream) }
         resizeCache()
         return share
+    }
+
+    /// Returns the new share of the prefetched files, which now take `outstanding` bytes.
+    func resizeFileShare(to wanted: UInt64, outstanding: UInt64) -> UInt64 {
+        defer { resizeCache() }
+        let now = BootClock.now()
+        return state.withLock { state in
+            guard wanted > 0 else {
+                state.budget.release(Self.files)
+                return 0
+            }
+            return state.budget.resize(
+                Self.files, wanted: min(wanted, ReadAhead.largest), outstanding: outstanding,
+                at: now) ?? 0
+        }
     }
 
     /// The stream has reached the end of its file.

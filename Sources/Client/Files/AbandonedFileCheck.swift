@@ -23,9 +23,11 @@ final class AbandonedFileCheck: Sendable {
     private let masters: MasterSession
     private let data: DataPath
     private let table: OpenTable
+    private let prefetcher: FilePrefetcher
     private let state = Monitor(State())
 
-    init(masters: MasterSession, data: DataPath, table: OpenTable) {
+    init(masters: MasterSession, data: DataPath, table: OpenTable, prefetcher: FilePrefetcher) {
+        self.prefetcher = prefetcher
         (self.masters, self.data, self.table) = (masters, data, table)
     }
 
@@ -76,6 +78,7 @@ final class AbandonedFileCheck: Sendable {
 
     /// Fetches go first, then blocks, then pages, because each fills the next.
     private func discard(_ inodes: [InodeID]) {
+        prefetcher.discardAll()
         for node in inodes.compactMap(table.node) { node.state.update { $0.reads.poisonAll() } }
         let listed = Set(inodes)
         data.cache.withLock { $0.removeFiles(where: listed.contains) }
@@ -85,6 +88,7 @@ final class AbandonedFileCheck: Sendable {
     /// Open files keep their pages until their next open. Otherwise one lost client could make
     /// every host of the cell fetch all its mapped files at once.
     private func discardAll() {
+        prefetcher.discardAll()
         for node in table.nodes { node.state.update { $0.reads.poisonAll() } }
         data.cache.withLock { $0.removeFiles { _ in true } }
         table.outdatePages()

@@ -31,6 +31,7 @@ package final class FileSystem: Sendable {
     let metadata: MetadataClient
     let data: DataPath
     let table: OpenTable
+    let prefetcher: FilePrefetcher
     let delegator: DirectoryDelegator
     let directoryReleaser: DirectoryReleaser
     let fileReleaser: FileReleaser
@@ -75,12 +76,13 @@ package final class FileSystem: Sendable {
         let pool = ConnectionPool(connector: connector, reachability: reachability)
         let delegations = DelegationCache(
             masters: masters, routes: routes, isEnabled: options.usesJournal)
-        metadata = MetadataClient(masters: masters, delegations: delegations)
+        metadata = MetadataClient(masters: masters, routes: routes, delegations: delegations)
         accesses = AccessTimes(options.accessRule)
         data = DataPath(metadata: metadata, routes: routes, pool: pool, options: options)
         reporter = Reporter(metadata: metadata, data: data, connector: connector)
         table = OpenTable(leases: metadata.leases, references: references)
         directoryReleaser = DirectoryReleaser(metadata: metadata, data: data, table: table)
+        prefetcher = FilePrefetcher(metadata: metadata, data: data, table: table)
         fileReleaser = FileReleaser(metadata: metadata, data: data, table: table)
         delegator = DirectoryDelegator(
             metadata: metadata, data: data, table: table, files: fileReleaser)
@@ -90,7 +92,8 @@ package final class FileSystem: Sendable {
             metadata: metadata, data: data, table: table, volumes: volumeReleaser)
         locks = FileLocks(metadata: metadata, data: data, recalls: recalls)
         kernelCache = KernelCache(
-            metadata: metadata, data: data, table: table, references: references)
+            metadata: metadata, data: data, table: table, references: references,
+            prefetcher: prefetcher)
         (timeout, fileTimeout) = (options.deadline, options.fileDeadline)
     }
 
@@ -125,7 +128,10 @@ package final class FileSystem: Sendable {
         threads.start("write-back") { [self] in data.flusher.run { table.release($0) } }
         threads.start("write-retry") { [self] in data.queues.runRetries() }
         threads.start("revalidate") { [self] in
-            while threads.pause(FileMetadata.revalidationInterval) { kernelCache.revalidate() }
+            while threads.pause(FileMetadata.revalidationInterval) {
+                kernelCache.revalidate()
+                prefetcher.trim()
+            }
         }
         threads.start("page-expiry") { [self] in
             while threads.pause(.untilPoll) {

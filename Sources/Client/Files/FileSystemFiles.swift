@@ -101,6 +101,7 @@ extension FileSystem {
     ) throws(FileError) -> (OpenFile, Attributes) {
         while true {
             if let node = table.node(inode) { try data.files.reopenIfExpired(node, deadline) }
+            if let opened = try openInSnapshot(inode, options, deadline) { return opened }
             let (session, epoch) = (try masters.session(deadline), metadata.writeLeases.epoch)
             if let (attributes, layout) = try delegations.ask({ $0.openFile(inode, now: $1) }) {
                 return handle(attributes, layout, options, session, epoch, isLocal: true)
@@ -137,7 +138,9 @@ extension FileSystem {
     ) -> (OpenFile, Attributes) {
         data.routes.learn(layout.sets)
         let (node, isNew) = table.open(attributes.inode) {
-            OpenInode(attributes, layout, session: session, epoch: epoch, data: data)
+            prefetcher.node(
+                for: FileVersion(
+                    attributes: attributes, layout: layout, session: session, epoch: epoch))
         }
         if isLocal, options.write { reporter.demandSpace() }
         let (shown, isCounted) = node.change { state -> (Attributes, Bool) in
@@ -158,15 +161,20 @@ extension FileSystem {
     }
 
     /// Reads; 0 bytes at the end of the file. With `isDirect` (O_DIRECT), a random read fetches no
-    /// more than it needs. Errors: badHandle, io, interrupted, timedOut.
+    /// more than it needs. With `fillsPages`, the kernel caches the result.
+    /// Errors: badHandle, io, interrupted, timedOut.
     package func read(
         _ file: OpenFile, at offset: UInt64, into buffer: UnsafeMutableRawBufferPointer,
-        isDirect: Bool = false, _ cancellation: Cancellation? = nil
+        isDirect: Bool = false, fillsPages: Bool = false, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> Int {
         guard file.options.read else { throw .badHandle }
         if data.locks.hasLost(file) { throw .io }
+        let isKept =
+            fillsPages && !file.options.write
+            && file.node.session.supports(format: Feature.keptPages.format)
         return try data.reader.read(
-            file, at: offset, into: buffer, isDirect: isDirect, deadline(cancellation))
+            file, at: offset, into: buffer, isDirect: isDirect, isKept: isKept,
+            deadline(cancellation))
     }
 
     /// Queries the size before a read past the known end, as the kernel does for cached reads.

@@ -107,6 +107,12 @@ extension FileSystem {
         _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
     ) throws(FileError) -> (attributes: Attributes, isCurrent: Bool) {
         try check(name)
+        if parent.isHistorical,
+            let entry = try metadata.snapshots.ask(
+                about: parent, deadline(cancellation), { $0.entry(named: name, in: parent) })
+        {
+            return (entry.attributes, true)
+        }
         do throws(FileError) {
             return try table.querying { (mark) throws(FileError) in
                 try lookupEntry(parent, name, mark, cancellation)
@@ -229,7 +235,10 @@ extension FileSystem {
     }
 
     func attributes(of inode: InodeID, _ deadline: Deadline) throws(FileError) -> Attributes {
-        try table.querying { (mark) throws(FileError) in try attributes(of: inode, mark, deadline) }
+        if let entry = try metadata.snapshots.entry(of: inode, deadline) { return entry.attributes }
+        return try table.querying { (mark) throws(FileError) in
+            try attributes(of: inode, mark, deadline)
+        }
     }
     private func attributes(of inode: InodeID, _ mark: OpenTable.Mark, _ deadline: Deadline)
         throws(FileError) -> Attributes
@@ -250,6 +259,11 @@ extension FileSystem {
             try part.readLink(inode)
         }
         if let known { return known }
+        if let entry = try metadata.snapshots.entry(of: inode, deadline(cancellation)),
+            entry.attributes.kind == .symlink
+        {
+            return entry.target
+        }
         guard case .bytes(let target) = try metadata.query(.readLink(inode), deadline(cancellation))
         else { throw .io }
         return target
@@ -453,8 +467,12 @@ extension FileSystem {
         let page = try table.querying { (mark) throws(FileError) in
             try readPage(inode, cookie, limit, withAttributes, mark, deadline(cancellation))
         }
-        if delegations.isEnabled, !inode.isHistorical {
-            let subdirectories = page.entries.filter { $0.kind == .directory }.map(\.inode)
+        guard delegations.isEnabled else { return page }
+        let subdirectories = page.entries.filter { $0.kind == .directory }.map(\.inode)
+        if !page.entries.isEmpty {
+            prefetcher.noteListing(of: inode, subdirectories: subdirectories)
+        }
+        if !inode.isHistorical {
             metadata.policy.withLock {
                 $0.noteListing(
                     of: inode, isFirstPage: cookie == 0, subdirectories: subdirectories,
@@ -473,6 +491,13 @@ extension FileSystem {
         }
         if let own {
             return overlaid(own) { $0.map { $0.map { overlaid($0, mark, isOwn: true) } } }
+        }
+        if inode.isHistorical, !inode.isSnapshotList, let session = delegations.session,
+            let page = try metadata.snapshots.page(
+                of: inode, after: cookie, limit: Int(limit), withAttributes: withAttributes,
+                in: session, deadline)
+        {
+            return page
         }
         for mayLease in [cookie == 0, false] {
             let known = try metadata.leases.ask {
@@ -516,6 +541,8 @@ extension FileSystem {
             try part.extendedAttribute(inode, name)
         }
         if let known { return known }
+        let entry = try metadata.snapshots.entry(of: inode, deadline(cancellation))
+        if entry?.hasExtendedAttributes == false { throw .noAttribute }
         let query = MetadataQuery.extendedAttribute(inode, name: name)
         guard case .bytes(let value) = try metadata.query(query, deadline(cancellation))
         else { throw .io }
@@ -562,6 +589,8 @@ extension FileSystem {
             try part.extendedAttributes(inode)
         }
         if let known { return known }
+        let entry = try metadata.snapshots.entry(of: inode, deadline(cancellation))
+        if entry?.hasExtendedAttributes == false { return [] }
         let query = MetadataQuery.extendedAttributes(inode)
         guard case .names(let names) = try metadata.query(query, deadline(cancellation))
         else { throw .io }

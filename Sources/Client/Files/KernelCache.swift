@@ -47,9 +47,10 @@ package final class KernelCache: Sendable {
     private let prefills = Mutex(0)
 
     init(
-        metadata: MetadataClient, data: DataPath, table: OpenTable, references: InodeReferences
+        metadata: MetadataClient, data: DataPath, table: OpenTable, references: InodeReferences,
+        prefetcher: FilePrefetcher
     ) {
-        keeper = PageKeeper(metadata: metadata, data: data, table: table)
+        keeper = PageKeeper(metadata: metadata, data: data, table: table, prefetcher: prefetcher)
         delegations = metadata.delegations
         self.data = data
         self.table = table

@@ -109,6 +109,12 @@ final class OpenTable: Sendable {
             return inodes.compactMap { known.nodes[$0] }
         }
     }
+    /// The kernel's pages of a closed file, as an open with this state would find them.
+    func retention(of inode: InodeID, in state: InodeState) -> PageRetention {
+        var state = state
+        known.withLock { $0.pages.restore(inode, &state) }
+        return state.pages.retention
+    }
     /// Makes the next open of each file drop the kernel's pages.
     func outdatePages() {
         known.withLock { known in

@@ -22,9 +22,10 @@ package final class PageKeeper: Sendable {
     private let data: DataPath
     private let abandoned: AbandonedFileCheck
 
-    init(metadata: MetadataClient, data: DataPath, table: OpenTable) {
+    init(metadata: MetadataClient, data: DataPath, table: OpenTable, prefetcher: FilePrefetcher) {
         (self.metadata, self.data) = (metadata, data)
-        abandoned = AbandonedFileCheck(masters: metadata.masters, data: data, table: table)
+        abandoned = AbandonedFileCheck(
+            masters: metadata.masters, data: data, table: table, prefetcher: prefetcher)
     }
 
     /// Asks the leader about the writes that the attributes of a newly opened file cannot show.

@@ -14,15 +14,17 @@ final class MetadataClient: Sendable {
     let delegations: DelegationCache
     let leases: LeaseCache
     let snapshotDirectories: SnapshotDirectories
+    let snapshots: SnapshotCache
     let fileDelegations = FileDelegations()
     let policy = Mutex(GrantPolicy())
     let changedDirectories = ChangedDirectories()
     var writeLeases: WriteLeases { delegations.writeLeases }
 
-    init(masters: MasterSession, delegations: DelegationCache) {
+    init(masters: MasterSession, routes: SetRoutes, delegations: DelegationCache) {
         self.masters = masters
         self.delegations = delegations
         leases = LeaseCache(masters: masters)
+        snapshots = SnapshotCache(masters: masters, routes: routes)
         snapshotDirectories = SnapshotDirectories(masters: masters)
     }
 

@@ -44,6 +44,7 @@ final class ConnectionPool: Sendable {
         let timeouts: RequestTimeouts
         let isMeasured: Bool
         let fallback: Fallback?
+        let isUrgent: Bool
     }
     /// The state of one connection, guarded by the pool's lock.
     private final class Channel: @unchecked Sendable {
@@ -97,10 +98,11 @@ final class ConnectionPool: Sendable {
 
     /// Sends a request to the server of a disk; `receive` gets each reply up to the last, or an
     /// error, on any thread. The latency of a request that `isMeasured` counts for the disk.
+    /// Unless it `isUrgent`, the request leaves with the next one to that server.
     func start(
         _ frame: Frame, to location: DiskLocation, for purpose: Purpose,
         _ timeouts: RequestTimeouts, isMeasured: Bool = true, fallback: Fallback? = nil,
-        receive: @escaping Receive
+        isUrgent: Bool = true, receive: @escaping Receive
     ) {
         let key = Key(server: location.server, address: location.address, purpose: purpose)
         let now = BootClock.now()
@@ -120,7 +122,7 @@ final class ConnectionPool: Sendable {
             state.lastID += 1
             let request = Request(
                 id: state.lastID, frame: frame, timeouts: timeouts, isMeasured: isMeasured,
-                fallback: fallback)
+                fallback: fallback, isUrgent: isUrgent)
             let channel = Self.channel(key, &state)
             channel.receivers[request.id] = receive
             return Self.submit(request, to: channel, &state, now)
@@ -259,7 +261,7 @@ final class ConnectionPool: Sendable {
                 connection.version < $0.version ? $0.frame() : nil
             }
             connection.start(
-                older ?? request.frame, timeout: Self.transportTimeout, isUrgent: true,
+                older ?? request.frame, timeout: Self.transportTimeout, isUrgent: request.isUrgent,
                 isLast: { ReadReply.isLast($0) },
                 receive: { self.receive($0, for: id, sentAt: since, on: channel) })
         case .probe(let channel, let connection):

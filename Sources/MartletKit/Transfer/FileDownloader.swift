@@ -37,6 +37,9 @@ struct FileDownloader: Sendable {
     /// the local file system can commit them together.
     func copy(_ jobs: [DownloadJob]) {
         var written: [(job: DownloadJob, writer: LocalFileWriter)] = []
+        if jobs.count > 1, !progress.isStopped {
+            fileSystem.prefetch(files: jobs.filter(needsContent).map(\.attributes.inode))
+        }
         for job in jobs where !progress.isStopped {
             do throws(MartletError) {
                 if let writer = try write(job) { written.append((job, writer)) }
@@ -90,6 +93,12 @@ struct FileDownloader: Sendable {
             setAttributes(of: writer.place, fresh)
             return writer
         }
+    }
+
+    private func needsContent(_ job: DownloadJob) -> Bool {
+        guard options.skipUnchanged, let current = LocalFile.status(job.local, followLast: false)
+        else { return true }
+        return !isSame(current, job.attributes)
     }
 
     private func isSame(_ current: stat, _ attributes: Attributes) -> Bool {

@@ -89,6 +89,7 @@ extension FuseOperations {
                 // Reads from the page cache do not reach the mount, so record the access now.
                 fileSystem.noteAccess(file)
             }
+            if !options.write { fileSystem.readAhead(after: file, isCached: pages.isWarm) }
         }
         FileHandle(file: file, isDirect: isDirect, pages: pages).give(to: info)
     }
@@ -205,7 +206,8 @@ extension FuseOperations {
                     try fileSystem.refreshSize(of: file, ifBelow: range.upperBound, cancellation)
                 }
                 let count = try fileSystem.read(
-                    file, at: range.lowerBound, into: room, isDirect: wantsDirect, cancellation)
+                    file, at: range.lowerBound, into: room, isDirect: wantsDirect,
+                    fillsPages: isCached, cancellation)
                 func reply() {
                     request.reply(bytes: UnsafeRawBufferPointer(rebasing: room[..<count]))
                 }

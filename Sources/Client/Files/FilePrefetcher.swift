@@ -1,0 +1,204 @@
+// Read-ahead across files (K30). A prefetched file is an `OpenInode` outside the open table, whose
+// fetches have started. The leader does not know of it.
+//
+// Invariants:
+//  1. An open adopts a prefetched file only if it finds the same attributes, layout and session.
+//  2. No file is both prefetched and open, so no write of this client can miss a prefetched block.
+//  3. The files fit a share of the read-ahead budget. An unused one keeps its room until it expires,
+//     which limits the rate of useless fetches.
+
+import Base
+import Caching
+import Platform
+
+/// The metadata from which an `OpenInode` is made.
+struct FileVersion {
+    let attributes: Attributes
+    let layout: Layout
+    let session: ClientSession
+    let epoch: Int
+
+    /// The locations of sets do not matter, because `SetRoutes` has them.
+    fileprivate func matches(_ other: FileVersion) -> Bool {
+        var layout = layout
+        layout.sets = other.layout.sets
+        return attributes == other.attributes && layout == other.layout
+            && session === other.session && epoch == other.epoch
+    }
+}
+
+final class FilePrefetcher: Sendable {
+    private struct File {
+        let version: FileVersion
+        let node: OpenInode
+        let expiry: Instant
+    }
+    private struct State {
+        var files: [InodeID: File] = [:]
+        var bytes: UInt64 = 0
+        /// The share of the budget. It shrinks only with the next batch or `trim`.
+        var share: UInt64 = 0
+
+        mutating func remove(_ inode: InodeID) -> File? {
+            let file = files.removeValue(forKey: inode)
+            bytes -= file?.version.attributes.size ?? 0
+            return file
+        }
+    }
+    /// The read-ahead within a larger file hides most of its round trips.
+    private static let largestFile: UInt64 = 256 << 10
+    private static let mostFiles = 512
+    private static let lifetime = ReadAheadBudget.idleTime / 2
+
+    private let metadata: MetadataClient
+    private let data: DataPath
+    private let table: OpenTable
+    private let predictor = Monitor(WalkPredictor(), rank: .walks)
+    private let state = Monitor(State(), rank: .inode)
+
+    init(metadata: MetadataClient, data: DataPath, table: OpenTable) {
+        self.metadata = metadata
+        self.data = data
+        self.table = table
+    }
+
+    // MARK: Prediction
+
+    func noteListing(of directory: InodeID, subdirectories: [InodeID]) {
+        predictor.withLock { $0.noteListing(of: directory, subdirectories: subdirectories) }
+    }
+
+    /// Records an open, and returns the files that are likely to follow it.
+    func predict(after inode: InodeID, isCached: Bool) -> [InodeID] {
+        let home =
+            inode.isHistorical
+            ? metadata.snapshots.peek(at: inode) { $0.home(of: inode) }
+            : metadata.leases.home(of: inode) ?? metadata.delegations.home(of: inode)
+        guard let home else { return [] }
+        let now = BootClock.now()
+        return predictor.withLock {
+            $0.noteOpen(WalkPosition(inode, in: home), isCached: isCached, now: now, entries)
+        }
+    }
+
+    private func entries(of directory: InodeID) -> [DirectoryEntry]? {
+        if directory.isHistorical {
+            return metadata.snapshots.peek(at: directory) { $0.entries(of: directory) }
+        }
+        var entries: [DirectoryEntry] = []
+        func page(of names: inout some KnownNames, now: Instant)
+            -> Result<(entries: [DirectoryEntry], atEnd: Bool), FileError>?
+        {
+            names.readDirectory(
+                directory, after: entries.last?.cookie ?? 0, limit: .max, withAttributes: true,
+                now: now)
+        }
+        while entries.count <= Limits.heldNames,
+            let next = (try? metadata.leases.ask(page)) ?? (try? metadata.delegations.ask(page))
+        {
+            entries += next.entries
+            if next.atEnd { return entries }
+        }
+        return nil
+    }
+
+    // MARK: Fetching
+
+    /// Starts to fetch the small files among these whose metadata is cached.
+    func fetch(_ inodes: [InodeID]) {
+        guard !inodes.isEmpty, let session = metadata.masters.liveSession else { return }
+        let (epoch, expiry) = (metadata.writeLeases.epoch, BootClock.now() + Self.lifetime)
+        let wanted = inodes.compactMap { inode -> File? in
+            guard let (attributes, layout) = place(of: inode), attributes.kind == .file,
+                (1...Self.largestFile).contains(attributes.size)
+            else { return nil }
+            let version = FileVersion(
+                attributes: attributes, layout: layout, session: session, epoch: epoch)
+            let node = makeNode(version)
+            return isKeptByKernel(node) ? nil : File(version: version, node: node, expiry: expiry)
+        }
+        // An open that this check misses finds the file in `state`, and removes it.
+        let closed = admit(wanted).filter { node in
+            guard table.isOpen(node.inode) else { return true }
+            state.withLock { _ = $0.remove(node.inode) }
+            return false
+        }
+        data.fetcher.fetchWhole(closed, in: session)
+    }
+
+    private func isKeptByKernel(_ node: OpenInode) -> Bool {
+        var pages = table.retention(of: node.inode, in: node.state.withLock { $0 })
+        guard pages.hasPages else { return false }
+        if metadata.delegations.isAlone(node.inode) { pages.markExclusive() }
+        return pages.trust != .outdated && pages.trust != .diverged
+    }
+
+    private func place(of inode: InodeID) -> (Attributes, Layout)? {
+        if inode.isHistorical {
+            return metadata.snapshots.peek(at: inode) { $0.entry(of: inode) }
+                .map { ($0.attributes, $0.layout) }
+        }
+        return (try? metadata.leases.ask { $0.place(of: inode, now: $1) })
+            ?? (try? metadata.delegations.ask { $0.place(of: inode, now: $1) })
+    }
+
+    /// Adds the new files that fit, and returns them.
+    private func admit(_ wanted: [File]) -> [OpenInode] {
+        guard !wanted.isEmpty else { return [] }
+        return state.withLock { state in
+            let total = wanted.reduce(state.bytes) { $0 + $1.version.attributes.size }
+            state.share = data.readAhead.resizeFileShare(to: total, outstanding: state.bytes)
+            var admitted: [OpenInode] = []
+            for file in wanted where state.files[file.node.inode] == nil {
+                let bytes = state.bytes + file.version.attributes.size
+                guard bytes <= state.share, state.files.count < Self.mostFiles else { break }
+                state.files[file.node.inode] = file
+                state.bytes = bytes
+                admitted.append(file.node)
+            }
+            return admitted
+        }
+    }
+
+    /// The state for a file that is entering the open table.
+    func node(for version: FileVersion) -> OpenInode {
+        guard let file = state.withLock({ $0.remove(version.attributes.inode) }),
+            file.version.matches(version)
+        else { return makeNode(version) }
+        let now = BootClock.now()
+        file.node.state.withLock { $0.validity.renew(at: now) }
+        return file.node
+    }
+
+    private func makeNode(_ version: FileVersion) -> OpenInode {
+        let (inode, layout) = (version.attributes.inode, version.layout)
+        let node = OpenInode(
+            version.attributes, layout, session: version.session, epoch: version.epoch, data: data)
+        if let chain = metadata.snapshots.peek(at: inode, { $0.entry(of: inode) })?.presumedChain {
+            node.state.withLock { $0.learn(chain, layout, of: 0, version: $0.map.layers.version) }
+        }
+        return node
+    }
+
+    /// Some files may have changed although their attributes have not (K11).
+    func discardAll() { state.withLock { ($0.files, $0.bytes) = ([:], 0) } }
+
+    /// Drops the files that no program has opened in time, and returns unused memory.
+    func trim() {
+        let now = BootClock.now()
+        let unused = state.withLock { state -> [InodeID] in
+            let expired = state.files.filter { $0.value.expiry <= now }.keys.sorted()
+            for inode in expired { _ = state.remove(inode) }
+            if state.share > state.bytes {
+                state.share = data.readAhead.resizeFileShare(
+                    to: state.bytes, outstanding: state.bytes)
+            }
+            return expired
+        }
+        predictor.withLock { predictor in
+            predictor.noteUnused(Set(unused), now: now)
+            predictor.trim(now: now)
+        }
+        metadata.snapshots.trim(now: now)
+    }
+}

@@ -1,0 +1,99 @@
+// Answers queries about snapshots from the directories that this client has listed (V22). The list
+// of a directory's snapshots is never cached, so a path finds no removed snapshot.
+
+import Base
+import Caching
+import Platform
+import Wire
+
+final class SnapshotCache: Sendable {
+    private struct State {
+        var session: ClientSession?
+        var copies = SnapshotCopies()
+        /// The send time of the last query that found each snapshot, by its handle.
+        var confirmed = RecentTable<UInt32, Instant>(generation: 1_024)
+        var listedAt: Instant?
+        var usedAt = Instant.zero
+    }
+    /// A confirmation lasts this long.
+    private static let term = Interval.milliseconds(400)
+    /// A client that lists another directory within this time is walking a tree.
+    private static let step = Interval.seconds(1)
+    private static let idle = Interval.seconds(60)
+
+    private let masters: MasterSession
+    private let routes: SetRoutes
+    private let state = Monitor(State())
+
+    init(masters: MasterSession, routes: SetRoutes) {
+        self.masters = masters
+        self.routes = routes
+    }
+
+    /// Reads the cache, although the snapshot of the inode may have been removed.
+    func peek<Value>(at inode: InodeID, _ body: (inout SnapshotCopies) -> Value?) -> Value? {
+        guard inode.isHistorical else { return nil }
+        return state.withLock { $0.session?.isDead == false ? body(&$0.copies) : nil }
+    }
+
+    /// Answers from the cache. Nil: query the masters. Errors: stale, interrupted, timedOut.
+    func ask<Value>(
+        about inode: InodeID, _ deadline: Deadline, _ body: (inout SnapshotCopies) -> Value?
+    ) throws(FileError) -> Value? {
+        guard let value = peek(at: inode, body) else { return nil }
+        let now = BootClock.now()
+        if now - confirmation(of: inode) > Self.term {
+            _ = try masters.sendQuery(.attributes(inode), deadline)
+            state.withLock { state in
+                state.confirmed.set(inode.generation, to: now)
+                state.usedAt = now
+            }
+        }
+        return value
+    }
+    func entry(of inode: InodeID, _ deadline: Deadline) throws(FileError) -> SnapshotEntry? {
+        try ask(about: inode, deadline) { $0.entry(of: inode) }
+    }
+    /// The last time at which the snapshot of an inode is known to have existed.
+    func confirmation(of inode: InodeID) -> Instant {
+        state.withLock { $0.confirmed[inode.generation] } ?? .zero
+    }
+
+    /// Lists a directory of a snapshot, and caches it. Nil: use the ordinary query.
+    func page(
+        of directory: InodeID, after cookie: UInt64, limit: Int, withAttributes: Bool,
+        in session: ClientSession, _ deadline: Deadline
+    ) throws(FileError) -> (entries: [DirectoryEntry], atEnd: Bool)? {
+        func read(_ copies: inout SnapshotCopies) -> (entries: [DirectoryEntry], atEnd: Bool)? {
+            copies.page(of: directory, after: cookie, limit: limit, withAttributes: withAttributes)
+        }
+        let asked = BootClock.now()
+        let previous = state.withLock { exchange(&$0.listedAt, with: asked) }
+        if let known = try ask(about: directory, deadline, read) { return known }
+        let isWalk = cookie == 0 && previous.map { asked - $0 < Self.step } == true
+        let others = peek(at: directory) { isWalk ? $0.missingSiblings(of: directory) : nil } ?? []
+        let reply: MetadataReply
+        do throws(FileError) {
+            let query = VolumeQuery.listings([directory] + others, after: cookie, isWalk: isWalk)
+            reply = try masters.sendQuery(.volume(query), session: session, deadline)
+        } catch {
+            // An older leader lacks the query, and a key may list a directory that it cannot search.
+            if error == .notSupported || error == .accessDenied || session.isDead { return nil }
+            throw error
+        }
+        guard case .volume(.listings(let listings, let sets)) = reply else { throw .io }
+        routes.learn(sets)
+        return state.withLock { state in
+            if state.session !== session { state = State(session: session, listedAt: asked) }
+            state.copies.insert(listings)
+            state.confirmed.set(directory.generation, to: asked)
+            state.usedAt = asked
+            return read(&state.copies)
+        }
+    }
+
+    /// Frees the cache if it is no longer used.
+    func trim(now: Instant) {
+        state.withLock { if $0.session != nil, now - $0.usedAt > Self.idle { $0 = State() } }
+    }
+}
