@@ -11,6 +11,8 @@ import Platform
 struct PageCacheState {
     var order: InvalidationOrder
     var retention = PageRetention()
+    /// The kernel has written pages of a shared mapping.
+    private(set) var hasMappedWrites = false
     /// The kernel may have current pages of the file.
     private(set) var isCached = false
     /// The last change that has outdated some pages.
@@ -33,6 +35,7 @@ struct PageCacheState {
         isCached = true
         retention.markCached()
     }
+    mutating func noteMappedWrite() { hasMappedWrites = true }
     /// The kernel still has pages from an earlier open that had the same tag.
     mutating func inherit(_ trust: PageRetention.Trust) {
         (retention, isCached) = (PageRetention(trust), true)
@@ -78,6 +81,7 @@ final class InvalidationQueue: Sendable {
         var nodes: [OpenInode] = []
         var isFollowed = false
         var checkedAt = Instant.zero
+        var writerLostAt = Instant.zero
         var isClosed = false
     }
     private let state = Monitor(State())
@@ -88,6 +92,10 @@ final class InvalidationQueue: Sendable {
     /// When the last complete check of all files in the kernel's cache began.
     var checkedAt: Instant { state.withLock { $0.checkedAt } }
     func noteCheck(at time: Instant) { state.withLock { $0.checkedAt = time } }
+
+    /// When the leader last announced a lost writer (`AbandonedFileCheck`).
+    var writerLostAt: Instant { state.withLock { $0.writerLostAt } }
+    func noteLostWriter() { state.withLock { $0.writerLostAt = BootClock.now() } }
 
     /// Requests the invalidation of a file's changes so far. Returns the number of the last one.
     @discardableResult func request(_ node: OpenInode) -> UInt64 {

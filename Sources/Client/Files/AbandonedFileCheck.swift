@@ -38,9 +38,9 @@ final class AbandonedFileCheck: Sendable {
     @discardableResult
     func run(maxAge: Interval = FileMetadata.cacheAge, _ deadline: Deadline) -> Bool {
         guard let session = masters.liveSession else { return false }
-        let start = BootClock.now()
+        let oldest = max(BootClock.now() + maxAge * -1, data.invalidations.writerLostAt)
         let turn = try? state.wait(deadline) { state -> (last: State, isDue: Bool)? in
-            if let last = state.attempt, last.session == session.id, start - last.at < maxAge,
+            if let last = state.attempt, last.session == session.id, last.at > oldest,
                 // A call without a time limit does not accept the timeout of another one.
                 state.hasSucceeded || state.hasSeenOldMasters || deadline.end != nil
             {

@@ -87,6 +87,8 @@ final class RecallListener: Sendable {
                 flush(inodes, session)
             } else if case .volume(.recalls(let recalls))? = reply {
                 volumes.add(recalls)
+            } else if case .abandoned? = reply {
+                data.invalidations.noteLostWriter()
             } else {
                 held.pauseBeforeRetry()
             }

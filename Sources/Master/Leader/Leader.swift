@@ -56,7 +56,7 @@ struct Leader: Sendable {
         if case .server(let server) = peer { supervisor.disconnect(server, now: now) }
         guard case .client(let connection) = peer else { return }
         requests.forget(peer)
-        sharing.forget(connection)
+        sharing.forget(connection, now: now)
     }
 
     /// Handles a chunk server's reply to a probe, a volume notice, an archive write or an audit.
@@ -88,7 +88,7 @@ struct Leader: Sendable {
         case (.schedule(let volume), let outcome?):
             if volumes.finishSchedule(of: volume, outcome, &context) { announceBarrier(context) }
         case (.tick, .some), (.skipRestore, .some):
-            sharing.observeFences(sessions, supervisor.cluster, context)
+            sharing.recordExpiries(sessions, context)
             let expired = sessions.takeExpired(context) { sharing.sessions + volumes.sessions }
             for session in expired { end(session) }
             supervisor.announceFences(version: context.metadata.sessions.fenceVersion)

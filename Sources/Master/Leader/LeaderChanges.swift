@@ -210,7 +210,10 @@ extension Leader {
     ) {
         switch change {
         case .renewSession: sessions.register(session, at: address, local, &context)
-        case .closeSession: end(session)
+        case .closeSession:
+            sharing.recordExpiries(sessions, context)
+            end(session)
+        case .operate(.evict): sharing.recordExpiries(sessions, context)
         case .volume(let change):
             if volumes.didApply(change, number, of: session, context) { announceBarrier(context) }
         case .operate(.allow), .operate(.revoke), .operate(.renewKey): supervisor.notifyServers()

@@ -26,6 +26,7 @@ struct LostWriters: Sendable {
         let files: [InodeID]
     }
     private static let maxExpiries = 256
+    private static let replyAge = Interval.seconds(1)
     /// The list of silent writers is reused for this long.
     private static let scanInterval = Interval.milliseconds(100)
 
@@ -34,10 +35,14 @@ struct LostWriters: Sendable {
     private let lastInherited: SessionID
     /// The expired sessions whose files are known, oldest first.
     private var expiries: [Expiry] = []
-    private var recordedVersion: UInt64
+    private(set) var recordedVersion: UInt64
     private var enforcedVersion: UInt64 = 0
     private var silent: [SessionID] = []
     private var nextScan = Instant.zero
+    /// When each client last asked. It relies on the reply for less than `replyAge`.
+    private var asked: [SessionID: Instant] = [:]
+    /// The clients whose next poll must tell them to ask again.
+    private var alerted: Set<SessionID> = []
 
     init(older: [SessionID], fenceVersion: UInt64) {
         (lastInherited, recordedVersion) = (older.last ?? .none, fenceVersion)
@@ -48,13 +53,27 @@ struct LostWriters: Sendable {
         polls[session] = Poll(
             peer: peer, silentAt: now + Limits.shareTerm, isRegistered: isRegistered)
     }
-    mutating func forget(_ connection: ConnectionID) {
-        for session in polls.filter({ $0.value.peer == .client(connection) }).keys.sorted() {
+    /// Returns the sessions that fall silent with the end of a connection.
+    mutating func forget(_ connection: ConnectionID) -> [SessionID] {
+        let sessions = polls.filter { $0.value.peer == .client(connection) }.keys.sorted()
+        for session in sessions {
             polls[session]?.silentAt = .zero
             nextScan = .zero
         }
+        return sessions
     }
-    mutating func end(_ session: SessionID) { polls[session] = nil }
+    mutating func end(_ session: SessionID) {
+        (polls[session], asked[session]) = (nil, nil)
+        alerted.remove(session)
+    }
+
+    /// Outdates the recent replies. Returns the sessions whose polls must be answered now.
+    mutating func alert(now: Instant) -> [SessionID] {
+        let recent = exchange(&asked, with: [:]).filter { now - $0.value < Self.replyAge }
+        alerted.formUnion(recent.keys)
+        return recent.keys.sorted()
+    }
+    mutating func takeAlert(of session: SessionID) -> Bool { alerted.remove(session) != nil }
 
     /// Records the files of the sessions that have just expired. This must precede the removal of
     /// their writers and of their delegations.
@@ -93,6 +112,7 @@ struct LostWriters: Sendable {
         since: UInt64, for session: SessionID, _ writers: FileWriters, _ context: MasterContext
     ) -> AbandonedFiles {
         let now = context.now
+        asked[session] = now
         if now >= nextScan {
             silent = writers.sessions.filter { polls[$0]?.silentAt ?? .zero <= now }
             nextScan = now + Self.scanInterval

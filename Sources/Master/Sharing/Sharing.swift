@@ -23,7 +23,7 @@ struct Sharing: Sendable {
     var locks = LockQueue()
     private var lookups = RecentLookups()
     private(set) var writes: RecentWrites
-    @Indirect private var lost: LostWriters
+    @Indirect var lost: LostWriters
 
     init(term: UInt64, grantPause: Interval, _ context: MasterContext) {
         let older = context.metadata.sessions.views.map(\.id)
@@ -54,10 +54,13 @@ struct Sharing: Sendable {
         lost.end(session)
     }
 
-    mutating func forget(_ connection: ConnectionID) {
+    mutating func forget(_ connection: ConnectionID, now: Instant) {
         _ = locks.remove { $0.address.peer == .client(connection) }
         recalls.forget(connection)
-        lost.forget(connection)
+        let silent = lost.forget(connection)
+        if silent.contains(where: { !writers.files(of: $0).isEmpty }) {
+            notify(lost.alert(now: now))
+        }
     }
 
     /// Registers a query on arrival, and determines which proposed entry its reply must wait for.
@@ -180,8 +183,14 @@ struct Sharing: Sendable {
     mutating func observeFences(
         _ sessions: SessionRegistry, _ cluster: LiveCluster, _ context: MasterContext
     ) {
-        lost.recordExpiries(writers, sessions, context)
+        recordExpiries(sessions, context)
         lost.confirmFences(cluster, context)
+    }
+
+    mutating func recordExpiries(_ sessions: SessionRegistry, _ context: MasterContext) {
+        guard lost.recordedVersion < context.metadata.sessions.fenceVersion else { return }
+        lost.recordExpiries(writers, sessions, context)
+        notify(lost.alert(now: context.now))
     }
 
     /// The files that may have changed without a commit (K11).
@@ -190,7 +199,7 @@ struct Sharing: Sendable {
         _ context: MasterContext
     ) throws(FileError) -> AbandonedFiles {
         guard context.isEnabled(.keptPages) else { throw .notSupported }
-        lost.recordExpiries(writers, sessions, context)
+        recordExpiries(sessions, context)
         return lost.files(since: version, for: session, writers, context)
     }
 

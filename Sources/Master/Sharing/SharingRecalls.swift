@@ -138,6 +138,10 @@ extension Sharing {
             if hasGrants || writers.hasRecalls(for: session) { recalls.notify(session) }
             return .volume(.recalls(volumeRecalls))
         }
+        if lost.takeAlert(of: session) {
+            recalls.notify(session)
+            return .abandoned(AbandonedFiles(fenceVersion: 0, inodes: [], isComplete: false))
+        }
         let unflushed = writers.notify(session, repeats: !hasGrants)
         if unflushed.isEmpty { return .wanted(delegated, shared: leased, leader: leases.term) }
         if hasGrants { recalls.notify(session) }

@@ -235,7 +235,11 @@ extension FuseOperations {
         // A mapped page is written through any open file of the inode, with no flags.
         let flags = info.pointee.writepage != 0 ? 0 : info.pointee.flags
         let appends = flags & O_APPEND != 0
-        if info.pointee.writepage == 0 { keeper.didUse(handle.file, handle.pages) }
+        if info.pointee.writepage == 0 {
+            keeper.didUse(handle.file, handle.pages)
+        } else {
+            fileSystem.kernelCache.noteMappedWrite(handle.file)
+        }
         let taken = change(handle.file, request) { (cancellation) throws(FileError) in
             if handle.isDirect { try fileSystem.dropCapability(handle.file.inode, cancellation) }
             try dropPrivileges(request, handle.file.inode, nil, cancellation)
@@ -377,7 +381,10 @@ extension FuseOperations {
         _ request: FuseRequest, dataOnly: Bool, _ info: UnsafePointer<fuse_file_info>
     ) {
         request.perform { (cancellation) throws(FileError) in
-            try fileSystem.sync(FileHandle.of(info).file, dataOnly: dataOnly, cancellation)
+            // msync arrives as fdatasync, and no `close` may follow that would publish the change.
+            let file = FileHandle.of(info).file
+            let dataOnly = dataOnly && !fileSystem.kernelCache.hasMappedWrites(file)
+            try fileSystem.sync(file, dataOnly: dataOnly, cancellation)
         }
     }
 
