@@ -227,11 +227,13 @@ import Testing
             try cell.makeLossy(["chunkserver-1"])
             // Finds the blocks that can't be read; the others must be right.
             let script = """
-                from os import O_RDONLY, close, open, path, pread
+                from os import O_RDONLY, POSIX_FADV_DONTNEED, close, open, path, posix_fadvise
+                from os import pread
                 from sys import argv
                 size, lost = 64 << 10, []
                 for offset in range(0, path.getsize(argv[1]), size):
                     files = [open(name, O_RDONLY) for name in argv[1:3]]
+                    posix_fadvise(files[1], 0, 0, POSIX_FADV_DONTNEED)
                     right = pread(files[0], size, offset)
                     try: assert pread(files[1], size, offset) == right
                     except OSError as error:

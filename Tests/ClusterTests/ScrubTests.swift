@@ -158,7 +158,7 @@ extension Cell {
 
             let block = 64 << 10
             for number in 0..<data.count / block {
-                let content = open(path, O_RDONLY | O_CLOEXEC)
+                let content = openUncached(path)
                 defer { close(content) }
                 var found = [UInt8](repeating: 0, count: block)
                 let count = pread(content, &found, block, off_t(number * block))

@@ -153,9 +153,16 @@ func eventually(
     }
 }
 
+/// Opens a file for reading, and drops the cached pages that would hide what the servers store.
+func openUncached(_ path: String) -> Int32 {
+    let file = open(path, O_RDONLY | O_CLOEXEC)
+    if file >= 0 { posix_fadvise(file, 0, 0, POSIX_FADV_DONTNEED) }
+    return file
+}
+
 /// The content of a file; empty if it can't be read.
 func readBytes(_ path: String) -> [UInt8] {
-    let file = open(path, O_RDONLY | O_CLOEXEC)
+    let file = openUncached(path)
     guard file >= 0 else { return [] }
     defer { close(file) }
     var status = stat()

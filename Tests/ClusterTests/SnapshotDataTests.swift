@@ -14,7 +14,8 @@ import Testing
             assert done.returncode == 0, (words, done.stderr)
         def snapshot(name): martlet('snapshot', 'create', '/v', name)
         def get(path):
-            with open(path, 'rb') as f: return f.read()
+            with open(path, 'rb') as f:
+                os.posix_fadvise(f.fileno(), 0, 0, os.POSIX_FADV_DONTNEED); return f.read()
         def put(path, content):
             with open(path, 'wb') as f: f.write(content)
         def fails(code, call, *arguments):
@@ -39,6 +40,7 @@ import Testing
         def check(root, expected):
             for n in bases:
                 with open(root + n, 'rb') as f:
+                    os.posix_fadvise(f.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
                     f.seek(bases[n]); assert f.read() == expected[n], (root, n)
         def change(n):
             f, content, kind = files[n], model[n], r.random()

@@ -183,7 +183,7 @@ struct TreeComparison {
 
 /// Where two files differ; nil if they do not.
 func firstDifference(_ left: String, _ right: String) -> Int? {
-    let files = (open(left, O_RDONLY | O_CLOEXEC), open(right, O_RDONLY | O_CLOEXEC))
+    let files = (openUncached(left), openUncached(right))
     defer {
         close(files.0)
         close(files.1)

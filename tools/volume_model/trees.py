@@ -47,6 +47,8 @@ def scan(top: str) -> Tree:
     mode = stat.S_IMODE(status.st_mode)
     if not stat.S_ISDIR(status.st_mode):
         with open(top, "rb") as file:
+            # Cached pages would hide what the servers store.
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
             return {"": Node(mode, status.st_uid, file.read())}
     tree = {"": Node(mode, status.st_uid)}
     for name in os.listdir(top):

@@ -116,6 +116,8 @@ func timed(_ longest: inout Double, _ call: () -> Int) -> Int {
         let file = open(path, O_RDONLY | O_CLOEXEC)
         guard file >= 0 else { fail("\(path): errno \(errno)") }
         var buffer = [UInt8](repeating: 0, count: Pieces.size)
+        // Cached pages would hide what the servers store.
+        posix_fadvise(file, 0, 0, POSIX_FADV_DONTNEED)
         let whole = (written.lastIndex { $0 > 0 } ?? -1) + 1
         for piece in 0..<whole {
             let count = pread(file, &buffer, buffer.count, off_t(piece * Pieces.size))
@@ -234,6 +236,7 @@ func timed(_ longest: inout Double, _ call: () -> Int) -> Int {
             let count = timed(&longest) {
                 let file = open(reading + "/" + name, O_RDONLY | O_CLOEXEC)
                 guard file >= 0 else { return -1 }
+                posix_fadvise(file, 0, 0, POSIX_FADV_DONTNEED)
                 defer { close(file) }
                 return buffer.withUnsafeMutableBytes { pread(file, $0.baseAddress, length, offset) }
             }
