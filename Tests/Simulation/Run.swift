@@ -32,6 +32,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case promises
     /// The round trips and the hazards of clients that share files.
     case sharing
+    /// A page cache that outlives the opens of its file. The seed selects a story.
+    case pages
     /// Upper bounds for the turns, requests and syncs of common operations.
     case costs
     /// Snapshots, clones, quotas and goals of a volume with writers.
@@ -101,6 +103,7 @@ package func simulate(
         case .promises: PromisesScenario(random: &random)
         case .sharing: SharingScenario(seed: seed, random: &random)
         case .costs: CostsScenario(random: &random)
+        case .pages: PagesScenario(seed: seed, random: &random)
         case .volumes: VolumesScenario(random: &random)
         case .archive: ArchiveScenario(seed: seed, random: &random)
         case .keys where seed % 4 == 0: RightsScenario(withKeys: true, random: &random)

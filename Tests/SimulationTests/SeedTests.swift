@@ -209,6 +209,13 @@ private func expectNoFailure(
             ])
     }
 
+    @Test("The kernel keeps the pages of an unchanged file, and never stale ones (K11)")
+    func pages() async throws {
+        try await expectNoFailure(
+            "pages", from: 0, count: 280, batch: 28,
+            probes: ["read-between-commits", "write-lost", "lostSession"])
+    }
+
     @Test("A leader lease causes no stale read and delays no failover (M11)")
     func lease() async throws {
         try await expectNoFailure(

@@ -284,7 +284,7 @@ extension Samples {
                 list { KernelLease(directory: $0.name(), remaining: .seconds(1)) }, leader: number()
             ),
             .withdraw(name()), .format, .checksums(name(), after: number()),
-            .entries(name(), from: bytes()),
+            .entries(name(), from: bytes()), .abandoned(since: number()),
             .awaitLock(lock(), atMost: Interval(nanoseconds: Int64(random.below(9)))),
         ]
     }
@@ -361,7 +361,7 @@ extension Samples {
             .granted(
                 list { DirectoryGrant(attributes: $0.attributes(), content: $0.content()) },
                 sets: list { $0.view() }),
-            .annotated(.done, notes), .format(number()),
+            .annotated(.done, notes), .format(number()), .abandoned(listed(AbandonedFiles.self)),
             .checksums(
                 NameChecksums(checksums: list { $0.number() }, next: flag() ? number() : nil)),
         ]
