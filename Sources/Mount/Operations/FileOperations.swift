@@ -85,7 +85,7 @@ extension FuseOperations {
         if options.read, info.pointee.flags & MARTLET_O_DIRECT == 0 {
             if isDirect || !pages.isWarm {
                 fileSystem.prefetchIfSmall(file)
-            } else if !options.write, info.pointee.flags & MARTLET_O_NOATIME == 0 {
+            } else if !options.write || !isExclusive, info.pointee.flags & MARTLET_O_NOATIME == 0 {
                 // Reads from the page cache do not reach the mount, so record the access now.
                 fileSystem.noteAccess(file)
             }
