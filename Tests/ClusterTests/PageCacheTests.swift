@@ -91,7 +91,8 @@ import Testing
                 overwrite(path, new)
                 if '/v/' in path:
                     os.unlink(path); martlet('sync', a)
-                    eventually(lambda: not subprocess.run([program, 'undelete', path]).returncode)
+                    command = [program, 'deleted', 'restore', path]
+                    eventually(lambda: subprocess.run(command) and os.path.exists(path))
             for name, size in ('/f', 8192), ('/d/f', 5 << 18), ('/v/d/f', 3 << 16):
                 put(a + name, noise(size)); os.utime(a + name, (1, 1)); get(b + name)
                 for change in overwrite, mapped, punch, direct, truncate, copy, put, restore:
