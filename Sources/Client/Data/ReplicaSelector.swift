@@ -30,6 +30,9 @@ final class ReplicaSelector: Sendable {
         {
             return (location, backup.number)
         }
+        if let primary = SetRoutes.primary(of: view), routes.isHealthy(primary) {
+            return (primary, nil)
+        }
         return routes.readers(of: view).first.map { ($0, nil) }
     }
 
