@@ -7,18 +7,28 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+# Kinds of processes, as patterns for the start of their pid files' names.
+ALL = "(?!link$)"  # The simulated network is not part of the file system.
+MOUNTS = "client|mount"
 
-def _pids(directory: Path) -> Iterator[int]:
+
+def record(file: Path, pid: int) -> None:
+    """Write a pid file in the format of peers/lib.sh."""
+    started = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[19]
+    file.write_text(f"{pid} {started}\n")
+
+
+def _pids(directory: Path, kind: str = ALL) -> Iterator[int]:
     for file in directory.glob("*"):
-        if file.name == "link":  # The simulated network is not part of the file system.
+        if not re.match(kind, file.name):
             continue
         with suppress(OSError, IndexError, ValueError):
             yield int(file.read_text().split()[0])
 
 
-def _proc_files(pids: Path, name: str) -> Iterator[str]:
+def _proc_files(pids: Path, name: str, kind: str) -> Iterator[str]:
     """Yield the content of /proc/PID/NAME for each process that is still running."""
-    for pid in _pids(pids):
+    for pid in _pids(pids, kind):
         with suppress(OSError):
             yield Path(f"/proc/{pid}/{name}").read_text()
 
@@ -51,8 +61,18 @@ def settle(directories: list[Path], limit: float) -> None:
             return
 
 
-def memory_mib(pids: Path, field: str) -> float:
-    """Return the sum of a field of /proc/PID/status: VmRSS or VmHWM."""
+def metadata_servers(pids: Path) -> list[int]:
+    return list(_pids(pids, "master|mds"))
+
+
+def memory_mib(pids: Path, field: str, kind: str = ALL) -> list[float]:
+    """Return a field of /proc/PID/status for each process: VmRSS or VmHWM."""
     pattern = re.compile(rf"^{field}:\s+(\d+)", re.MULTILINE)
-    matches = map(pattern.search, _proc_files(pids, "status"))
-    return sum(int(match[1]) for match in matches if match) / 1024
+    matches = map(pattern.search, _proc_files(pids, "status", kind))
+    return [int(match[1]) / 1024 for match in matches if match]
+
+
+def received_bytes(pids: Path) -> int:
+    """Return what all mounts have received over the delayed link, or 0 if there is no link."""
+    match = re.search(r"link0:\s*(\d+)", next(_proc_files(pids, "net/dev", MOUNTS), ""))
+    return int(match[1]) if match else 0

@@ -15,9 +15,12 @@ class Figure(NamedTuple):
 
 IDLE_MEMORY = Figure("memory.idle", "MiB", "lower")
 PEAK_MEMORY = Figure("memory.peak", "MiB", "lower")
+MOUNT_MEMORY = Figure("memory.mount_peak", "MiB", "lower")
+MEMORY = (IDLE_MEMORY, PEAK_MEMORY, MOUNT_MEMORY)
 BACKGROUND_CPU = Figure("background_cpu", "%", "lower")
 OTHER_CPU = Figure("other_cpu", "%", "lower")
 CPU_SUFFIX = ".daemon_cpu"
+FACTOR = "×"  # The unit of a quotient of two other figures.
 
 Values = dict[Figure, dict[int, float]]  # One target's values, by figure and round.
 
@@ -69,11 +72,13 @@ class Comparison:
         names = [
             name
             for name, figure in self._figures.items()
-            if figure not in (IDLE_MEMORY, PEAK_MEMORY, BACKGROUND_CPU, OTHER_CPU)
+            if figure not in (*MEMORY, BACKGROUND_CPU, OTHER_CPU)
             and not name.endswith(CPU_SUFFIX)
         ]
         for name in names:
             yield [f"`{name}`", *self._cells(name), *self._cells(name + CPU_SUFFIX)]
+        # A quotient repeats other rows, and a share near zero would dominate the mean.
+        names = [name for name in names if self._figures[name].unit not in (FACTOR, "%")]
         cpu_names = [name + CPU_SUFFIX for name in names]
         yield ["geometric mean", *self._mean_cells(names), *self._mean_cells(cpu_names)]
 

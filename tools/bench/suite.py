@@ -38,7 +38,16 @@ ALIASES = {
     "mkdir_tree parallel_create",
     "rm_rf": "untar",
     **dict.fromkeys(("walk_other", "tar_other", "chmod_other", "rm_other"), "tree_other"),
+    "seq_read_again": "seq_read_other",
+    "dataset_again_j8": "dataset_other_j8",
+    "eight_readers_again": "eight_readers",
+    **dict.fromkeys(("imports_cold", "imports_warm"), "python_imports"),
+    **dict.fromkeys(("snapshot_overwrite", "snapshot_append"), "snapshot_writes"),
 }
+
+
+class Unsupported(Exception):
+    """The workload does not apply to the target. This is not a failure."""
 
 
 def warn(text: str) -> None:
@@ -178,7 +187,7 @@ class Bench:
 
     def __init__(self, settings: Settings) -> None:
         self.root = tempfile.mkdtemp(prefix="bench-", dir=settings.mount)
-        self.local, self._pids = settings.local, settings.pids
+        self.local, self.pids = settings.local, settings.pids
         self.seconds, self.files, self.size = settings.seconds, settings.files, settings.size
         self.limit = 3 * self.seconds  # The time limit for writing a large file.
         self._deadline = 0.0
@@ -197,17 +206,17 @@ class Bench:
 
     def settle(self) -> None:
         """Wait for the background work that the preparation of a measurement has caused."""
-        if self._pids:
-            daemons.settle([self._pids], self.seconds)
+        if self.pids:
+            daemons.settle([self.pids], self.seconds)
 
     @contextmanager
     def meter(self, figure: str, unit: Literal["MB/s", "op/s"] = "op/s") -> Iterator[Meter]:
         """Report the meter's rate after the block, and the daemons' CPU time if they are known."""
         self.settle()
-        meter = Meter(self._pids)
+        meter = Meter(self.pids)
         yield meter
         self.report(figure, meter.done / meter.seconds / (1e6 if unit == "MB/s" else 1), unit)
-        if self._pids:
+        if self.pids:
             scale, cpu_unit = (1e9, "s/GB") if unit == "MB/s" else (1e6, "us/op")
             self.report(figure + CPU_SUFFIX, meter.cpu / meter.done * scale, cpu_unit, "lower")
 
@@ -394,6 +403,8 @@ def _attempt(name: str, step: Callable[[], None], limit: float) -> bool:
     signal.alarm(int(limit))
     try:
         step()
+    except Unsupported as reason:
+        warn(f"{name} skipped: {reason}")
     except Exception as error:  # The remaining workloads must still run.
         warn(f"{name} failed: {error}")
         return False

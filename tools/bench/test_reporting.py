@@ -5,7 +5,7 @@ import unittest
 
 import pages
 import paired
-from results import Comparison, Figure
+from results import FACTOR, Comparison, Figure
 
 
 class StatisticsTests(unittest.TestCase):
@@ -47,6 +47,15 @@ class StatisticsTests(unittest.TestCase):
         values = {"a": {rate: {1: 1e2}, cpu: {1: 4e2}}, "b": {rate: {1: 2e2}, cpu: {1: 1e2}}}
         row = "| `x` | op/s | 100 | 200 | 2.00 | us/op | 400 | 100 | 4.00 |"
         self.assertIn(row, Comparison(values, "a", "b").table())
+
+    def test_the_mean_omits_shares_and_quotients(self) -> None:
+        rate = Figure("x", "op/s", "higher")
+        others = (Figure("x.fetched", "%", "lower"), Figure("x.slowdown", FACTOR, "lower"))
+        values = {
+            "a": {rate: {1: 1.0}} | dict.fromkeys(others, {1: 100.0}),
+            "b": {rate: {1: 2.0}} | dict.fromkeys(others, {1: 1.0}),
+        }
+        self.assertIn("| geometric mean |  |  |  | 2.00 |", Comparison(values, "a", "b").table())
 
 
 class PagesTests(unittest.TestCase):

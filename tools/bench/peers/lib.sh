@@ -8,6 +8,8 @@
 #          ADDRESS, because MooseFS and GlusterFS reject 127.0.0.1 as the address of a server.
 #   pids/  One file per process, "PID START_TIME". The start time detects a reused pid.
 #   log/   One file per process.
+#   hooks/ Scripts for workloads that add mounts or take snapshots; see ../README.md.
+#   mounts/ The mount points of those added mounts.
 #
 # With DEPLOYED=MICROSECONDS, a peer has two mounts, MOUNT and MOUNT.2. They run in a second
 # namespace, DIR/clients, which reaches the first over a link with that round-trip time.
@@ -16,6 +18,7 @@ set -euo pipefail
 PEERS=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
 ADDRESS=10.0.0.1 CLIENT_ADDRESS=10.0.0.2
 missing_packages=()
+hook_variables=(DIR MOUNT mount_command)
 
 die() {
     echo "${0##*/}: $*" >&2
@@ -145,6 +148,19 @@ mount_clients() { # mount_clients COMMAND...: COMMAND POINT must mount and stay 
         wait_for 30 "the mount on $point" mounted "$point"
         name=client2
     done
+    mount_command=("$@")
+    add_hook new_mount
+}
+
+new_mount() { exec nsenter --net="$DIR/clients" -- "${mount_command[@]}" "$@"; }
+
+add_hook() { # add_hook FUNCTION: saves it as a script, with the variables in hook_variables
+    {
+        echo 'set -euo pipefail'
+        declare -p "${hook_variables[@]}"
+        declare -f inside new_mount "$1"
+        echo "$1"' "$@"'
+    } >"$DIR/hooks/$1"
 }
 
 link_clients() { # creates the clients' namespace and its delayed link to the servers
@@ -183,7 +199,7 @@ up() {
         ! mounted "$point" || die "$point is already a mount point; choose another MOUNT"
     done
     [[ ! -d $DIR || -z $(ls -A "$DIR") ]] || die "$DIR is not empty; choose another DIR"
-    mkdir -p "$MOUNT" "$DIR"/{pids,log}
+    mkdir -p "$MOUNT" "$DIR"/{pids,log,hooks}
     : >"$DIR/net"
     trap down_after_failure EXIT
     unshare --net="$DIR/net" ip link set lo up ||
@@ -204,7 +220,7 @@ down() {
     is_peer_directory || die "$DIR was not created by a peer script; nothing was deleted"
     local point points=("$MOUNT")
     [[ ! -e $DIR/clients ]] || points+=("$MOUNT.2")
-    for point in "${points[@]}"; do unmount "$point"; done
+    for point in "${points[@]}" "$DIR"/mounts/*[0-9]; do unmount "$point"; done
     stop || :
     kill_all
     unmount "$DIR/net"
