@@ -335,7 +335,9 @@ package struct PaxosNode: Hashable, Sendable {
     // MARK: The lease (M11)
 
     private mutating func expireGrant(now: Instant, _ effects: inout [PaxosEffect]) {
-        guard let ballot = grant.expire(now: now), !isDismissed else { return }
+        guard let ballot = grant.expire(now: now, configuration: acceptor.started.number),
+            !isDismissed
+        else { return }
         acceptor.prepare(ballot, from: ballot.node, &effects)
     }
 

@@ -251,8 +251,10 @@ extension PaxosNode {
             return false
         case .prepare(let ballot, _), .promise(let ballot, _), .refuse(let ballot),
             .fetch(let ballot, _), .fetched(let ballot, _), .syncProgress(let ballot, _, _),
-            .probe(let ballot, _), .probeAnswer(let ballot, _, _), .lead(let ballot):
+            .probe(let ballot, _), .probeAnswer(let ballot, _, _):
             return ballot.configuration > acting.number
+        // A leader that has removed itself names its successor in the new configuration.
+        case .lead(let ballot): return ballot.configuration >= acting.number
         case .sync(let page): return page.ballot.configuration > acting.number
         case .accept(let page): return page.ballot.configuration > acting.number
         case .accepted(let state): return state.ballot.configuration > acting.number

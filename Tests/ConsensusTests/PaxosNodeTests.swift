@@ -202,6 +202,7 @@ private func isAccepted(_ message: PaxosMessage) -> Bool {
         bench.durable[1][place] = try PaxosRecord(header: header.bytes[...], payload: [])
         bench.restart(1)
         #expect(bench.nodes[1].isMending && bench.nodes[1].missing == 1)
+        bench.now = bench.now + Limits.takeOver
         bench.mail = []
         let high = Ballot(configuration: 1, round: 9, node: bench.nodes[2].id)
         let first = ConfigurationStart(first: 1)
@@ -224,7 +225,10 @@ private func isAccepted(_ message: PaxosMessage) -> Bool {
         bench.restart(1)
         #expect(!bench.nodes[1].hasRot && bench.nodes[1].durable == before.durable)
         bench.step(1, .message(from: high.node, .prepare(high, first)))
-        bench.sync(1)
+        // It may have granted a lease before the restart, so the promise waits (M11).
+        #expect(bench.nodes[1].promised == before.promised)
+        bench.now = bench.now + Limits.takeOver
+        bench.step(1, .tick(.zero))
         #expect(bench.nodes[1].promised == high)
     }
 

@@ -106,8 +106,10 @@ struct LeaseGrant: Hashable {
         return true
     }
 
-    /// Ends a grant whose time is over. Returns the Prepare that no longer has to wait.
-    mutating func expire(now: Instant) -> Ballot? {
+    /// Ends a grant whose time or configuration is over. A leader stops before any other master
+    /// can learn that its stop entry is chosen. Returns the Prepare that no longer has to wait.
+    mutating func expire(now: Instant, configuration: UInt32) -> Ballot? {
+        if configuration > ballot.configuration { (end, inheritedEnd) = (nil, nil) }
         if let time = end, now >= time { end = nil }
         if let time = inheritedEnd, now >= time { inheritedEnd = nil }
         return isBinding ? nil : deferred.take()
