@@ -68,8 +68,8 @@ private struct ModelFile {
                     let list = try cell.martlet("volume", "list", "--json").output
                     return try number("bytes_to_move", in: list) == 0
                         && cell.logicalBytes() < goal * size + 4_096
+                        && cell.place(of: "/v/file").backups.count == goal - 1
                 }
-                #expect(try cell.place(of: "/v/file").backups.count == goal - 1)
                 #expect(try cell.content(of: "/v/file") == file.bytes)
             }
             try cell.martlet("fsck")

@@ -249,7 +249,8 @@ private func withLibrary(mounted: Bool = false, _ body: (Cell, Library) throws -
             }
             // One leaked block per connection would add at least 15 MiB.
             #expect(try growth("kib") < 8_192, "\(output)")
-            #expect(try growth("threads") <= 0, "\(output)")
+            // NIO ends a loop through Dispatch, whose idle workers linger for some seconds.
+            #expect(try growth("threads") <= 2, "\(output)")
             #expect(try growth("descriptors") <= 0, "\(output)")
         }
     }
