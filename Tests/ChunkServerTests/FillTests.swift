@@ -22,6 +22,14 @@ extension TestCell {
             extents: extents)
         return ask(primary, FillRequest(write, needsChunk: needsChunk))
     }
+    fileprivate mutating func write(
+        _ sequence: UInt64, _ extents: [Extent], after fill: OverlayWrite.Fill
+    ) -> UInt64 {
+        let write = WriteRequest(
+            context: context(), sequence: RequestNumber(rawValue: sequence),
+            firstUnacked: RequestNumber(rawValue: 1), extents: extents)
+        return ask(primary, OverlayWrite(write, fill: fill))
+    }
     fileprivate mutating func status(of request: UInt64) -> ChunkStatus? {
         run(.milliseconds(100))
         return writeReply(request)?.status
@@ -73,6 +81,31 @@ extension TestCell {
         #expect(cell.status(of: cell.fill([cell.extent(old)], cut)) == .done)
         #expect(cell.read(cell.primary, cut)?.pieces.map(\.visible) == [10])
         #expect(cell.status(of: cell.fill([cell.extent(old, block: 1)])) == .outdated)
+    }
+
+    @Test("Overlay writes share the first fill, whether or not it is committed")
+    func overlays() {
+        var cell = TestCell()
+        let fill = OverlayWrite.Fill.content(cell.extent(old))
+        _ = cell.write(1, [cell.extent([7])], after: fill)
+        #expect(cell.status(of: cell.write(2, [cell.extent([8], start: 1)], after: fill)) == .done)
+        #expect(cell.status(of: cell.write(3, [cell.extent([9], start: 2)], after: fill)) == .done)
+        #expect(cell.content(block: 0) == [7, 8, 9] + old.dropFirst(3))
+    }
+
+    @Test("An overlay write that is malformed, unfilled or outdated changes nothing")
+    func refusedOverlays() {
+        var cell = TestCell()
+        let (first, second) = (cell.extent(new), cell.extent(new, block: 1))
+        #expect(cell.status(of: cell.write(1, [first, second], after: .omitted)) == .invalid)
+        for fill in [second, cell.extent(old, chunk: 1), cell.extent(old, start: 1)] {
+            #expect(cell.status(of: cell.write(1, [first], after: .content(fill))) == .invalid)
+        }
+        #expect(cell.status(of: cell.write(1, [first], after: .omitted)) == .damaged)
+        #expect(cell.blocks(on: cell.primary) == [])
+        let cut = cell.context(truncation: 1, cuts: [Cut(truncation: 1, size: 10)])
+        #expect(cell.status(of: cell.fill([cell.extent([1])], cut)) == .done)
+        #expect(cell.status(of: cell.write(1, [second], after: .content(second))) == .outdated)
     }
 
     @Test("A late fill does not revive a deleted chunk")

@@ -26,6 +26,10 @@ package struct LayerModel: Explorable {
     struct Writer: Hashable, Sendable {
         enum Step: Hashable, Sendable {
             case fill(Cells)
+            /// The primary reads the block from the layer that the writer has guessed.
+            case localRead(LayerReference)
+            /// The primary numbers the fill, which may be empty, together with the write.
+            case overlay(Cells)
             case write, acknowledge
         }
         var cell: UInt8
@@ -73,6 +77,7 @@ package struct LayerModel: Explorable {
 
     package enum Action: Sendable {
         case write(cell: UInt8)
+        case overlayWrite(cell: UInt8)
         case truncate(to: UInt8)
         case snapshot, removeSnapshot, logCut
         case commit(layer: Int)
@@ -139,6 +144,7 @@ package struct LayerModel: Explorable {
             }
         } else if left.writes > 0 {
             actions += [.write(cell: 0), .write(cell: 3)]
+            actions += [.overlayWrite(cell: 0), .overlayWrite(cell: 3)]
         }
         if left.truncations > 0, world.cut == nil {
             actions += [.truncate(to: 0), .truncate(to: 1), .truncate(to: 3)]
@@ -193,6 +199,11 @@ package struct LayerModel: Explorable {
         case .write(let cell):
             state.left.writes -= 1
             beginWrite(cell, &state)
+        case .overlayWrite(let cell):
+            perform(.write(cell: cell), &state)
+            if let below = state.world.chain(from: state.world.head).dropFirst().first {
+                state.writer?.step = .localRead(below)
+            }
         case .truncate(let length):
             state.left.truncations -= 1
             state.world.truncate(to: length, shortensParent: holds(.truncationShortensParent))

@@ -46,6 +46,15 @@ extension LayerModel {
             guard fill(cells, into: writer.layer, truncation: writer.truncation, &state.world)
             else { return beginWrite(writer.cell, &state) }
             state.writer?.step = .write
+        case .localRead(let source):
+            let cells = state.world.layers[source.layer].content.only(block: writer.cell / 2)
+            state.writer?.step = .overlay(cells.clipped(to: source.length))
+        case .overlay(let cells):
+            let isPresent = state.world.layers[writer.layer].occupied.has(block: writer.cell / 2)
+            guard isPresent || !cells.isEmpty || !holds(.primaryVerifiesGuess),
+                fill(cells, into: writer.layer, truncation: writer.truncation, &state.world)
+            else { return beginWrite(writer.cell, &state) }
+            fallthrough
         case .write:
             guard writer.truncation >= state.world.layers[writer.layer].truncation else {
                 return beginWrite(writer.cell, &state)

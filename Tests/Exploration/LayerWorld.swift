@@ -7,6 +7,7 @@
 package enum LayerRule: String, CaseIterable, Sendable {
     case thawPrecedesWrite = "thaw-precedes-write"
     case fillPrecedesDelta = "fill-precedes-delta"
+    case primaryVerifiesGuess = "primary-verifies-guess"
     case preparedIsContent = "prepared-is-content"
     case fillCarriesTruncation = "fill-carries-truncation"
     case fillEndsAtLength = "fill-ends-at-length"

@@ -21,6 +21,7 @@ extension LayerRule {
         case .thawPrecedesWrite: ("wws", 1)
         case .fillPrecedesDelta, .preparedIsContent: ("wj", 1)
         case .fillCarriesTruncation, .fillEndsAtLength, .fillNeedsChunk: ("tj", 2)
+        case .primaryVerifiesGuess: ("wj", 2)
         case .truncationShortensParent: ("wt", 2)
         case .mapsAreReadUpwards: ("jo", 3)
         case .workerConfirms: ("tjr", 3)

@@ -38,6 +38,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case costs
     /// Snapshots, clones, quotas and goals of a volume with writers.
     case volumes
+    /// The first small writes and reads after a snapshot. The seed selects a story.
+    case overlays
     /// Recovery of the metadata from the chunk servers. The seed selects one of five stories.
     case archive
 }
@@ -105,6 +107,7 @@ package func simulate(
         case .costs: CostsScenario(random: &random)
         case .pages: PagesScenario(seed: seed, random: &random)
         case .volumes: VolumesScenario(random: &random)
+        case .overlays: OverlaysScenario(seed: seed, random: &random)
         case .archive: ArchiveScenario(seed: seed, random: &random)
         case .keys where seed % 4 == 0: RightsScenario(withKeys: true, random: &random)
         case .keys: FilesScenario(withKeys: true, random: &random)

@@ -23,6 +23,12 @@ final class SimProcess: SimClient, @unchecked Sendable {
     private(set) var isDead = false
     /// The number of requests sent, by name.
     var sent: [String: Int] = [:]
+    /// The stored bytes in requests and replies.
+    var payloadBytes = 0
+    var chunkServerVersion = Hello.versions.upperBound
+    /// Faults of a story: a change to each request, and the replies that never arrive.
+    var rewrite: (Frame) -> Frame = { $0 }
+    var losesReply: (Frame) -> Bool = { _ in false }
 
     /// A request on its way.
     private struct Request {
@@ -114,7 +120,8 @@ final class SimProcess: SimClient, @unchecked Sendable {
     ) {
         lastRequest += 1
         sent[RequestNames.all[RequestNames.number(of: frame)], default: 0] += 1
-        var frame = frame
+        var frame = rewrite(frame)
+        payloadBytes += frame.payloadLength
         frame.request = lastRequest
         requests[lastRequest] = Request(connection: connection, isLast: isLast, receive: receive)
         let request = lastRequest
@@ -125,6 +132,8 @@ final class SimProcess: SimClient, @unchecked Sendable {
     }
     func received(_ frame: Frame, from node: Int) {
         guard let request = requests[frame.request], request.connection.node == node else { return }
+        if losesReply(frame) { return }
+        payloadBytes += frame.payloadLength
         if request.isLast(frame) { requests[frame.request] = nil }
         asHost { request.receive(.success(frame)) }
     }
@@ -149,7 +158,10 @@ private final class SimConnection: ServerConnection, @unchecked Sendable {
         set { isClosed = !newValue }
     }
     private var isClosed = false
-    var version: UInt16 { Hello.versions.upperBound }
+    var version: UInt16 {
+        process.identity(of: node).role == .chunkServer
+            ? process.chunkServerVersion : Hello.versions.upperBound
+    }
 
     init(_ process: SimProcess, _ node: Int) {
         self.process = process

@@ -226,6 +226,12 @@ private func expectNoFailure(
             ])
     }
 
+    @Test("Small writes and reads after a snapshot take the designed requests, and lose nothing")
+    func overlays() async throws {
+        try await expectNoFailure(
+            "overlays", from: 0, count: 24, probes: ["full", "local-fill", "sent-fill"])
+    }
+
     @Test("The chunk servers alone restore every unchanged file at any instant (A1 to A6)")
     func archive() async throws {
         try await expectNoFailure("archive", from: 0, count: 10, probes: ["checked-after-deletion"])

@@ -42,6 +42,16 @@ extension Samples {
             Sample(Refused(reason: reasons[random.below(reasons.count)], text: text())),
         ]
     }
+    private mutating func overlayWrite() -> OverlayWrite {
+        let write = WriteRequest(
+            context: context(), sequence: name(), firstUnacked: name(), extents: [extent()])
+        let read = ReadRequest(
+            context: context(), chunk: chunk(), block: 7, count: 1, backupFrom: nil)
+        let fills: [OverlayWrite.Fill] = [
+            .omitted, .content(extent()), .layer(read, length: number()),
+        ]
+        return OverlayWrite(write, fill: fills[random.below(fills.count)])
+    }
     private mutating func chunkMessages() -> [Sample] {
         let statuses = ChunkStatus.allCases
         return [
@@ -64,6 +74,7 @@ extension Samples {
                         context: context(), chunk: chunk(), block: UInt16(random.below(900)),
                         count: 1, backupFrom: nil),
                     pages: random.below(8)..<9 + random.below(8))),
+            Sample(overlayWrite()),
             Sample(ReserveRequest(chunk: chunk(), bytes: number())),
             Sample(
                 CopyRequest(

@@ -512,6 +512,7 @@ extension MetadataReply {
         switch self {
         case .outcome(let outcome): (outcome, ReplyNotes())
         case .annotated(let outcome, let notes): (outcome, notes)
+        case .volume(.overlay(let file, let layout, _)): (.opened(file, layout), ReplyNotes())
         default: throw .io
         }
     }
