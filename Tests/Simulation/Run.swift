@@ -34,6 +34,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case sharing
     /// A page cache that outlives the opens of its file. The seed selects a story.
     case pages
+    /// Read-ahead across files, and cached snapshots. The seed selects a story.
+    case walks
     /// Upper bounds for the turns, requests and syncs of common operations.
     case costs
     /// Snapshots, clones, quotas and goals of a volume with writers.
@@ -103,6 +105,7 @@ package func simulate(
         case .rights: RightsScenario(random: &random)
         case .files: FilesScenario(random: &random)
         case .promises: PromisesScenario(random: &random)
+        case .walks: WalksScenario(seed: seed, random: &random)
         case .sharing: SharingScenario(seed: seed, random: &random)
         case .costs: CostsScenario(random: &random)
         case .pages: PagesScenario(seed: seed, random: &random)

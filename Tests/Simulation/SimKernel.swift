@@ -41,15 +41,17 @@ final class SimKernel: KernelNotifier, @unchecked Sendable {
     // MARK: System calls
 
     /// `delay` passes between the mount's reply and the kernel's handling of it.
-    func open(in directory: InodeID, write: Bool = false, delay: Interval = .zero) throws -> Handle
-    {
-        let found = try files.lookup(directory, PromisesProgram.name(0))
+    func open(
+        _ number: Int = 0, in directory: InodeID, write: Bool = false, delay: Interval = .zero
+    ) throws -> Handle {
+        let found = try files.lookup(directory, PromisesProgram.name(number))
         order.willSendEntry(found, named: nil)
         let file = try files.open(found.inode, options: OpenOptions(read: true, write: write)).0
         keeper.confirm(file)
         order.willOpen(file, isEmptied: false)
         let decision = keeper.decide(file)
         if !decision.isWarm { files.prefetchIfSmall(file) }
+        if !write { files.readAhead(after: file, isCached: decision.isWarm) }
         if delay > .zero { program.sleep(delay) }
         if !decision.keepsPages { dropPages(of: file.inode) }
         return Handle(file: file, decision: decision)

@@ -29,6 +29,10 @@ final class SimProcess: SimClient, @unchecked Sendable {
     /// Faults of a story: a change to each request, and the replies that never arrive.
     var rewrite: (Frame) -> Frame = { $0 }
     var losesReply: (Frame) -> Bool = { _ in false }
+    /// The number of writes to the network in which a real connection would send the read requests.
+    var readBatches = 0
+    /// The nodes for which a real connection would still hold read requests back.
+    fileprivate(set) var delayedReads: Set<Int> = []
 
     /// A request on its way.
     private struct Request {
@@ -178,6 +182,12 @@ private final class SimConnection: ServerConnection, @unchecked Sendable {
         receive: @escaping @Sendable (Result<Frame, TransportError>) -> Void
     ) {
         guard isOpen else { return receive(.failure(.closed("before"))) }
+        if frame.kind == .readRequest, isUrgent {
+            process.readBatches += 1
+            process.delayedReads.remove(node)
+        } else if frame.kind == .readRequest {
+            process.delayedReads.insert(node)
+        }
         process.send(frame, on: self, timeout: timeout, isLast: isLast, receive: receive)
     }
     func call(

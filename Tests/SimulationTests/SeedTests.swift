@@ -200,6 +200,11 @@ private func expectNoFailure(
         try await expectNoFailure("costs", from: 0, count: 20, batch: 4, probes: ["costs"])
     }
 
+    @Test("A walk fetches its files in batches, and never reads outdated ones")
+    func walks() async throws {
+        try await expectNoFailure("walks", from: 0, count: 32, batch: 16, probes: ["forbidden"])
+    }
+
     @Test("Snapshots are consistent and never change, and quotas hold, under faults")
     func volumes() async throws {
         try await expectNoFailure(

@@ -33,6 +33,7 @@ extension Samples {
             .volume(.deletedFiles(.delegations(path: bytes()), scope)),
             .volume(.deletedFiles(.probe(name(), names: [bytes()]), scope)),
             .volume(.spaceWait), .volume(.shortfalls(from: number())),
+            .volume(.listings([name(), name()], after: number(), isWalk: flag())),
         ]
     }
 
@@ -47,6 +48,15 @@ extension Samples {
         return [
             .volume(.deletedEntries([entry], next: deletedKey())), .volume(.probe(probe)),
             .volume(.spaceWait(seconds: number())), .volume(.shortfalls([shortfall], next: 7)),
+            .volume(.listings([snapshotListing()], sets: [view()])),
         ]
+    }
+
+    private mutating func snapshotListing() -> SnapshotListing {
+        var entry = SnapshotEntry(cookie: number(), name: bytes(), attributes: attributes())
+        let bounds = LayerBounds(truncation: number(), length: number(), isFrozen: true)
+        entry.top = ChunkLayer(chunk: chunk(), set: name(), bounds: bounds)
+        (entry.target, entry.hasExtendedAttributes) = (bytes(), flag())
+        return SnapshotListing(directory: name(), after: number(), entries: [entry], atEnd: flag())
     }
 }

@@ -135,8 +135,7 @@ extension SnapshotEntry {
         guard let top, top.bounds.length >= attributes.size, attributes.size <= 1 << 20,
             !attributes.flags.contains(.sparse)
         else { return nil }
-        let stored = [UInt32](repeating: 1, count: Limits.blocksPerChunk)
-        return ChainMap(ChunkChain(layout: layout, frozen: [top]), stored: [stored])
+        return ChainMap(guessing: ChunkChain(layout: layout, frozen: [top]))
     }
 
     fileprivate func listed(withAttributes: Bool) -> DirectoryEntry {

@@ -1,13 +1,13 @@
 // Predicts the files that programs will open next while they walk a tree.
 //
 //   an opened file                             effect
-//   is the next one of a walk                  the walk's window grows; it shrinks for a slow reader
+//   is the next one of a walk                  the walk's window grows; a slow reader's shrinks
 //   follows recent opens in some `WalkOrder`   a walk begins, in the order that explains the most
 //   is a later one of a walk                   the window shrinks by the skipped files
 //   otherwise                                  none; after several, most opens are not examined
 //
-// A walk belongs to no process, so `find -exec` and `xargs` count like `tar`. Its window is refilled
-// when it is half empty, which lets the requests leave in batches.
+// A walk belongs to no process, so `find -exec` and `xargs` count like `tar`. Its window is
+// refilled when it is half empty, which lets the requests leave in batches.
 
 package import Base
 
@@ -118,7 +118,8 @@ package struct WalkPredictor: Sendable {
         guard best.count >= needed else {
             // A search may sort a large directory, which a random reader must not pay for often.
             misses += 1
-            if misses > Self.evidence.most { ignored = 1 << min(misses - Self.evidence.most, 10) }
+            let excess = misses - Self.mostWalks * Self.evidence.least
+            if excess > 0 { ignored = 1 << min(excess, 10) }
             return nil
         }
         misses = 0

@@ -56,10 +56,11 @@ final class BlockFetcher: Sendable {
         start(plan(blocks, of: node, origin), of: node)
     }
 
-    /// Starts to fetch whole files. The requests for one server leave in one write.
-    func fetchWhole(_ nodes: [OpenInode], in session: ClientSession) {
+    /// Starts to fetch the beginnings of files. The requests for one server leave in one write.
+    func fetchTogether(_ nodes: [OpenInode], upTo end: UInt64, in session: ClientSession) {
         let planned = nodes.flatMap { node in
-            let spans = FileBlock.spans(at: 0, count: Int(node.state.withLock { $0.size }))
+            let spans = FileBlock.spans(
+                at: 0, count: Int(node.state.withLock { min($0.size, end) }))
             return plan(spans.map(\.block), of: node, .read).map { (node, $0.0, $0.1) }
         }
         prepareRoutes(to: planned.map { $0.1.place }, session)

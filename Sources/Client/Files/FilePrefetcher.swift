@@ -4,8 +4,8 @@
 // Invariants:
 //  1. An open adopts a prefetched file only if it finds the same attributes, layout and session.
 //  2. No file is both prefetched and open, so no write of this client can miss a prefetched block.
-//  3. The files fit a share of the read-ahead budget. An unused one keeps its room until it expires,
-//     which limits the rate of useless fetches.
+//  3. The files fit a share of the read-ahead budget. An unused one keeps its room until it
+//     expires, which limits the rate of useless fetches.
 
 import Base
 import Caching
@@ -123,7 +123,7 @@ final class FilePrefetcher: Sendable {
             state.withLock { _ = $0.remove(node.inode) }
             return false
         }
-        data.fetcher.fetchWhole(closed, in: session)
+        data.fetcher.fetchTogether(closed, upTo: Self.largestFile, in: session)
     }
 
     private func isKeptByKernel(_ node: OpenInode) -> Bool {

@@ -77,7 +77,7 @@ final class SnapshotCache: Sendable {
             let query = VolumeQuery.listings([directory] + others, after: cookie, isWalk: isWalk)
             reply = try masters.sendQuery(.volume(query), session: session, deadline)
         } catch {
-            // An older leader lacks the query, and a key may list a directory that it cannot search.
+            // An older leader lacks the query. It also needs search rights, unlike a listing.
             if error == .notSupported || error == .accessDenied || session.isDead { return nil }
             throw error
         }
