@@ -237,9 +237,8 @@ final class ChunkReader: Sendable {
                 if content == nil { fetcher.suspectSource(id, of: node) }
                 // Only the leader can confirm that a missing block is a hole.
                 finish(id, span.block, keep: own.isEmpty ? nil : content, view.tag, of: node)
-                if content == nil {
-                    content = try replicas.readFromAnyReplica(span.block, of: node, deadline)
-                }
+                if content != nil { break }
+                content = try replicas.readFromAnyReplica(span.block, of: node, deadline)
             }
             guard let content else { continue }
             let newer = node.state.withLock { $0.buffer.overlay(of: span.block) }
