@@ -19,7 +19,7 @@ package enum Feature: Sendable {
     case mirrorClaims, retention, goalChecks, spaceReserve, cloneFlags, futureTimes
     case snapshotListings
     case sessionGrace, orphanHandover, repeatedRestores, leaderLease
-    case keptPages
+    case keptPages, nameLeases
     case overlays
 
     /// The log format that this release writes.
@@ -35,7 +35,7 @@ package enum Feature: Sendable {
         case .archive, .deletedOrigins, .eventAuthors, .relay, .reachSurvey, .faultHistory: 4
         case .pathProbes, .mirrorClaims, .retention, .goalChecks, .spaceReserve, .cloneFlags: 4
         case .snapshotListings: 4
-        case .keptPages: 4
+        case .keptPages, .nameLeases: 4
         case .futureTimes, .sessionGrace, .orphanHandover, .repeatedRestores, .leaderLease: 4
         case .overlays: 4
         }

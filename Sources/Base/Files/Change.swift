@@ -170,3 +170,18 @@ package struct Creation: Hashable, Sendable {
         self.inode = inode
     }
 }
+
+extension Change {
+    /// The names that a change of directory entries creates, removes or replaces.
+    package var places: [NamePlace] {
+        switch self {
+        case .create(let creation): [NamePlace(parent: creation.parent, name: creation.name)]
+        case .link(_, let parent, let name), .unlink(let parent, let name, _, _),
+            .removeDirectory(let parent, let name, _):
+            [NamePlace(parent: parent, name: name)]
+        case .rename(let parent, let name, let newParent, let newName, _, _, _, _):
+            [NamePlace(parent: parent, name: name), NamePlace(parent: newParent, name: newName)]
+        default: []
+        }
+    }
+}

@@ -58,6 +58,7 @@ package struct GrantPolicy: Sendable {
 
     private var uses: [InodeID: Use] = [:]
     private var walks: [InodeID: Walk] = [:]
+    private var lastReturn: Instant?
 
     package init() {}
 
@@ -142,9 +143,15 @@ package struct GrantPolicy: Sendable {
 
     /// Records returned delegations, so that the next change requests each of them again.
     package mutating func noteReturn(of directories: [InodeID], now: Instant) {
+        lastReturn = now
         for directory in directories {
             update(directory, now) { ($0.reads, $0.changes) = (0, Changes(count: 1)) }
         }
+    }
+    /// Whether another client is likely to need a new file soon. This is true once after each
+    /// return of a delegation.
+    package mutating func expectsRecall(now: Instant) -> Bool {
+        lastReturn.take().map { now - $0 < Self.step } ?? false
     }
 
     /// Counts a change that needs the masters; an urgent one counts twice. Returns the delegations

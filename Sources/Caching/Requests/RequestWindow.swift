@@ -26,13 +26,15 @@ package struct RequestWindow: Hashable, Sendable {
     }
     /// Numbers that can be taken now.
     package var room: Int { bound - count }
+    /// The number that `take` returns next.
+    package var next: RequestNumber { RequestNumber(rawValue: first.rawValue + UInt64(count)) }
     /// Whether every number given has its answer.
     package var isIdle: Bool { count == 0 }
 
     /// Gives `count` consecutive numbers and returns the first; nil if there is no room.
     package mutating func take(_ wanted: Int = 1) -> RequestNumber? {
         guard wanted <= room else { return nil }
-        let number = RequestNumber(rawValue: first.rawValue + UInt64(count))
+        let number = next
         for index in count..<count + wanted { answered[(head + index) % bound] = false }
         count += wanted
         return number

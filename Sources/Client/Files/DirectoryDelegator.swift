@@ -40,19 +40,11 @@ final class DirectoryDelegator: Sendable {
         throws(FileError)
         -> LeaseResult
     {
-        guard let session = delegations.session, session.supportsGrants, !directory.isHistorical,
-            delegations.inspect({ $0.holds(directory) }) == false,
-            let (names, isWalk) = metadata.policy.withLock({
-                $0.lease(for: directory, read, now: BootClock.now())
-            }),
-            let (number, leader) = metadata.leases.beginRequest(for: directory, in: session)
+        guard let session = delegations.session,
+            let request = beginLease(directory, for: read, in: session)
         else { return .none }
-        let name = if case .lookup(let name) = read { name } else { [UInt8]() }
         var leases: [DirectoryGrant] = []
-        defer { metadata.leases.endRequest(number, leases, in: session) }
-        let request = LeaseRequest(
-            directory: directory, name: name, number: number, leader: leader, names: UInt32(names),
-            isWalk: isWalk)
+        defer { metadata.leases.endRequest(request.number, leases, in: session) }
         let reply: MetadataReply
         do throws(FileError) {
             reply = try metadata.query(.lease(request), session: session, deadline)
@@ -61,14 +53,82 @@ final class DirectoryDelegator: Sendable {
             throw error
         }
         guard case .granted(let grants, let sets) = reply else {
-            return name.isEmpty ? .none : .answered(reply)
+            return request.name.isEmpty ? .none : .answered(reply)
         }
+        leases = accept(grants, sets, session, deadline)
+        return .granted
+    }
+
+    /// Looks a name up, with a request for leases and name leases (K27). A regular file is opened
+    /// with `access`, unless that is empty (K28). Errors: those of the lookup.
+    func resolve(
+        _ place: NamePlace, access: Rights, following: [[UInt8]], in session: ClientSession,
+        _ deadline: Deadline
+    ) throws(FileError) -> LeaseResult {
+        let whole =
+            following.isEmpty
+            ? beginLease(place.parent, for: .lookup(place.name), in: session) : nil
+        let partial =
+            whole == nil && delegations.isEnabled
+            ? metadata.leases.beginNameRequest(in: session) : nil
+        let lease =
+            whole
+            ?? LeaseRequest(
+                directory: place.parent, name: place.name, number: partial?.number ?? 0,
+                leader: partial?.leader ?? 0, names: 0, isWalk: false)
+        var request = NameRequest(lease, nextChange: session.window.withLock { $0.next })
+        (request.wantsDirectory, request.access, request.following) = (
+            whole != nil, access, following
+        )
+        var (leases, names) = ([DirectoryGrant](), [NameLease]())
+        defer { metadata.leases.endRequest(lease.number, leases, names: names, in: session) }
+        let reply: MetadataReply
+        do throws(FileError) {
+            reply = try metadata.query(.resolve(request), session: session, deadline)
+        } catch {
+            // A leader of an older release does not know this query.
+            if session.isDead || error == .notSupported { return .none }
+            throw error
+        }
+        switch reply {
+        case .granted(let grants, let sets):
+            leases = accept(grants, sets, session, deadline)
+            return .granted
+        case .named(let grant):
+            names = grant.leases(for: request, now: BootClock.now())
+            guard let child = grant.child else { throw .notFound }
+            return .answered(grant.isChildDelegated ? .delegated(child) : .outcome(.entry(child)))
+        default: return .answered(reply)
+        }
+    }
+
+    private func beginLease(
+        _ directory: InodeID, for read: GrantPolicy.Read, in session: ClientSession
+    ) -> LeaseRequest? {
+        guard session.supportsGrants, !directory.isHistorical,
+            delegations.inspect({ $0.holds(directory) }) == false,
+            let (names, isWalk) = metadata.policy.withLock({
+                $0.lease(for: directory, read, now: BootClock.now())
+            }),
+            let (number, leader) = metadata.leases.beginRequest(for: directory, in: session)
+        else { return nil }
+        let name = if case .lookup(let name) = read { name } else { [UInt8]() }
+        return LeaseRequest(
+            directory: directory, name: name, number: number, leader: leader, names: UInt32(names),
+            isWalk: isWalk)
+    }
+
+    /// Returns the granted directories with all their entries.
+    private func accept(
+        _ grants: [DirectoryGrant], _ sets: [SetView], _ session: ClientSession,
+        _ deadline: Deadline
+    ) -> [DirectoryGrant] {
         data.routes.learn(sets)
         // A lease whose content cannot be read stays unused until the leader recalls it.
-        leases = grants.compactMap { try? complete($0, session, deadline) }
+        let leases = grants.compactMap { try? complete($0, session, deadline) }
         let directories = leases.map(\.attributes.inode)
         metadata.policy.withLock { $0.noteLeases(directories, now: BootClock.now()) }
-        return .granted
+        return leases
     }
 
     /// Reads the remaining entries of a granted directory.
@@ -244,5 +304,17 @@ final class DirectoryDelegator: Sendable {
             let open = Set(table.nodes.map(\.inode))
             delegations.update(in: session) { core, _ in core.evict(from: directory, open: open) }
         }
+    }
+}
+
+extension NameGrant {
+    fileprivate func leases(for request: NameRequest, now: Instant) -> [NameLease] {
+        guard let child else {
+            return parent.map { [NameLease($0, absent: request.following, now: now)] } ?? []
+        }
+        return [
+            parent.map { NameLease($0, child: (request.lease.name, child.inode), now: now) },
+            isChildLeased ? NameLease(child, now: now) : nil,
+        ].compactMap(\.self)
     }
 }

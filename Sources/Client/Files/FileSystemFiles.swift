@@ -3,6 +3,7 @@
 package import Base
 import Caching
 import Platform
+import Synchronization
 import Wire
 
 extension FileSystem {
@@ -49,6 +50,11 @@ extension FileSystem {
                         $0.writes.noteTailChecked(at: $0.validity.validatedAt)
                     }
                     data.names.record(attributes, in: parent, name)
+                    // A recall can send the file's data only after its creation is committed.
+                    if isLocal, metadata.policy.withLock({ $0.expectsRecall(now: BootClock.now()) })
+                    {
+                        _ = delegations.hurry()
+                    }
                     return made
                 }
             } catch {
@@ -71,14 +77,22 @@ extension FileSystem {
         }
     }
 
-    /// Opens a file. Errors: isDirectory, stale.
+    /// Opens a file, or completes the open that the caller's lookup has `begun` with the same
+    /// options (K28). Errors: isDirectory, stale.
     package func open(
-        _ inode: InodeID, options: OpenOptions, _ cancellation: Cancellation? = nil
+        _ inode: InodeID, options: OpenOptions, begun: OpenFile? = nil,
+        _ cancellation: Cancellation? = nil
     ) throws(FileError) -> (OpenFile, Attributes) {
         if inode.isHistorical, options.write || options.truncate { throw .readOnly }
         let deadline = deadline(cancellation)
         let (file, shown) = try table.keeping(inode) { () throws(FileError) in
-            try open(inode, options, deadline)
+            if let begun {
+                if begun.options == options, !begun.node.session.isDead {
+                    return (begun, attributes(of: begun))
+                }
+                release(begun)
+            }
+            return try open(inode, options, deadline)
         }
         do throws(FileError) {
             if shown.flags.forbids(options) { throw FileError.notPermitted }
@@ -113,14 +127,9 @@ extension FileSystem {
                 let opened = try delegations.remotely(deadline) {
                     () throws(FileError) -> (OpenFile, Attributes)? in
                     if delegations.serves(inode) { return nil }
-                    let (attributes, layout, lacksCapability) = try metadata.open(
+                    let reply = try metadata.open(
                         inode, forWriting: options.write, session: session, deadline)
-                    let opened = handle(attributes, layout, options, session, epoch, isLocal: false)
-                    opened.0.node.state.withLock { state in
-                        guard lacksCapability, state.attributes == attributes else { return }
-                        state.validity.noteCapability(isAbsent: true)
-                    }
-                    return opened
+                    return handle(reply, options, session, epoch)
                 }
                 if let opened { return opened }
                 // The file is delegated to this client, but the session awaits its renewal.
@@ -130,6 +139,43 @@ extension FileSystem {
                 guard error == .io, session.isDead else { throw error }
             }
         }
+    }
+
+    /// The cached attributes of an open file.
+    package func attributes(of file: OpenFile) -> Attributes {
+        accesses.overlaid(file.node.state.withLock { $0.shown })
+    }
+
+    /// Makes the handle of a file that the leader has opened with a lookup. Closes the file instead
+    /// if this client has learned of a newer state since `mark`, or may change the file locally.
+    func adopt(
+        _ reply: MetadataClient.OpenReply, since mark: OpenTable.Mark, _ options: OpenOptions,
+        _ session: ClientSession, _ epoch: Int, _ deadline: Deadline
+    ) throws(FileError) -> OpenFile? {
+        let inode = reply.attributes.inode
+        var file: OpenFile?
+        defer { if file == nil { metadata.leases.close(inode, in: session) } }
+        try table.keeping(inode) { () throws(FileError) in
+            try delegations.remotely(deadline) {
+                if table.isOutdated(reply.attributes, since: mark) { return }
+                if delegations.knows(inode) || table.node(inode)?.session.isDead == true { return }
+                file = handle(reply, options, session, epoch).0
+            }
+        }
+        return file
+    }
+
+    private func handle(
+        _ reply: MetadataClient.OpenReply, _ options: OpenOptions, _ session: ClientSession,
+        _ epoch: Int
+    ) -> (OpenFile, Attributes) {
+        let (attributes, layout, lacksCapability) = reply
+        let opened = handle(attributes, layout, options, session, epoch, isLocal: false)
+        opened.0.node.state.withLock { state in
+            guard lacksCapability, state.attributes == attributes else { return }
+            state.validity.noteCapability(isAbsent: true)
+        }
+        return opened
     }
 
     private func handle(

@@ -22,6 +22,8 @@ final class OpenTable: Sendable {
         var nodes: [InodeID: OpenInode] = [:]
         /// The number of `keeping` calls in progress for each file.
         var kept: [InodeID: Int] = [:]
+        /// The number of lookups in progress that may open a file.
+        var lookups = 0
         /// Closed files with an unreported loss, oldest first.
         var lost: [InodeID] = []
 
@@ -140,6 +142,22 @@ final class OpenTable: Sendable {
         }
         return try body()
     }
+    /// Runs a lookup that may open a file. It cannot use `keeping` before it knows the file, so the
+    /// table remembers all files that leave meanwhile.
+    func watching<Value>(_ lookup: (Mark) throws(FileError) -> Value) throws(FileError) -> Value {
+        known.withLock { $0.lookups += 1 }
+        defer { known.withLock { $0.lookups -= 1 } }
+        return try lookup(mark)
+    }
+    /// Whether the file may have left the table with a newer state since `start`.
+    func isOutdated(_ reply: Attributes, since start: Mark) -> Bool {
+        known.withLock { known in
+            mark.departures - start.departures > Self.mostDeparted
+                || known.departed[reply.inode].map {
+                    $0.number > start.departures && reply.isOlder(than: $0.attributes)
+                } ?? false
+        }
+    }
     /// Adds a reference to a file. Calls `make` if the file is not in the table.
     func open(
         _ inode: InodeID, make: () -> OpenInode
@@ -183,7 +201,7 @@ final class OpenTable: Sendable {
                 if known.nodes[node.inode] === node {
                     known.nodes[node.inode] = nil
                     known.pages.save(node.inode, state)
-                    if state.writes.hasCommitted {
+                    if state.writes.hasCommitted || known.lookups > 0 {
                         let number = departures.add(1, ordering: .releasing).newValue
                         known.departed.set(node.inode, to: (number, state.attributes))
                     }

@@ -10,6 +10,8 @@ import Synchronization
 import Wire
 
 final class MetadataClient: Sendable {
+    typealias OpenReply = (attributes: Attributes, layout: Layout, lacksCapability: Bool)
+
     let masters: MasterSession
     let delegations: DelegationCache
     let leases: LeaseCache
@@ -17,6 +19,7 @@ final class MetadataClient: Sendable {
     let snapshots: SnapshotCache
     let fileDelegations = FileDelegations()
     let policy = Mutex(GrantPolicy())
+    let series = Mutex(NameSeries())
     let changedDirectories = ChangedDirectories()
     var writeLeases: WriteLeases { delegations.writeLeases }
 
@@ -54,6 +57,10 @@ final class MetadataClient: Sendable {
             for directory in leases.returnLeases(touchedBy: change) {
                 policy.withLock { $0.noteChange(in: directory, now: BootClock.now()) }
             }
+        } willSend: {
+            guard case .create = change, let place = change.places.first else { return }
+            leases.willCreate(place)
+            if delegations.isEnabled { series.withLock { $0.noteCreation(of: place) } }
         }
         if case .annotated(_, let notes) = reply { parent = notes.parent }
         return reply
@@ -68,7 +75,7 @@ final class MetadataClient: Sendable {
 
     /// Opens a file at the leader. A writer waits until the other writers have flushed (K20).
     func open(_ inode: InodeID, forWriting: Bool, session: ClientSession, _ deadline: Deadline)
-        throws(FileError) -> (attributes: Attributes, layout: Layout, lacksCapability: Bool)
+        throws(FileError) -> OpenReply
     {
         do throws(FileError) {
             let query: MetadataQuery = forWriting ? .openForWriting(inode) : .open(inode)

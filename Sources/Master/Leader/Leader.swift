@@ -55,7 +55,7 @@ struct Leader: Sendable {
     mutating func disconnect(_ peer: Peer, now: Instant) {
         if case .server(let server) = peer { supervisor.disconnect(server, now: now) }
         guard case .client(let connection) = peer else { return }
-        requests.forget(peer)
+        for query in requests.forget(peer) { sharing.cancelOpen(query) }
         sharing.forget(connection, now: now)
     }
 

@@ -98,7 +98,9 @@ extension Leader {
         } else if case .wanted(let backlog, _) = queued.query {
             let isUrgent = volumes.hasRecalls(for: session, context)
             return sharing.holdPoll(queued, backlog, hasVolumeRecalls: isUrgent, &context)
-        } else if let hold = recallConflicts(with: queued, context) {
+        } else if let grant = sharing.grantNames(of: queued, context) {
+            reply = .named(grant)
+        } else if let hold = recallConflicts(with: &queued, context) {
             sharing.cancelOpen(queued)
             return requests.hold(queued.request, hold, &context)
         } else {
@@ -115,13 +117,17 @@ extension Leader {
 
     /// Recalls the delegations and buffered writes of other clients that conflict with the query.
     /// Returns nil if the query can be answered now.
-    private mutating func recallConflicts(with queued: QueuedQuery, _ context: MasterContext)
+    private mutating func recallConflicts(with queued: inout QueuedQuery, _ context: MasterContext)
         -> Hold?
     {
         if let conflict = sharing.recallConflict(to: queued.query, for: queued.session, context)
             ?? volumes.permitConflict(reading: queued.query.subjects, context)
         {
             return queued.delegatedEntry(context).map { .reply(.delegated($0)) } ?? .park(conflict)
+        }
+        if case .open(let file, _)? = queued.resolution {
+            return volumes.permitConflict(reading: [file], context).map(Hold.park)
+                ?? sharing.admitOpen(of: &queued, context)
         }
         guard case .openForWriting(let file) = queued.query else { return nil }
         return sharing.awaitWriters(

@@ -44,9 +44,14 @@ struct RequestPipeline: Sendable {
     }
     var proposers: [ReplyAddress] { entries.flatMap(\.commands).compactMap(\.origin.address) }
 
-    mutating func forget(_ client: Peer) {
+    /// Drops a client's requests that are not proposed yet. Returns the queries among them.
+    mutating func forget(_ client: Peer) -> [QueuedQuery] {
+        let dropped = (queries + reads.flatMap(\.queries)).filter { $0.address.peer == client }
         queries.removeAll { $0.address.peer == client }
+        for index in reads.indices { reads[index].queries.removeAll { $0.address.peer == client } }
+        reads.removeAll { $0.queries.isEmpty }
         _ = remove { $0.address.peer == client }
+        return dropped
     }
 
     /// Removes all attempts at a change that are not proposed yet.

@@ -2,6 +2,7 @@
 //
 //   Sharing.swift          open files (K13) and buffered writes (K20, K21)
 //   SharingGrants.swift    leases, to cache (K17), and delegations, to change (K1, K22)
+//   SharingNames.swift     lookups that open a file (K28) or lease names (K27)
 //   SharingRecalls.swift   recalls of these grants
 //   SharingLocks.swift     waiting for file locks (K8)
 //
@@ -19,6 +20,7 @@ struct Sharing: Sendable {
     var leases: DirectoryLeases
     var leasePauses: GrantPauses
     var delegationPauses: GrantPauses
+    var namePauses: GrantPauses
     var recalls = RecallQueue()
     var locks = LockQueue()
     private var lookups = RecentLookups()
@@ -32,6 +34,7 @@ struct Sharing: Sendable {
         (leasePauses, delegationPauses) = (
             GrantPauses(unit: grantPause), GrantPauses(unit: grantPause)
         )
+        namePauses = GrantPauses(unit: grantPause)
         writes = RecentWrites(since: context.logTime)
         lost = LostWriters(older: older, fenceVersion: context.metadata.sessions.fenceVersion)
     }
@@ -70,6 +73,10 @@ struct Sharing: Sendable {
         -> Hold?
     {
         let (session, now) = (queued.session, context.now)
+        let asked = queued.query
+        if case .resolve(let request) = asked {
+            queued.query = request.query(in: context.metadata.tree)
+        }
         if case .lease(let lease) = queued.query {
             if let conflict = beginLeases(lease, for: &queued, context) { return .park(conflict) }
             if !lease.name.isEmpty {
@@ -98,6 +105,9 @@ struct Sharing: Sendable {
             else { return .refuse(.held(.none, .names(of: directory))) }
             queued.awaitedEntry = requests.lastProposed
         default: break
+        }
+        if case .resolve(let request) = asked, queued.leases.isEmpty {
+            beginResolution(request, for: &queued, requests, context)
         }
         // Wait for the changes already proposed, because they cannot recall these new leases.
         if !queued.leases.isEmpty { queued.awaitedEntry = requests.lastProposed }
@@ -149,7 +159,7 @@ struct Sharing: Sendable {
 
     /// Undoes the registration of an open that does not succeed now.
     mutating func cancelOpen(_ queued: QueuedQuery) {
-        if let file = queued.query.openedFile { close(file, by: queued.session) }
+        if let file = queued.openedFile { close(file, by: queued.session) }
     }
 
     /// Records a lookup, because the session may be about to open the file.

@@ -93,18 +93,8 @@ struct Caller: @unchecked Sendable {
         thread = fuse_req_ctx(request)!.pointee.pid
     }
 
-    #if arch(x86_64)
-        /// The system call numbers of rename, renameat and renameat2.
-        private static let renameCalls = [82, 264, 316]
-    #else
-        private static let renameCalls = [38, 276]
-    #endif
-
     /// False only if the caller is known to be in a system call other than a rename.
-    var mayBeRenaming: Bool {
-        let number = readProcessFile("syscall", of: thread).flatMap { Int($0.prefix { $0 != " " }) }
-        return number.map { $0 < 0 || Self.renameCalls.contains($0) } ?? true
-    }
+    var mayBeRenaming: Bool { SystemCall(of: thread)?.isRename ?? true }
 
     /// Whether the caller has stopped waiting. For a thread in another pid namespace, the mount
     /// knows only that some signal arrived. That ends a lock wait, but no other call.

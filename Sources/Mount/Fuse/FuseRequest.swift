@@ -18,6 +18,8 @@ struct FuseRequest {
         return (context.pointee.uid, context.pointee.gid)
     }
 
+    /// The calling thread; 0 if it is in another pid namespace.
+    var thread: pid_t { fuse_req_ctx(raw)!.pointee.pid }
     /// The caller's umask.
     var umask: UInt16 { UInt16(fuse_req_ctx(raw)!.pointee.umask & 0o777) }
     /// Whether the caller is in a group.

@@ -105,6 +105,11 @@ final class KnownDirectories: Sendable {
     func find(_ inode: InodeID) -> Known? {
         known.withLock { $0[inode] }
     }
+    /// Keeps leased attributes from replacing newer ones that the kernel has received (K24).
+    func newest(_ leased: Attributes) -> Attributes {
+        guard let last = find(leased.inode)?.attributes else { return leased }
+        return last.changed > leased.changed ? last : leased
+    }
     /// The attributes of a directory, if the kernel has just received them.
     func findNews(of inode: InodeID) -> Attributes? {
         find(inode).flatMap { isTrusted($0, BootClock.now()) ? $0.attributes : nil }
@@ -137,7 +142,7 @@ final class LostRaces: Sendable {
 
     /// Records a lost race. Returns false if the caller has just lost the same one.
     func isFirst(_ request: FuseRequest, _ parent: InodeID, _ name: [UInt8]) -> Bool {
-        let race = Race(thread: fuse_req_ctx(request.raw).pointee.pid, parent: parent, name: name)
+        let race = Race(thread: request.thread, parent: parent, name: name)
         let now = BootClock.now()
         return lost.withLock { lost in
             lost = lost.filter { now - $0.value < Self.memory }
@@ -160,6 +165,7 @@ extension FuseOperations {
             while true {
                 BootClock.sleep(.milliseconds(500))
                 contended.expire()
+                begun.expire()
                 fileSystem.kernelCache.takeNamesOfRemoved().forEach(dropStaleName)
             }
         }
@@ -233,7 +239,7 @@ extension FuseOperations {
 
     /// Records a call during which the kernel may hold a directory lock or the rename mutex.
     func noteCall(_ request: FuseRequest) {
-        let thread = fuse_req_ctx(request.raw).pointee.pid
+        let thread = request.thread
         nodes.withLock { $0.noteCall(by: thread, now: BootClock.now()) }
     }
 

@@ -61,13 +61,6 @@ extension FuseRequest {
 extension FuseOperations {
     var keeper: PageKeeper { fileSystem.kernelCache.keeper }
 
-    private func options(_ flags: Int32) -> OpenOptions {
-        let access = flags & O_ACCMODE
-        return OpenOptions(
-            read: access != O_WRONLY, write: access != O_RDONLY, append: flags & O_APPEND != 0,
-            truncate: flags & O_TRUNC != 0)
-    }
-
     /// Creates the kernel's handle. The kernel caches appended bytes at the file size that it
     /// knows, which may be stale. An append-only handle therefore uses direct I/O; it cannot be
     /// mapped anyway. So does a read-only handle of a file that another client is resizing (K26).
@@ -97,12 +90,13 @@ extension FuseOperations {
     func open(
         _ request: FuseRequest, _ number: fuse_ino_t, _ info: UnsafeMutablePointer<fuse_file_info>
     ) {
-        let options = options(info.pointee.flags)
+        let options = OpenOptions(flags: info.pointee.flags)
         let opened = request.attempt { (cancellation) throws(FileError) in
             try require(options.rights, on: number, request, cancellation)
             let inode = inode(number)
             let (file, attributes) = try contended.watching(inode) { () throws(FileError) in
-                try fileSystem.open(inode, options: options, cancellation)
+                try fileSystem.open(
+                    inode, options: options, begun: begun.take(inode, for: request), cancellation)
             }
             keeper.confirm(file, cancellation)
             guard options.truncate else { return file }
@@ -124,7 +118,7 @@ extension FuseOperations {
         _ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>, _ mode: mode_t,
         _ info: UnsafeMutablePointer<fuse_file_info>
     ) {
-        let options = options(info.pointee.flags)
+        let options = OpenOptions(flags: info.pointee.flags)
         let exclusive = info.pointee.flags & O_EXCL != 0
         let caller = request.caller
         let created = request.attempt { (cancellation) throws(FileError) in

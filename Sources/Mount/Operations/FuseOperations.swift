@@ -40,6 +40,7 @@ final class FuseOperations: Sendable {
     let races = LostRaces()
     let order: ReplyOrder
     let contended: ContendedNames
+    let begun: BegunOpens
     let removals: RemovalTracker
     let options: SystemOptions
     /// The key maps this host's root user to nobody (SquashedRoot.swift).
@@ -51,6 +52,7 @@ final class FuseOperations: Sendable {
         self.options = options
         order = ReplyOrder(fileSystem, pages)
         contended = ContendedNames(fileSystem)
+        begun = BegunOpens(fileSystem, term: Self.tick * 2)
         removals = RemovalTracker(fileSystem)
         squashesRoot = fileSystem.ownKey?.squashesRoot ?? false
     }
@@ -92,8 +94,16 @@ final class FuseOperations: Sendable {
         _ name: [UInt8], in parent: fuse_ino_t, _ request: FuseRequest, _ cancellation: Cancellation
     ) throws(FileError) -> Entry {
         let place = NamePlace(parent: inode(parent), name: name)
+        var call: SystemCall?
+        var intent = LookupIntent {
+            call = SystemCall(of: request.thread)
+            return call?.purpose ?? .attributes
+        }
         while true {
-            let (found, isCurrent) = try fileSystem.lookupName(place.parent, name, cancellation)
+            let (reply, isCurrent) = try fileSystem.lookupName(
+                place.parent, name, &intent, cancellation)
+            begun.replace(with: intent.opened.take(), in: call, request)
+            let found = isCurrent ? reply : directories.newest(reply)
             directories.note(found, place.parent, name)
             let number = retain(found, at: .init(parent, name), for: request) ?? 0
             var exists = found.kind == .directory
@@ -128,8 +138,15 @@ final class FuseOperations: Sendable {
             directories.note(found)
             return request.reply(found, stored: found.size, ttl: .zero)
         }
+        // A `stat` must not find these attributes in the kernel's cache (K27).
+        if let leased = fileSystem.permissions(of: inode(number)),
+            SystemCall(of: request.thread)?.ignoresTimes == true
+        {
+            return request.reply(leased, stored: leased.size, ttl: .zero)
+        }
         let found = request.attempt { (cancellation) throws(FileError) in
-            let found = try attributes(number, cancellation)
+            let known = begun.attributes(of: inode(number), for: request)
+            let found = if let known { known } else { try attributes(number, cancellation) }
             return (found, storedBytes(of: found, cancellation))
         }
         if let (found, stored) = found {
@@ -375,7 +392,8 @@ extension FuseOperations {
     /// Answers from recent attributes. The kernel requests the ACL of each directory in a path,
     /// right after its lookup.
     private func hasNoAccessList(_ number: fuse_ino_t) -> Bool {
-        directories.findNews(of: inode(number)).map { !$0.flags.contains(.accessList) } ?? false
+        directories.findNews(of: inode(number)).map { !$0.flags.contains(.accessList) }
+            ?? fileSystem.lacksAccessList(inode(number))
     }
 
     func listxattr(_ request: FuseRequest, _ number: fuse_ino_t, _ room: Int) {

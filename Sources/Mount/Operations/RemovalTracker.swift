@@ -109,8 +109,3 @@ func readProcessField(_ field: String, in file: String, of thread: pid_t) -> Str
     return readProcessFile(file, of: thread)?.utf8.split(separator: UInt8(ascii: "\n"))
         .first { $0.starts(with: prefix) }.flatMap { String($0.dropFirst(prefix.count)) }
 }
-
-extension FuseRequest {
-    /// The caller's thread ID; 0 if the mount cannot see its PID namespace.
-    var thread: pid_t { fuse_req_ctx(raw)!.pointee.pid }
-}

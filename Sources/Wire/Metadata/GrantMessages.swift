@@ -125,3 +125,69 @@ package struct NameChecksums: Hashable, Listed {
         Self.init, Field(\.checksums, atMost: pageLength), Field(\.next))
 
 }
+
+/// A lookup that also opens the file that it finds (K28), or requests name leases (K27).
+package struct NameRequest: Hashable, Coded {
+    package static let maxFollowing = 32
+
+    /// The name, and the number under which all leases of the reply are granted.
+    package var lease: LeaseRequest
+    /// The client prefers a lease of the whole directory.
+    package var wantsDirectory = false
+    /// The rights with which to open a regular file. It is not opened if they are empty.
+    package var access: Rights = []
+    /// If the name is absent, the client expects to create it and then these names.
+    package var following: [[UInt8]] = []
+    /// The session's next change number. A create from this number on returns its name's lease.
+    package var nextChange: RequestNumber
+
+    package init(_ lease: LeaseRequest, nextChange: RequestNumber) {
+        (self.lease, self.nextChange) = (lease, nextChange)
+    }
+
+    package func encode(into writer: inout ByteWriter) {
+        lease.encode(into: &writer)
+        writer.write(wantsDirectory)
+        writer.write(access.rawValue)
+        writer.writeList(following) { $0.writeBytes($1) }
+        writer.write(nextChange)
+    }
+
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        lease = try LeaseRequest(from: &reader)
+        wantsDirectory = try reader.readBool()
+        access = Rights(rawValue: try reader.read())
+        following = try reader.readList(bound: Self.maxFollowing) { (reader) throws(DecodeError) in
+            Array(try reader.readBytes(bound: Limits.nameLength))
+        }
+        nextChange = try reader.read()
+    }
+}
+
+/// The result of a `NameRequest` that has found a subdirectory or nothing, with name leases.
+package struct NameGrant: Hashable, Coded {
+    /// The searched directory, if it is leased. The lease covers the name of `child`, or else the
+    /// absence of all following names.
+    package var parent: Attributes?
+    package var child: Attributes?
+    /// The child's permissions are leased.
+    package var isChildLeased = false
+    /// The child is delegated to another session. Only its inode number and its kind are current.
+    package var isChildDelegated = false
+
+    package init() {}
+
+    package func encode(into writer: inout ByteWriter) {
+        writer.writeOptional(parent) { $1.encode(into: &$0) }
+        writer.writeOptional(child) { $1.encode(into: &$0) }
+        writer.write(isChildLeased)
+        writer.write(isChildDelegated)
+    }
+
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        parent = try reader.readOptional(Attributes.init(from:))
+        child = try reader.readOptional(Attributes.init(from:))
+        isChildLeased = try reader.readBool()
+        isChildDelegated = try reader.readBool()
+    }
+}

@@ -99,6 +99,8 @@ package enum MetadataQuery: Hashable, Sendable {
     /// -> content: the entry with this name and a few that follow it; none if the name is absent
     case entries(InodeID, from: [UInt8])
     indirect case volume(VolumeQuery)
+    /// -> opened, granted or named; or else the result of the lookup
+    indirect case resolve(NameRequest)
     /// -> abandoned: of the silent sessions, and of those that expired after this fence version
     case abandoned(since: UInt64)
 
@@ -119,6 +121,7 @@ package enum MetadataQuery: Hashable, Sendable {
             .checksums(let inode, _), .entries(let inode, _), .volume(.chain(let inode, _)):
             [inode]
         case .lease(let request): [request.directory]
+        case .resolve(let request): [request.lease.directory]
         case .volume(.listings(let directories, _, _)): directories
         case .look(let files): files.map(\.inode)
         case .obstacle(let lock), .awaitLock(let lock, _): [lock.inode]
@@ -167,6 +170,7 @@ package struct MetadataRequest: Message {
             .query(.checksums), .query(.entries), .change(.delegate):
             Feature.fileDelegations.version
         case .query(.volume(let query)): query.version
+        case .query(.resolve): Feature.nameLeases.version
         case .change(.volume(let change)): Feature.version(ofFormat: change.format)
         case .change(.operate(let operation)): Feature.version(ofFormat: operation.format)
         default: Hello.versions.lowerBound
@@ -240,6 +244,7 @@ package enum MetadataReply: Message {
     case format(UInt16)
     case checksums(NameChecksums)
     indirect case volume(VolumeReply)
+    indirect case named(NameGrant)
     case abandoned(AbandonedFiles)
 }
 

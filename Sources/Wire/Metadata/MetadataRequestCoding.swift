@@ -102,6 +102,7 @@ extension MetadataQuery {
         case .checksums(let inode, let cookie): writer.put(tag: 41, inode, cookie)
         case .entries(let inode, let name): writer.put(tag: 42, inode, name)
         case .volume(let query): writer.put(tag: 43, query)
+        case .resolve(let request): writer.put(tag: 45, request)
         case .statistics: writer.write(11 as UInt8)
         case .status: writer.write(12 as UInt8)
         case .map(let after): writer.put(tag: 13, after)
@@ -186,6 +187,7 @@ extension MetadataQuery {
         case 42: self = try .entries(reader.get(), from: reader.readName())
         case 43: self = try .volume(reader.get())
         case 44: self = try .abandoned(since: reader.get())
+        case 45: self = try .resolve(reader.get())
         default: throw .invalid(field: "metadata query", value: UInt64(tag))
         }
     }

@@ -11,7 +11,7 @@ package enum RequestNames {
         "operations", "masters", "order", "snapshot", "part", "obstacle", "awaitLock", "wanted",
         "look", "clients", "content", "opened", "share", "unshare", "facts", "events", "keys",
         "permits", "cell", "report", "openForWriting", "writing", "flushed", "lease",
-        "downgrade", "withdraw", "format", "checksums", "entries", "volume", "abandoned",
+        "downgrade", "withdraw", "format", "checksums", "entries", "volume", "abandoned", "resolve",
     ]
     package static let changes = [
         "", "create", "link", "unlink", "removeDirectory", "rename", "setAttributes", "truncate",
