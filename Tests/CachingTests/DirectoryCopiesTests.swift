@@ -80,3 +80,49 @@ import Testing
         expect(copies, 9, false)
     }
 }
+
+extension DirectoryCopiesTests {
+    @Test("A grant that overlaps with a create or a recall does not cover their names")
+    func overlappingGrant() throws {
+        for isRecalled in [false, true] {
+            var copies = DirectoryCopies(of: SessionID(rawValue: 7))
+            _ = copies.heard(7, [], asked: .zero, now: .zero)
+            let number = copies.beginNameRequest()
+            copies.willCreate(NamePlace(parent: directory, name: [1]))
+            if isRecalled { _ = copies.heard(7, [directory], asked: .zero, now: .zero) }
+            let lease = NameLease(grant.0, absent: [[1], [2]], now: .zero)
+            let gone = copies.endRequest(try #require(number), [], names: [lease], now: .zero)
+            let absent = copies.askNames(in: directory, now: .zero) {
+                [[1], [2]].filter($0.isAbsent)
+            }
+            #expect(gone == (isRecalled ? [directory] : []))
+            #expect(absent == (isRecalled ? nil : [[2]]))
+        }
+    }
+
+    @Test("Rapid path walks bypass a name lease for a second")
+    func bypass() {
+        var lease = NameLease(grant.0, now: .zero)
+        let rapid = (0..<100).count { _ in lease.permissions(now: .zero) != nil }
+        let slow = (1_000..<1_100).count {
+            lease.permissions(now: .zero + .milliseconds($0)) != nil
+        }
+        #expect(rapid == 24 && slow == 100)
+    }
+
+    @Test(
+        "Three numbered files predict the names after the fourth",
+        arguments: [
+            ["a6", "a7", "a8", "a9", "a10", "a11"], ["1", "3", "5", "7"], ["a", "b", "c", "d"],
+            ["3-096.mp4", "3-097.mp4", "3-098.mp4", "3-099.mp4", "3-100.mp4", "3-101.mp4"],
+        ])
+    func series(names: [String]) {
+        let places = names.map { NamePlace(parent: directory, name: Array($0.utf8)) }
+        var series = NameSeries()
+        for place in places.prefix(3) {
+            #expect(series.names(after: place, atMost: 2) == [])
+            series.noteCreation(of: place)
+        }
+        #expect(series.names(after: places[3], atMost: 2) == places.dropFirst(4).map(\.name))
+    }
+}

@@ -193,10 +193,15 @@ final class FilesProgram: SimProgram, @unchecked Sendable {
         _ file: FilesHistory.File, write: Bool, append: Bool = false
     ) throws(FileError) -> (file: OpenFile, size: UInt64) {
         while true {
-            let found = try files.lookup(file.directory, file.name)
+            let options = OpenOptions(read: true, write: write, append: append)
+            // Half of the clients open a file with its lookup.
+            var intent = LookupIntent { [process] in
+                process.number % 2 == 0 ? .open(options) : .attributes
+            }
+            let found = try files.lookupName(file.directory, file.name, &intent).attributes
             do throws(FileError) {
                 let (file, attributes) = try files.open(
-                    found.inode, options: OpenOptions(read: true, write: write, append: append))
+                    found.inode, options: options, begun: intent.opened)
                 files.prefetchIfSmall(file)
                 return (file, attributes.size)
             } catch {

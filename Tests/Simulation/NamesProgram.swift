@@ -134,7 +134,12 @@ final class NamesProgram: SimProgram, @unchecked Sendable {
         }
         let found: Result<Attributes?, FileError>
         do throws(FileError) {
-            found = .success(try files.lookup(place.directory, place.name))
+            // Half of the clients walk paths, and so use name leases.
+            var intent = LookupIntent { .traversal }
+            found = .success(
+                try process.number % 2 == 0
+                    ? files.lookup(place.directory, place.name)
+                    : files.lookupName(place.directory, place.name, &intent).attributes)
         } catch { found = .failure(error) }
         files.kernelCache.withCacheTTL(place.directory) { belief in
             guard let belief else { return }

@@ -32,6 +32,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case promises
     /// The round trips and the hazards of clients that share files.
     case sharing
+    /// Name leases, and lookups that open a file.
+    case lookups
     /// A page cache that outlives the opens of its file. The seed selects a story.
     case pages
     /// Read-ahead across files, and cached snapshots. The seed selects a story.
@@ -106,6 +108,7 @@ package func simulate(
         case .files: FilesScenario(random: &random)
         case .promises: PromisesScenario(random: &random)
         case .walks: WalksScenario(seed: seed, random: &random)
+        case .lookups: LookupsScenario(seed: seed, random: &random)
         case .sharing: SharingScenario(seed: seed, random: &random)
         case .costs: CostsScenario(random: &random)
         case .pages: PagesScenario(seed: seed, random: &random)

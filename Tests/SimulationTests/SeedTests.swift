@@ -195,6 +195,12 @@ private func expectNoFailure(
             probes: ["leader-restarted", "interrupted", "granted-despite-interrupt"])
     }
 
+    @Test("Name leases and lookups that open save their queries, and show no stale state")
+    func lookups() async throws {
+        try await expectNoFailure(
+            "lookups", from: 0, count: 40, probes: ["leader-restarted", "silent-holder"])
+    }
+
     @Test("Common operations stay within their bounds of turns, requests, messages and syncs")
     func costs() async throws {
         try await expectNoFailure("costs", from: 0, count: 20, batch: 4, probes: ["costs"])
