@@ -54,4 +54,19 @@ import Wire
         _ = group.query(.unshare([.root], through: 4), sessions[1])
         #expect(try create(by: sessions[0], number: 2))
     }
+
+    @Test("An open that is resent after a disconnect counts once")
+    func resentOpen() throws {
+        let (leader, peer) = (try #require(group.leader), Peer.client(ConnectionID(rawValue: 77)))
+        _ = group.query(.close(file), sessions[0])
+        let request = MetadataRequest(session: sessions[1], query: .open(file))
+        group.deliver(request.frame(request: 1_000_001), from: peer, to: leader)
+        group.deliver(.disconnected(peer), to: leader)
+        for query in [MetadataQuery.open(file), .close(file)] {
+            _ = group.query(query, sessions[1])
+        }
+        let removal = Change.unlink(parent: .root, name: Array("file".utf8), holders: [])
+        #expect(group.change(sessions[0], 2, removal) == .done)
+        #expect(group.query(.attributes(file), sessions[1]) == .outcome(.failed(.stale)))
+    }
 }
