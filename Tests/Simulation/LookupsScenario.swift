@@ -16,7 +16,7 @@ import Wire
 final class LookupsScenario: StoryScenario, Scenario, @unchecked Sendable {
     private enum Story: String, CaseIterable {
         case busyPath, changedPath, racingChange, delegation, series
-        case open, replacedFile, silentWriter
+        case open, replacedFile, silentWriter, frequentFlushes
     }
     private static let queries = [
         "lookup", "lease", "resolve", "attributes", "open", "openForWriting",
@@ -53,6 +53,7 @@ final class LookupsScenario: StoryScenario, Scenario, @unchecked Sendable {
         case .series: createSeries(other)
         case .open: openWithLookup(other)
         case .replacedFile: openReplacedFiles(other)
+        case .frequentFlushes: renewBetweenFlushes(other)
         case .silentWriter: openBesideSilentWriter()
         }
     }
@@ -95,6 +96,18 @@ final class LookupsScenario: StoryScenario, Scenario, @unchecked Sendable {
             }
             let found = try program.files.lookupName(top, Program.name(1))
             expect(found.isCurrent && found.attributes.size == 2, "current", "stat is outdated")
+        }
+    }
+
+    private func renewBetweenFlushes(_ other: Program) {
+        leaseNames()
+        perform(observer) { [self] in handles.append(try $0.openByName(2, in: top)) }
+        for _ in 0..<30 {
+            perform(other) { [self] in $0.files.release(try $0.openByName(2, in: top)) }
+            perform(observer) { [self] program in
+                try expectQueries(0, of: program) { _ = try program.mode(of: inner) }
+            }
+            wait(.milliseconds(100))
         }
     }
 

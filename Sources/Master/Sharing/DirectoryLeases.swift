@@ -31,6 +31,8 @@ struct DirectoryLeases: Sendable {
         var until: Instant
         /// Whether all leases of the client come from this leader.
         var isCurrent = false
+        /// When a reply last listed the recalls. Only such a reply renews the leases at the client.
+        var listed = Instant.zero
         var directories: Set<InodeID> = []
         /// The leased directories that the client has been asked to return.
         var recalled: Set<InodeID> = []
@@ -64,6 +66,13 @@ struct DirectoryLeases: Sendable {
         holder.isCurrent = term == self.term
         if holder.isCurrent { inherited.remove(session) }
         holders[session] = holder
+    }
+    mutating func noteListing(for session: SessionID, now: Instant) {
+        holders[session]?.listed = now
+    }
+    /// Whether other replies to its polls could let the session's leases expire.
+    func needsListing(_ session: SessionID, now: Instant) -> Bool {
+        hasLeases(session) && now - (holders[session]?.listed ?? now) >= Limits.sharePark
     }
     func isCurrent(for session: SessionID) -> Bool { holders[session]?.isCurrent ?? false }
     /// The sessions that have polled, in ascending order.

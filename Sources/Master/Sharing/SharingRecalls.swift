@@ -142,8 +142,13 @@ extension Sharing {
             recalls.notify(session)
             return .abandoned(AbandonedFiles(fenceVersion: 0, inodes: [], isComplete: false))
         }
-        let unflushed = writers.notify(session, repeats: !hasGrants)
-        if unflushed.isEmpty { return .wanted(delegated, shared: leased, leader: leases.term) }
+        let isDue = leases.needsListing(session, now: context.now)
+        if isDue, writers.hasRecalls(for: session) { recalls.notify(session) }
+        let unflushed = isDue ? [] : writers.notify(session, repeats: !hasGrants)
+        if unflushed.isEmpty {
+            leases.noteListing(for: session, now: context.now)
+            return .wanted(delegated, shared: leased, leader: leases.term)
+        }
         if hasGrants { recalls.notify(session) }
         return .flush(unflushed)
     }
