@@ -108,6 +108,9 @@ import Testing
                 with open(a + name, 'r+b') as file, mmap.mmap(file.fileno(), 0) as view:
                     view[:4] = b'sync'; view.flush()
                     assert get(b + name)[:4] == b'sync', name
+            f = os.open(a + '/d/f', os.O_WRONLY | os.O_DSYNC)
+            for word in b'one', b'two', b'six':
+                os.pwrite(f, word, 0); assert get(b + '/d/f')[:3] == word
             """)
     }
 

@@ -14,6 +14,7 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
     private enum Story: String, CaseIterable {
         case unchanged, ownWrite, rewrite, keptOpen, splitCommit, twoOpens, hiddenWrite, prefill
         case killedWriter, silentWriter, lostDelegation, lostLeader, lostWrite, lostSession
+        case activeWriter
     }
 
     private let story: Story
@@ -26,7 +27,8 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
     init(seed: UInt64, random: inout SeededRandom) {
         story = Story.allCases[Int(seed % UInt64(Story.allCases.count))]
         let isLarge =
-            [.splitCommit, .prefill, .lostWrite].contains(story) || random.chance(1, of: 2)
+            [.splitCommit, .prefill, .lostWrite, .activeWriter].contains(story)
+            || random.chance(1, of: 2)
         length = (isLarge ? 7 * Limits.block : 0) + 100 + random.below(9_000)
         super.init(title: story.rawValue, isFull: story == .lostWrite, random: &random)
     }
@@ -34,7 +36,8 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
     func run() {
         defer { end() }
         kernel.mount()
-        begin()
+        // Sessions that are older than the leadership would prevent delegations for a term (K13).
+        begin(connectingAfter: .seconds(2))
         perform(writer) { [self] program in
             if story == .lostDelegation || story != .splitCommit && random.chance(1, of: 2) {
                 directory = try program.makeDirectory(1, in: .root)
@@ -52,6 +55,7 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
         case .hiddenWrite: hideWrite()
         case .prefill: rewriteDuringPrefill()
         case .killedWriter, .silentWriter, .lostDelegation, .lostLeader: loseWriter()
+        case .activeWriter: openAfterDataSync()
         case .lostWrite: loseOwnWrite()
         case .lostSession: loseSession()
         }
@@ -255,6 +259,31 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
                 program.pause(500)
             }
         }
+    }
+
+    /// The writer keeps a large file open. Reads cover the first 512 KiB.
+    private func openAfterDataSync() {
+        let zeros = [UInt8](repeating: 0, count: (1 << 19) - length)
+        perform(writer) { [self] program in
+            written.append(try program.open(0, in: directory))
+            try program.resize(written[0].inode, to: 2 << 20)
+        }
+        expectContent(version(0) + zeros)
+        let block = Program.content(1, length: Limits.block)
+        let content = block + version(0)[Limits.block...] + zeros
+        perform(writer) { [self] program in
+            try program.write(block, to: written[0])
+            try program.files.sync(written[0], dataOnly: true)
+        }
+        expectContent(content)
+        perform(writer) { [self] program in
+            try program.files.close(written[0], by: 0)
+            program.files.release(written[0])
+        }
+        expectContent(content)
+        wait(Self.second)
+        restartMasters()
+        expectCached(content)
     }
 
     // MARK: Losses

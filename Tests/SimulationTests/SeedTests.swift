@@ -223,7 +223,7 @@ private func expectNoFailure(
     @Test("The kernel keeps the pages of an unchanged file, and never stale ones (K11)")
     func pages() async throws {
         try await expectNoFailure(
-            "pages", from: 0, count: 280, batch: 28,
+            "pages", from: 0, count: 320, batch: 16,
             probes: ["read-between-commits", "write-lost", "lostSession"])
     }
 

@@ -18,6 +18,10 @@ package final class PageKeeper: Sendable {
         package var keepsPages: Bool { drop == nil }
     }
 
+    /// An open of a larger cached file asks the leader for other writers, so that it sees their
+    /// `fdatasync` at once. For smaller files, that query would cost much more than the read.
+    static let largeFile: UInt64 = 1 << 20
+
     private let metadata: MetadataClient
     private let data: DataPath
     private let abandoned: AbandonedFileCheck
@@ -48,21 +52,34 @@ package final class PageKeeper: Sendable {
             try findHiddenWrites(to: node, deadline)
         } catch {
             clientLog.debug("cannot confirm the cached pages of a file: \(error)")
+            node.state.withLock { $0.pages.retention.markOutdated() }
         }
     }
 
-    /// Asks whether a change of this client has hidden another client's write (K2).
+    /// Asks whether a change of this client has hidden another client's write (K2), and whether
+    /// another client may be writing to a large file.
     private func findHiddenWrites(to node: OpenInode, _ deadline: Deadline) throws(FileError) {
-        let (trust, truncation) = node.state.withLock { ($0.pageTrust, $0.map.truncation) }
-        guard case .unconfirmed(let since) = trust else { return }
-        let mark = FileEnd(inode: node.inode, end: 0, truncation: truncation, modified: since)
+        let mark = node.state.withLock { state -> FileEnd? in
+            let isLarge = state.size > Self.largeFile
+            var since = state.validity.validatedChange
+            switch state.pageTrust {
+            case .unconfirmed(let time): since = time
+            case .current where isLarge && state.pages.retention.hasPages: break
+            default: return nil
+            }
+            return FileEnd(
+                inode: node.inode, end: isLarge ? FileEnd.findsWriters : 1,
+                truncation: state.map.truncation, modified: since)
+        }
+        guard let mark else { return }
         let asked = BootClock.now()
         guard case .extended(let outcomes) = try metadata.outcome(of: .look([mark]), deadline),
             let outcome = outcomes.first
         else { throw .io }
         node.state.update { state in
-            state.adopt(outcome, truncation: truncation, asked: asked)
-            if case .done = outcome { state.pages.retention.confirm() }
+            state.adopt(outcome, truncation: mark.truncation, asked: asked)
+            guard case .done = outcome else { return state.pages.retention.markOutdated() }
+            state.pages.retention.confirm()
         }
     }
 

@@ -125,6 +125,12 @@ extension Leader {
         {
             return queued.delegatedEntry(context).map { .reply(.delegated($0)) } ?? .park(conflict)
         }
+        // A new leader does not know all writers until clients have confirmed their leases.
+        if case .look(let files) = queued.query, files.first?.end == FileEnd.findsWriters,
+            !sharing.knowsLeases(now: context.now)
+        {
+            return .refuse(.retry)
+        }
         if case .open(let file, _)? = queued.resolution {
             return volumes.permitConflict(reading: [file], context).map(Hold.park)
                 ?? sharing.admitOpen(of: &queued, context)
@@ -203,6 +209,11 @@ extension Leader {
         files.map { file in
             let outcome = context.metadata.tree.look(file)
             guard case .done(let attributes) = outcome else { return outcome }
+            if file.end == FileEnd.findsWriters,
+                sharing.writers.hasWriter(of: file.inode, beside: session)
+            {
+                return .failed(.busy)
+            }
             if file.end > 0, audit.hasLostData(attributes) { return .failed(.io) }
             guard file.modified != .zero,
                 sharing.writes.isWritten(attributes, after: file.modified, notBy: session),

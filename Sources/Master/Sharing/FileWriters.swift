@@ -59,6 +59,9 @@ struct FileWriters: Sendable {
     func contains(_ session: SessionID, in inode: InodeID) -> Bool {
         files[inode]?.writers[session] != nil
     }
+    func hasWriter(of inode: InodeID, beside session: SessionID) -> Bool {
+        files[inode]?.writers.keys.contains { $0 != session } ?? false
+    }
     mutating func remove(_ session: SessionID, from inode: InodeID) {
         guard writers[session]?.files.remove(inode) != nil else { return }
         releases += 1

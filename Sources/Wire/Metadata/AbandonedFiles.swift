@@ -22,3 +22,9 @@ package struct AbandonedFiles: Hashable, Listed {
     package static let fields = Fields(
         Self.init, Field(\.fenceVersion), Field(\.inodes, atMost: listLength), Field(\.isComplete))
 }
+
+extension FileEnd {
+    /// With this `end`, a `look` fails as busy while another session has the file open for
+    /// writing. Such a session may have stored data that it has not committed yet.
+    package static let findsWriters: UInt64 = 2
+}
