@@ -92,7 +92,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private var inbox: [NodeEvent] = []
     private var isTurnScheduled = false
     private var isStopped = false
-    private var wake: (task: Scheduled<Void>, time: Instant)?
+    private var wake: (task: Scheduled<Void>, timer: WakeTimer)?
     private var routes: [Peer: PeerRoute] = [:]
     private var uses: [UInt64: LinkUse] = [:]
     private var lastTag: UInt64 = 0
@@ -302,12 +302,12 @@ extension NodeLoop {
         }
     }
 
-    /// A timer that fires too early reschedules itself, so postponing the wake time costs nothing.
+    /// A timer that fires too early reschedules itself.
     private func scheduleWake(from now: Instant) {
         guard !isStopped else { return }
         let time = wakeTime
         if let wake {
-            if wake.time <= time { return }
+            if wake.timer.serves(time, now: now) { return }
             wake.task.cancel()
         }
         let delay = max(time - now, .zero)
@@ -320,7 +320,7 @@ extension NodeLoop {
                 self.turn()
             }
         }
-        wake = (task, time)
+        wake = (task, WakeTimer(time, now: now))
     }
 }
 

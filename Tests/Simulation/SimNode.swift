@@ -133,7 +133,7 @@ package final class SimNode {
     var stepDelay = Interval.zero
     var inbox: [NodeEvent] = []
     var isStepPlanned = false
-    var plannedWake: Instant?
+    var plannedWake: WakeTimer?
     var random: SeededRandom
     private let make: (SimNode) -> any NodeCore
 

@@ -158,7 +158,7 @@ package final class World {
             step(node)
         case .wake(let index, let run, let planned):
             let node = nodes[index]
-            guard node.run == run, node.isUp, node.plannedWake == planned else { return }
+            guard node.run == run, node.isUp, node.plannedWake?.time == planned else { return }
             node.plannedWake = nil
             planStep(node)
         case .timer(let client, let token):
@@ -288,8 +288,10 @@ extension World {
         let wish = node.clock.virtual(node.core!.wakeTime)
         // A core that always wants to be woken at once still lets time pass.
         let time = max(wish, now + .microseconds(20))
-        if let planned = node.plannedWake, planned <= time, planned > now { return }
-        node.plannedWake = time
+        if let planned = node.plannedWake, planned.time > now, planned.serves(time, now: now) {
+            return
+        }
+        node.plannedWake = WakeTimer(time, now: now)
         queue.plan(.wake(node: node.place, run: node.run, time), at: time)
     }
 

@@ -1,4 +1,4 @@
-// Read-only queries. The leader answers them after a read index (M10).
+// Read-only queries. The leader answers them under a lease or after a read index (M10, M11).
 
 package import Base
 
