@@ -84,8 +84,8 @@ final class WalksScenario: StoryScenario, Scenario, @unchecked Sendable {
             }
             try program.files.syncAll()
         }
-        // This recalls the writer's delegations.
-        perform(observer) { [self] in try $0.walk(top) { _, _ in } }
+        // This recalls the writer's delegations. Its permits would hide those of a snapshot.
+        if story != .snapshot { perform(observer) { [self] in try $0.walk(top) { _, _ in } } }
         wait(.seconds(8))
         (observer.process.sent, observer.process.readBatches) = ([:], 0)
     }
@@ -185,6 +185,8 @@ final class WalksScenario: StoryScenario, Scenario, @unchecked Sendable {
         makeTree(directories: 1, files: 30, length: 60_000)
         perform(observer) { [self] _ in
             for file in try listFiles().dropFirst(3) { try read(file) }
+            // A walk never predicts the files of the last second.
+            observer.sleep(.seconds(2))
             try visit(top, read)
             expect(reads == 30, "waste", "\(reads) reads for 30 files")
         }

@@ -59,8 +59,9 @@ package struct WalkPredictor: Sendable {
         let skipped = walk?.predicted.firstIndex { $0.inode == file.inode }
         if skipped != 0, !isCached, let new = begin(at: file, now, list) {
             walk = new
-        } else if let skipped, let predictedAt = walk?.predicted[skipped].at {
-            walk?.window += (now - predictedAt > Self.horizon ? -1 : 2) - 3 * skipped
+        } else if let skipped, let old = walk {
+            let isSlow = now - old.predicted[skipped].at > Self.horizon
+            walk?.window = (isSlow ? max(2, old.window / 2) : old.window + 2) - 3 * skipped
             walk?.predicted.removeFirst(skipped + 1)
         }
         guard var walk, walk.window > 0 else { return [] }
