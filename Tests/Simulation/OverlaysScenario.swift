@@ -226,6 +226,8 @@ final class OverlaysScenario: StoryScenario, Scenario, @unchecked Sendable {
             let items = (1...6).map { CloneItem(source, .create, root, name: Program.name($0)) }
             _ = try program.files.submit(.clone(items))
             for number in 1...6 {
+                // The backups learn of the last commit meanwhile.
+                program.sleep(Self.second)
                 let clone = try program.files.lookup(root, Program.name(number)).inode
                 let file = try program.files.open(clone, options: Self.access).0
                 defer { program.files.release(file) }

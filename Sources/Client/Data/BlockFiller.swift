@@ -154,18 +154,22 @@ final class BlockFiller: Sendable {
     {
         let disk = routes.view(of: plan.top.set)?.configuration.primary
         let heardAt = node.state.withLock { $0.validity.heardAt }
-        func mayServe(_ set: SetID, _ view: SetView) -> Bool {
-            view.configuration.primary == disk
-                || routes.numbers { $0.number(of: set, heard: heardAt) } != nil
+        func number(of set: SetID) -> RecordNumber? {
+            routes.numbers { $0.number(of: set, heard: heardAt) }
         }
         var views: [SetID: SetView] = [:]
         for (layer, _) in plan.blocks { views[layer.set] = routes.view(of: layer.set) }
         views = views.filter { $0.value.locations.contains { $0.disk == disk } }
-        let unnumbered = views.filter { !mayServe($0.key, $0.value) }.keys.sorted()
+        let unnumbered = views.filter { $1.configuration.primary != disk && number(of: $0) == nil }
+            .keys.sorted()
         if !unnumbered.isEmpty {
             routes.refresh(unnumbered, within: MasterSession.briefTimeout, deadline)
         }
-        return views.filter { mayServe($0.key, $0.value) }
+        // A backup learns late of commits, so it often refuses after this client's own writes.
+        return views.filter { set, view in
+            view.configuration.primary == disk
+                || number(of: set).map { $0 == routes.view(of: set)?.number } == true
+        }
     }
 
     /// Like `read`. The dirty bytes of a damaged block are lost.
