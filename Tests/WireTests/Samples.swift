@@ -376,7 +376,10 @@ extension Samples {
             .granted(
                 list { DirectoryGrant(attributes: $0.attributes(), content: $0.content()) },
                 sets: list { $0.view() }),
-            .annotated(.done, notes), .format(number()), .abandoned(listed(AbandonedFiles.self)),
+            .annotated(.done, notes), .format(number()),
+            .abandoned(
+                AbandonedFiles(
+                    fenceVersion: number(), inodes: list { $0.name() }, isComplete: flag())),
             .named(nameGrant()),
             .checksums(
                 NameChecksums(checksums: list { $0.number() }, next: flag() ? number() : nil)),
