@@ -3,6 +3,7 @@
 //
 //  check        guarantee
 //  stale-pages  a read returns what the chunk servers store
+//  stale-size   fallocate acts on the size that another client has committed
 //  refetch      a read of an unchanged file needs no chunk server
 //  staging      the story has reached the state that it tests
 
@@ -14,7 +15,7 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
     private enum Story: String, CaseIterable {
         case unchanged, ownWrite, rewrite, keptOpen, splitCommit, twoOpens, hiddenWrite, prefill
         case killedWriter, silentWriter, lostDelegation, lostLeader, lostWrite, lostSession
-        case activeWriter
+        case activeWriter, lostWithLeader, resized
     }
 
     private let story: Story
@@ -27,7 +28,7 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
     init(seed: UInt64, random: inout SeededRandom) {
         story = Story.allCases[Int(seed % UInt64(Story.allCases.count))]
         let isLarge =
-            [.splitCommit, .prefill, .lostWrite, .activeWriter].contains(story)
+            [.splitCommit, .prefill, .lostWrite, .activeWriter, .lostWithLeader].contains(story)
             || random.chance(1, of: 2)
         length = (isLarge ? 7 * Limits.block : 0) + 100 + random.below(9_000)
         super.init(title: story.rawValue, isFull: story == .lostWrite, random: &random)
@@ -55,7 +56,8 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
         case .hiddenWrite: hideWrite()
         case .prefill: rewriteDuringPrefill()
         case .killedWriter, .silentWriter, .lostDelegation, .lostLeader: loseWriter()
-        case .activeWriter: openAfterDataSync()
+        case .activeWriter, .lostWithLeader: openAfterDataSync()
+        case .resized: allocateAfterResize()
         case .lostWrite: loseOwnWrite()
         case .lostSession: loseSession()
         }
@@ -186,6 +188,27 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
             try kernel.close(handles[0])
         }
         expectContent(version(3))
+    }
+
+    /// The observer keeps the file open, and its cached size is recent but wrong.
+    private func allocateAfterResize() {
+        rewrite { try $0.resize($1.inode, to: 10) }
+        perform(observer) { [self] in written.append(try $0.open(0, in: directory)) }
+        func allocate(isPunch: Bool, expecting content: [UInt8]) {
+            perform(observer) { [self] program in
+                try program.files.allocate(
+                    written[0], 20..<50, isZeroed: isPunch, keepsSize: isPunch)
+                try program.files.sync(written[0], dataOnly: false)
+                expect(try program.get(0, in: directory) == content, "stale-size", "fallocate")
+            }
+        }
+        let zeros = [UInt8](repeating: 0, count: 30)
+        rewrite(to: 1)
+        allocate(isPunch: true, expecting: Array(version(1)[..<20]) + zeros + version(1)[50...])
+        for isPunch in [false, true] {
+            rewrite { try $0.resize($1.inode, to: 20) }
+            allocate(isPunch: isPunch, expecting: version(1)[..<20] + (isPunch ? [] : zeros))
+        }
     }
 
     /// The whole blocks of one write are committed before its tail, with the same mtime.

@@ -223,8 +223,8 @@ private func expectNoFailure(
     @Test("The kernel keeps the pages of an unchanged file, and never stale ones (K11)")
     func pages() async throws {
         try await expectNoFailure(
-            "pages", from: 0, count: 320, batch: 16,
-            probes: ["read-between-commits", "write-lost", "lostSession"])
+            "pages", from: 0, count: 320, batch: 18,
+            probes: ["read-between-commits", "write-lost", "lostSession", "resized"])
     }
 
     @Test("A leader lease causes no stale read and delays no failover (M11)")

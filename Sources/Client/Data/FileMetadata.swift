@@ -178,10 +178,12 @@ final class FileMetadata: Sendable {
     }
 
     /// Bounds the age of the cached size and content (K2). Every call that uses either begins here.
-    func validate(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
+    func validate(_ node: OpenInode, maxAge: Interval = cacheAge, _ deadline: Deadline)
+        throws(FileError)
+    {
         try reopenIfExpired(node, deadline)
         let now = BootClock.now()
-        guard node.state.withLock({ now - $0.validity.validatedAt > Self.cacheAge }) else { return }
+        guard node.state.withLock({ now - $0.validity.validatedAt > maxAge }) else { return }
         guard delegations.isLeased(node.inode) else { return try refresh([node], deadline) }
         node.state.withLock { $0.validity.renew(at: now) }
     }

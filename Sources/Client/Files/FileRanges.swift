@@ -15,7 +15,8 @@ extension FileSystem {
         _ cancellation: Cancellation? = nil
     ) throws(FileError) {
         guard file.options.write else { throw .badHandle }
-        try data.files.validate(file.node, deadline(cancellation))
+        // The size decides what is stored, so it must include the changes of other clients.
+        try data.files.validate(file.node, maxAge: .zero, deadline(cancellation))
         if !file.node.flags.isDisjoint(with: isZeroed ? .settable : .immutable) {
             throw .notPermitted
         }
