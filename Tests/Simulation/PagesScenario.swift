@@ -298,6 +298,11 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
             try program.write(block, to: written[0])
             try program.files.sync(written[0], dataOnly: true)
         }
+        if story == .lostWithLeader {
+            writer.process.die()
+            restartMasters()
+            return expectContent(content)
+        }
         expectContent(content)
         perform(writer) { [self] program in
             try program.files.close(written[0], by: 0)

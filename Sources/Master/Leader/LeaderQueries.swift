@@ -210,7 +210,7 @@ extension Leader {
             let outcome = context.metadata.tree.look(file)
             guard case .done(let attributes) = outcome else { return outcome }
             if file.end == FileEnd.findsWriters,
-                sharing.writers.hasWriter(of: file.inode, beside: session)
+                sharing.mayHaveWriter(of: file.inode, beside: session, context)
             {
                 return .failed(.busy)
             }

@@ -50,7 +50,7 @@ struct DirectoryLeases: Sendable {
     /// A counter that rises whenever a lease may have ended.
     private(set) var releases: UInt64 = 0
     /// The sessions that may still hold leases from an earlier leader, and when those leases end.
-    private var inherited: Set<SessionID>
+    private(set) var inherited: Set<SessionID>
     let inheritedUntil: Instant
 
     init(term: UInt64, older: [SessionID], now: Instant) {

@@ -203,6 +203,16 @@ struct Sharing: Sendable {
         notify(lost.alert(now: context.now))
     }
 
+    /// Whether another session may have the file open for writing. A client that died with the
+    /// previous leader never registers its files, so it counts until its session has expired.
+    func mayHaveWriter(of file: InodeID, beside session: SessionID, _ context: MasterContext)
+        -> Bool
+    {
+        if writers.hasWriter(of: file, beside: session) { return true }
+        guard context.now < leases.inheritedUntil + Limits.sessionTerm * 2 else { return false }
+        return leases.inherited.contains { $0 != session && context.metadata.sessions.contains($0) }
+    }
+
     /// The files that may have changed without a commit (K11).
     mutating func abandonedFiles(
         since version: UInt64, for session: SessionID, _ sessions: SessionRegistry,
