@@ -119,6 +119,7 @@ package struct MasterCore: NodeCore, Sendable {
         case .disconnected(let peer):
             // The peer may return with another release.
             context.versions[peer] = nil
+            if case .master = peer { local.log.paxos?.suspendLease(now: context.now) }
             leader?.disconnect(peer, now: context.now)
             if case .client(let connection) = peer { local.clients.close(connection, &context) }
         case .stop: local.log.segments.expediteMark()
