@@ -17,10 +17,8 @@ package enum Feature: Sendable {
     // Protocol 7, log format 4.
     case archive, deletedOrigins, eventAuthors, relay, reachSurvey, faultHistory, pathProbes
     case mirrorClaims, retention, goalChecks, spaceReserve, cloneFlags, futureTimes
-    case snapshotListings
-    case sessionGrace, orphanHandover, repeatedRestores, leaderLease
-    case keptPages, nameLeases
-    case overlays
+    case sessionGrace, orphanHandover, repeatedRestores
+    case leaderLease, keptPages, nameLeases, overlays, snapshotListings
 
     /// The log format that this release writes.
     package static let newestFormat: UInt16 = 4
@@ -34,10 +32,8 @@ package enum Feature: Sendable {
         case .sharedWriters, .fileDelegations, .orphanOwners, .keyRenewal, .restoreAudit: 3
         case .archive, .deletedOrigins, .eventAuthors, .relay, .reachSurvey, .faultHistory: 4
         case .pathProbes, .mirrorClaims, .retention, .goalChecks, .spaceReserve, .cloneFlags: 4
-        case .snapshotListings: 4
-        case .keptPages, .nameLeases: 4
-        case .futureTimes, .sessionGrace, .orphanHandover, .repeatedRestores, .leaderLease: 4
-        case .overlays: 4
+        case .futureTimes, .sessionGrace, .orphanHandover, .repeatedRestores: 4
+        case .leaderLease, .keptPages, .nameLeases, .overlays, .snapshotListings: 4
         }
     }
 

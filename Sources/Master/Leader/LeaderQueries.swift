@@ -3,7 +3,7 @@
 // leads. A *parked* request waits until another client releases a lease or a delegation.
 //
 //   admit    answers notifications such as `close`; registers opens and leases; queues the rest
-//   answer   runs after the read index (M10); parks a query that conflicts with another client
+//   answer   runs under a lease or after the read index (M10); parks a conflicting query
 //   result   reads the metadata
 //
 // Invariant: an open or a lease is registered when its query arrives, so every later change sees

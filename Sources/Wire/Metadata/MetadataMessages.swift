@@ -3,7 +3,7 @@
 
 package import Base
 
-/// A question that changes nothing; answered by the leader after a read index (M10).
+/// A read-only request. The leader answers it under a lease or after a read index (M10, M11).
 package enum MetadataQuery: Hashable, Sendable {
     /// -> entry
     case lookup(parent: InodeID, name: [UInt8])
