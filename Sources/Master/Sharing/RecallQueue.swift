@@ -2,7 +2,7 @@
 //
 // Invariants:
 //  1. Every reply to a poll lists the session's unanswered recalls, so a lost reply is harmless.
-//  2. Only a new recall ends a poll early. An unanswered recall is repeated within `2 * turn`.
+//  2. Only a new recall ends a poll early. An unanswered recall is repeated within two steps.
 
 import Base
 import Wire
@@ -14,7 +14,7 @@ struct RecallQueue: Sendable {
         fileprivate let until: Instant
     }
     /// Poll deadlines are rounded down to this interval, so that polls expire in batches.
-    static let turn = Interval.milliseconds(50)
+    static let step = Interval.milliseconds(50)
 
     private var polls: [SessionID: Poll] = [:]
     /// The inodes whose delegation or append lock each session has been asked to release.
@@ -53,8 +53,8 @@ struct RecallQueue: Sendable {
     mutating func hold(
         _ address: ReplyAddress, _ backlog: Backlog, of session: SessionID, until end: Instant
     ) -> Poll? {
-        let turn = Self.turn.nanoseconds
-        let until = Instant(nanoseconds: end.nanoseconds / turn * turn)
+        let step = Self.step.nanoseconds
+        let until = Instant(nanoseconds: end.nanoseconds / step * step)
         nextExpiry = min(nextExpiry, until)
         if unnotified.contains(session) { ready.append(session) }
         let poll = Poll(address: address, backlog: backlog, until: until)

@@ -110,7 +110,7 @@ extension Sharing {
             || !leases.recalled(of: session).isEmpty
             || writers.hasRecalls(for: session) || hasVolumeRecalls
         {
-            wait = RecallQueue.turn * 2
+            wait = RecallQueue.step * 2
         }
         if !leases.isCurrent(for: session) { recalls.notify(session) }
         if let replaced = recalls.hold(

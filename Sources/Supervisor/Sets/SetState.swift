@@ -128,13 +128,13 @@ struct SetState: Sendable {
     var id: SetID { record.configuration.set }
 
     /// Whether every member has reported the current epoch.
-    var isAdopted: Bool { condition.unconfigured == 0 }
+    var isEpochReported: Bool { condition.unconfigured == 0 }
     /// Whether the set is not frozen, all members are up, and none has restarted during the epoch.
     var isUsable: Bool { condition.isUp && condition.isCurrent && !isFrozen }
     var isServing: Bool { isUsable && condition.isPrimaryServing }
     /// Whether a member is down, has restarted or lacks the epoch, or the primary is not serving.
     var isWaiting: Bool {
-        !(condition.isUp && condition.isCurrent && isAdopted && condition.isPrimaryServing)
+        !(condition.isUp && condition.isCurrent && isEpochReported && condition.isPrimaryServing)
     }
 
     var hasActivity: Bool { !activities.isEmpty }
