@@ -20,6 +20,9 @@ import Testing
 
             // Another one: something else is the primary. The writer sees a stall, no error (C7).
             try cell.up()
+            try eventually("the server has rejoined its sets", limit: 60) {
+                try number("sets_lacking", in: cell.attempt(["health", "--json"]).output) == 0
+            }
             try cell.kill("chunkserver-1")
             #expect(try overwrite("\(cell.mount)/data", block: 1).wait(limit: 30).status == 0)
             unlink(cell.folder + "/got")
