@@ -2,7 +2,7 @@
 // story, with the cell key or with a client key.
 //
 //  check        what holds
-//  content      an open sees all earlier writes, whatever was fetched before it (K30, V22)
+//  content      an open sees all earlier writes, whatever was fetched before it (K29, V22)
 //  requests     each file is fetched once, in few writes to the network, without its own query
 //  waste        few files are fetched in vain, and none that the kernel caches
 //  budget       prefetched files fit the read-ahead budget

@@ -1,4 +1,4 @@
-// Read-ahead across files (K30). A prefetched file is an `OpenInode` outside the open table, whose
+// Read-ahead across files (K29). A prefetched file is an `OpenInode` outside the open table, whose
 // fetches have started. The leader does not know of it.
 //
 // Invariants:
