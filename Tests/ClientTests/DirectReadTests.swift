@@ -2,6 +2,7 @@
 
 import Base
 import Client
+import Platform
 import Synchronization
 import Testing
 import Wire
@@ -63,6 +64,18 @@ private final class Reader {
         try reader.expect(at: block + 9 * page, isDirect: false)
         try reader.expect(at: block)
         #expect(reader.pageReplies.count == 3 && reader.blockReads == 1)
+    }
+
+    @Test("Concurrent direct reads of one block do not take each other's pages")
+    func concurrent() throws {
+        let reader = try Reader()
+        let (client, file, model) = (reader.client, reader.file, reader.model)
+        let offsets = (0..<400).map { block + $0 % 8 * 2 * page }
+        let results = inParallel(offsets, threads: 8) { offset in
+            (try? client.read(file, at: offset, count: Limits.page, isDirect: true))
+                == Array(model[offset..<offset + Limits.page])
+        }
+        #expect(results.count { !$0 } == 0 && reader.pageReplies.count > 1)
     }
 
     @Test("Sequential direct reads use read-ahead")
