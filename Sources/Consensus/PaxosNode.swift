@@ -334,8 +334,8 @@ package struct PaxosNode: Hashable, Sendable {
 
     // MARK: The lease (M11)
 
-    /// Confirms reads with probes until the next grants arrive. Safety does not need this. It lets a
-    /// health check notice at once that the leader has lost its quorum.
+    /// Confirms reads with probes until the next grants arrive. Safety does not need this. It lets
+    /// a health check notice at once that the leader has lost its quorum.
     package mutating func suspendLease(now: Instant) { leader?.lease.release(now: now) }
 
     private mutating func expireGrant(now: Instant, _ effects: inout [PaxosEffect]) {
