@@ -142,9 +142,9 @@ import Testing
             // The device takes everything now, and says so; what it lost, it lost.
             try cell.fill(victim + "/device", false)
             // Linux reports a failed background write to the next sync of the file, so that one may
-            // fail. The server may remove files meanwhile.
+            // fail. The server may remove files meanwhile, and lossyfs can still list those.
             let sync =
-                #"for f in "$0"/*; do sync "$f" || sync "$f" || test ! -e "$f" || exit 1; done"#
+                #"for f in "$0"/*; do sync "$f" || sync "$f" || ! head -c0 "$f" || exit 1; done"#
             try run(["sh", "-c", sync, "\(cell.path)/\(victim)/disk/segments"])
             try run(["sh", "-c", "echo 1 >/proc/sys/vm/drop_caches"])
         }
