@@ -229,6 +229,8 @@ final class Cell {
             mkdir(store, 0o700)
             try run(["mount", "-o", "loop", device + "/image", store])
             try run(["cp", "-a", below + "/.", store])
+            // A server does not sync old segments again, so the full device would lose this copy.
+            try run(["sync", "-f", store])
             if isCached { try startLossy(store, disk) }
         }
     }
