@@ -35,11 +35,11 @@ private struct Reader {
 }
 
 @Suite struct WalkTests {
-    @Test("Interleaved walks each wait for their first three files")
+    @Test("Of walks that begin together, two wait for three files and the others for nine")
     func interleaved() {
         var reader = Reader(listing: 1..<5)
         for file in 0..<200 { for walk in 1..<5 { reader.open(walk * 1_000 + file) } }
-        #expect(reader.misses == 4 * 3)
+        #expect(reader.misses == 2 * 3 + 2 * 9)
         #expect(reader.predicted.count <= 4 * WalkPredictor.largestWindow)
     }
 

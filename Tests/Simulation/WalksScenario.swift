@@ -161,7 +161,9 @@ final class WalksScenario: StoryScenario, Scenario, @unchecked Sendable {
                 let sampled = step < 4 ? 0 : 3 * (step - 3)
                 try read(files.remove(at: story == .sampled ? sampled : program.random.below(160)))
             }
-            expect(reads <= 40 + 16, "waste", "\(reads) reads for 40 files")
+            // The random reader may begin two walks by chance.
+            expect(
+                reads <= 40 + (story == .sampled ? 16 : 32), "waste", "\(reads) reads for 40 files")
         }
     }
 

@@ -28,6 +28,9 @@ package struct WalkPredictor: Sendable {
     private static let horizon = Interval.seconds(1)
     /// After files were fetched in vain, a new walk needs all the evidence for this long.
     private static let caution = Interval.seconds(5)
+    /// The same holds after this many walks in a row whose window stayed below that size. A random
+    /// reader of a small directory begins such walks by chance.
+    private static let falseStarts = (count: 2, window: 20)
 
     private var map = WalkMap()
     /// The least recently used walk comes first.
@@ -37,13 +40,14 @@ package struct WalkPredictor: Sendable {
     /// The consecutive opens that began no walk, and the opens to ignore because of them.
     private var misses = 0
     private var ignored = 0
+    private var shortWalks = 0
 
     package init() {}
 
     /// Records a page of a listing. Walks begin only in listed directories.
     package mutating func noteListing(of directory: InodeID, subdirectories: [InodeID]) {
         map.noteListing(of: directory, subdirectories: subdirectories)
-        (misses, ignored) = (0, 0)
+        (misses, ignored, shortWalks) = (0, 0, 0)
     }
 
     /// Records the open of a file with content, and returns the files to fetch now. A file that
@@ -66,6 +70,7 @@ package struct WalkPredictor: Sendable {
         }
         guard var walk, walk.window > 0 else { return [] }
         walk.window = min(walk.window, Self.largestWindow)
+        if walk.window >= Self.falseStarts.window { shortWalks = 0 }
         let files = refill(&walk, now, list)
         if walks.count >= Self.mostWalks { walks.removeFirst() }
         if !walk.predicted.isEmpty { walks.append(walk) }
@@ -104,7 +109,8 @@ package struct WalkPredictor: Sendable {
     private mutating func begin(at file: WalkPosition, _ now: Instant, _ list: CachedListing)
         -> Walk?
     {
-        let needed = now < cautiousUntil ? Self.evidence.most : Self.evidence.least
+        let isCautious = now < cautiousUntil || shortWalks >= Self.falseStarts.count
+        let needed = isCautious ? Self.evidence.most : Self.evidence.least
         opens.removeAll { now - $0.at > Self.horizon }
         guard opens.count >= needed else { return nil }
         guard ignored == 0 else {
@@ -123,7 +129,7 @@ package struct WalkPredictor: Sendable {
             if excess > 0 { ignored = 1 << min(excess, 10) }
             return nil
         }
-        misses = 0
+        (misses, shortWalks) = (0, shortWalks + 1)
         return Walk(order: best.order, end: file, window: 4 * best.count)
     }
 
