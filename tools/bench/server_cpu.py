@@ -16,9 +16,9 @@ from suite import Meter, create, in_processes, synced
 def idle_cpu(b: TwoMounts) -> None:
     """Measure the CPU time of all servers and both mounts while nothing uses them."""
     meter = Meter(b.required_pids())
-    time.sleep(min(b.seconds, 2))  # The timers of earlier operations expire.
+    time.sleep(min(14 * b.seconds, 7))  # A chunk server counts as idle after five seconds.
     with meter.timed():
-        time.sleep(math.ceil(b.seconds))  # Most periodic work repeats within a whole second.
+        time.sleep(math.ceil(6 * b.seconds))  # Most periodic work repeats within three seconds.
     b.report("idle_cpu", 1e3 * meter.cpu / meter.seconds, "ms/s", "lower")
 
 
