@@ -68,7 +68,7 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     package var heldSince: NIODeadline?
     /// Of the owner's own; a number that names the link there.
     package var tag: UInt64 = 0
-    /// For the owner: it will flush the link at the end of its turn.
+    /// Whether the owner has queued this link for a flush at the end of its turn.
     package var awaitsFlush = false
     /// Called if the link closes before it was open.
     var onFailedHandshake: (() -> Void)?
@@ -86,7 +86,7 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     private var error: TransportError?
     /// By which key it was opened.
     private var pass: KeyRing.Pass?
-    /// Only a TCP connection has one.
+    /// When `delayAcknowledgements` next sets the socket option; never on a Unix socket.
     private var nextAcknowledgementDelay = NIODeadline.distantFuture
     private var nextOversizeLog = NIODeadline.distantPast
 
