@@ -44,6 +44,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case volumes
     /// The first small writes and reads after a snapshot. The seed selects a story.
     case overlays
+    /// One tenant is in trouble for good, and must not delay another.
+    case tenants
     /// Recovery of the metadata from the chunk servers. The seed selects one of five stories.
     case archive
 }
@@ -114,6 +116,7 @@ package func simulate(
         case .pages: PagesScenario(seed: seed, random: &random)
         case .volumes: VolumesScenario(random: &random)
         case .overlays: OverlaysScenario(seed: seed, random: &random)
+        case .tenants: TenantsScenario(seed: seed, random: &random)
         case .archive: ArchiveScenario(seed: seed, random: &random)
         case .keys where seed % 4 == 0: RightsScenario(withKeys: true, random: &random)
         case .keys: FilesScenario(withKeys: true, random: &random)

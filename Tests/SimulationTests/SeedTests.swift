@@ -243,6 +243,13 @@ private func expectNoFailure(
             "overlays", from: 0, count: 24, probes: ["full", "local-fill", "sent-fill"])
     }
 
+    @Test("A tenant's lost clients, lost replicas and full quota delay no other tenant")
+    func tenants() async throws {
+        try await expectNoFailure(
+            "tenants", from: 12, count: 64, batch: 4,
+            probes: ["stopped", "killed", "partitioned", "replica-lost", "quota-full", "keys"])
+    }
+
     @Test("The chunk servers alone restore every unchanged file at any instant (A1 to A6)")
     func archive() async throws {
         try await expectNoFailure("archive", from: 0, count: 10, probes: ["checked-after-deletion"])
