@@ -3,7 +3,8 @@
 // Invariants:
 //  1. A request that is never answered is forgotten after two generations. A core that drops
 //     requests therefore cannot close the server to clients.
-//  2. One client key is held back at half of the budget, and all client keys at three quarters.
+//  2. A tenant is held back at its share of the budget (S16). All client keys together have three
+//     quarters of the budget, so one key has at most half.
 
 import Base
 import Wire
@@ -29,9 +30,8 @@ struct ClientBudget {
     private var accounts: [ConnectionID: Account] = [:]
     private var generationEnd = Instant.zero
     /// The size of all unanswered requests.
-    private(set) var bytes = 0
+    private var shares = TenantShares()
     private var bytesOfKeys = 0
-    private var bytesByKey: [UInt64: Int] = [:]
 
     /// Counts a new request.
     mutating func add(_ frame: Frame, from connection: ConnectionID, key: UInt64, at now: Instant) {
@@ -40,7 +40,7 @@ struct ClientBudget {
             size: frame.bodyLength, number: RequestNames.number(of: frame), since: now)
         let replaced = accounts[connection, default: Account(key: key)]
             .recent.updateValue(request, forKey: frame.request)
-        charge(request.size - (replaced?.size ?? 0), to: key)
+        charge(request.size - (replaced?.size ?? 0), to: connection, key: key)
     }
     /// Removes and returns the request that a reply answers. Further replies to it return nil.
     mutating func answer(_ request: UInt64, of connection: ConnectionID) -> Request? {
@@ -48,13 +48,14 @@ struct ClientBudget {
         let answered =
             accounts[connection]?.recent.removeValue(forKey: request)
             ?? accounts[connection]?.older.removeValue(forKey: request)
-        charge(-(answered?.size ?? 0), to: key)
+        charge(-(answered?.size ?? 0), to: connection, key: key)
         return answered
     }
     /// Removes the requests of a closed connection.
     mutating func remove(_ connection: ConnectionID) {
         guard let account = accounts.removeValue(forKey: connection) else { return }
-        charge(-Self.sum(account.recent) - Self.sum(account.older), to: account.key)
+        charge(
+            -Self.sum(account.recent) - Self.sum(account.older), to: connection, key: account.key)
     }
     /// Starts a new generation if it is due, and forgets the oldest requests.
     mutating func age(at now: Instant) {
@@ -62,31 +63,32 @@ struct ClientBudget {
         generationEnd = now + Self.generation
         for connection in Array(accounts.keys) {
             guard var account = accounts[connection] else { continue }
-            charge(-Self.sum(account.older), to: account.key)
+            charge(-Self.sum(account.older), to: connection, key: account.key)
             account.older = account.recent
             account.recent = [:]
             accounts[connection] = account
         }
     }
     /// Whether all clients must wait.
-    var isOver: Bool { bytes > Limits.clientBudget }
+    var isOver: Bool { shares.total > Limits.clientBudget }
     /// Whether a client, or all clients with its key, have too many unanswered requests.
     func isOver(_ connection: ConnectionID) -> Bool {
         guard let account = accounts[connection] else { return false }
+        let tenant = Tenant(key: account.key, client: connection.rawValue)
         return account.count >= Limits.requestsPerConnection || isOver(key: account.key)
+            || !shares.hasRoom(for: tenant, limit: Limits.clientBudget)
     }
-    /// Whether a client key has used its share. The cell key has no share of its own.
+    /// Whether a client key has used its share of the budget of all client keys.
     func isOver(key: UInt64) -> Bool {
         guard key != 0 else { return false }
-        return bytesByKey[key, default: 0] > Limits.clientBudget / 2
-            || bytesOfKeys > Limits.clientBudget / 4 * 3
+        return !Tenant.hasRoom(
+            holding: shares[Tenant(key: key)], total: bytesOfKeys,
+            limit: Limits.clientBudget / 4 * 3)
     }
 
-    private mutating func charge(_ count: Int, to key: UInt64) {
-        bytes += count
-        guard key != 0 else { return }
-        bytesOfKeys += count
-        bytesByKey.add(count, to: key)
+    private mutating func charge(_ count: Int, to connection: ConnectionID, key: UInt64) {
+        shares.add(count, to: Tenant(key: key, client: connection.rawValue))
+        if key != 0 { bytesOfKeys += count }
     }
     private static func sum(_ requests: [UInt64: Request]) -> Int {
         requests.values.reduce(0) { $0 + $1.size }

@@ -101,7 +101,8 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private var meter = LoopMeter()
     /// The links to flush at the end of the turn, in order of their first frame.
     private var unflushed: [Link] = []
-    private var isHolding = false
+    /// The links of the clients that are held back.
+    private var held: [Link] = []
     private var admission: Admission
     private var gate = KeyGate()
     private var hasVolumes = false
@@ -257,7 +258,7 @@ extension NodeLoop {
         }
         unflushed.removeAll(keepingCapacity: true)
         budget.age(at: time.now)
-        if isHolding || budget.isOver { holdBack() }
+        if !held.isEmpty || budget.isOver { holdBack() }
         scheduleWake(from: time.now)
     }
 
@@ -495,20 +496,22 @@ extension NodeLoop {
     private static var holdTime: TimeAmount { .seconds(1) }
 
     private func hold(_ link: Link) {
-        isHolding = true
+        if link.heldSince == nil { held.append(link) }
         let since = link.heldSince ?? NIODeadline.now()
         link.heldSince = since
         link.pause(NIODeadline.now() - since < Self.holdTime)
     }
     /// Checks again which clients must wait.
     private func holdBack() {
-        isHolding = false
-        for (connection, link) in clients {
+        if budget.isOver { for link in clients.values { hold(link) } }
+        for link in exchange(&held, with: []) {
+            guard case .client(let connection)? = uses[link.tag] else { continue }
             if budget.isOver || budget.isOver(connection)
                 || link.unsentBytes > Self.unreadReplies
             {
+                held.append(link)
                 hold(link)
-            } else if link.heldSince != nil {
+            } else {
                 link.heldSince = nil
                 link.pause(false)
             }

@@ -64,7 +64,9 @@ extension Leader {
             sharing.awaitLock(lock, atMost: timeout, request, &requests, &context)
             return nil
         default:
-            guard requests.hasRoomForQuery else { return .outcome(.failed(.busy)) }
+            guard requests.hasRoomForQuery(of: request.tenant) else {
+                return .outcome(.failed(.busy))
+            }
             var queued = QueuedQuery(request: request, query: query)
             if let hold = sharing.register(&queued, requests, context) {
                 requests.hold(request, hold, &context)

@@ -22,6 +22,7 @@ struct ClientRequest: Sendable {
     var parkedUntil: Instant?
 
     var session: SessionID { message.session }
+    var tenant: Tenant { Tenant(key: address.key, client: session.rawValue) }
 
     /// Whether this request is an attempt at the given change.
     func isChange(_ number: RequestNumber, of session: SessionID) -> Bool {

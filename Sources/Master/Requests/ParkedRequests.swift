@@ -63,6 +63,7 @@ struct ParkedRequests: Sendable {
 
     /// The parked requests, in order of arrival.
     private var entries: [Entry] = []
+    private var shares = TenantShares()
     /// The counter of released locks, leases and writers when conflicts were last checked.
     private var releases: UInt64 = 0
     private var nextReport = Instant.zero
@@ -72,16 +73,17 @@ struct ParkedRequests: Sendable {
     var waiters: [ReplyAddress] { entries.map(\.request.address) }
 
     /// Parks a request. Returns false if the client does not support parking, the request has timed
-    /// out, or the list is full.
+    /// out, or its tenant has used its share of the list (S16).
     mutating func add(_ request: ClientRequest, behind conflict: Conflict, now: Instant) -> Bool {
         let until = request.parkedUntil ?? now + Limits.requestPark
-        guard request.message.isExtended, now < until, entries.count < Self.bound else {
-            return false
-        }
+        guard request.message.isExtended, now < until,
+            shares.hasRoom(for: request.tenant, limit: Self.bound)
+        else { return false }
         var request = request
         request.parkedUntil = until
         let entry = Entry(request: request, conflict: conflict, wake: min(until, conflict.end))
         entries.append(entry)
+        shares.add(1, to: request.tenant)
         wakeTime = min(wakeTime, entry.wake)
         return true
     }
@@ -107,6 +109,7 @@ struct ParkedRequests: Sendable {
     mutating func remove(_ due: [Bool], releases: UInt64) -> [ClientRequest] {
         self.releases = releases
         let removed = zip(entries, due).filter(\.1).map(\.0.request)
+        for request in removed { shares.add(-1, to: request.tenant) }
         entries = zip(entries, due).filter { !$0.1 }.map(\.0)
         wakeTime = entries.map(\.wake).min() ?? Instant(nanoseconds: .max)
         return removed

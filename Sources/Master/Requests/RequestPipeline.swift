@@ -6,8 +6,9 @@
 // Either kind is parked while it conflicts with another client, and then starts again.
 //
 // Invariants:
-//  1. Every queue is bounded (S10).
+//  1. Every queue is bounded (S10), and no tenant can fill one (S16).
 //  2. The commands of an entry and their origins are in the same order.
+//  3. Tenants take turns. The queued changes of one tenant keep their order.
 
 import Base
 import Consensus
@@ -22,10 +23,13 @@ struct RequestPipeline: Sendable {
     private static let queueLimit = 8_192
 
     private var queries: [QueuedQuery] = []
+    private var queryShares = TenantShares()
     private var reads: [(tag: PaxosTag, queries: [QueuedQuery], isConfirmed: Bool)] = []
     /// The changes that are deferred while clients may hold leases from an earlier leader.
-    private var deferred: [QueuedChange] = []
-    private var changes = Deque<QueuedChange>()
+    private var deferred = FairQueue<QueuedChange>()
+    private var changes = FairQueue<QueuedChange>()
+    /// The changes that `LockQueue` has released. They precede all others.
+    private var urgent = Deque<QueuedChange>()
     private var entries: [(tag: PaxosTag, commands: [ProposedCommand])] = []
     /// The number of proposed commands that create, remove or replace each name.
     private var changingNames: [NamePlace: Int] = [:]
@@ -39,7 +43,8 @@ struct RequestPipeline: Sendable {
 
     /// The clients whose requests have not been proposed. `proposers` lists the remaining clients.
     var waiters: [ReplyAddress] {
-        changes.map(\.address) + deferred.map(\.address)
+        let queued: [QueuedChange] = Array(urgent) + changes.elements + deferred.elements
+        return queued.map(\.address)
             + (queries + reads.flatMap(\.queries)).map(\.address) + parked.waiters
     }
     var proposers: [ReplyAddress] { entries.flatMap(\.commands).compactMap(\.origin.address) }
@@ -47,6 +52,9 @@ struct RequestPipeline: Sendable {
     /// Drops a client's requests that are not proposed yet. Returns the queries among them.
     mutating func forget(_ client: Peer) -> [QueuedQuery] {
         let dropped = (queries + reads.flatMap(\.queries)).filter { $0.address.peer == client }
+        for query in queries where query.address.peer == client {
+            queryShares.add(-1, to: query.request.tenant)
+        }
         queries.removeAll { $0.address.peer == client }
         for index in reads.indices { reads[index].queries.removeAll { $0.address.peer == client } }
         reads.removeAll { $0.queries.isEmpty }
@@ -60,22 +68,30 @@ struct RequestPipeline: Sendable {
     }
 
     private mutating func remove(where matches: (ClientRequest) -> Bool) -> [ClientRequest] {
-        let queued = (Array(changes) + deferred).map(\.request).filter(matches)
-        changes.removeAll { matches($0.request) }
-        deferred.removeAll { matches($0.request) }
-        return queued + parked.remove(where: matches)
+        var queued = Array(urgent).filter { matches($0.request) }
+        urgent.removeAll { matches($0.request) }
+        queued += changes.remove { matches($0.request) }
+        queued += deferred.remove { matches($0.request) }
+        return queued.map(\.request) + parked.remove(where: matches)
     }
 
     // MARK: Queries
 
-    var hasRoomForQuery: Bool { queries.count < Self.queueLimit }
+    func hasRoomForQuery(of tenant: Tenant) -> Bool {
+        queryShares.hasRoom(for: tenant, limit: Self.queueLimit)
+    }
 
-    mutating func enqueue(_ query: QueuedQuery) { queries.append(query) }
+    /// Queries need no rotation, because each turn takes all of them.
+    mutating func enqueue(_ query: QueuedQuery) {
+        queryShares.add(1, to: query.request.tenant)
+        queries.append(query)
+    }
 
     /// Attaches all queued queries to one read index, and returns its tag.
     mutating func beginReads(_ tags: inout TagSource) -> PaxosTag? {
         guard !queries.isEmpty else { return nil }
         let tag = tags.next()
+        queryShares = TenantShares()
         reads.append((tag, exchange(&queries, with: []), false))
         return tag
     }
@@ -114,25 +130,33 @@ struct RequestPipeline: Sendable {
     // MARK: Changes
 
     var hasDeferredChanges: Bool { !deferred.isEmpty }
-    var hasQueuedChanges: Bool { !changes.isEmpty }
-    var hasPendingChanges: Bool { !changes.isEmpty || !entries.isEmpty }
+    var hasQueuedChanges: Bool { !changes.isEmpty || !urgent.isEmpty }
+    var hasPendingChanges: Bool { hasQueuedChanges || !entries.isEmpty }
 
     /// Whether a proposed command may give the name to another inode.
     func isChanging(_ name: NamePlace) -> Bool { changingNames[name] != nil }
 
-    /// Queues a change. Returns false if the queue is full.
+    /// Queues a change. Returns false if its tenant has used its share of the queue.
     mutating func enqueue(_ change: QueuedChange, isDeferred: Bool) -> Bool {
-        guard changes.count + deferred.count < Self.queueLimit else { return false }
-        if isDeferred { deferred.append(change) } else { changes.append(change) }
+        let tenant = change.request.tenant
+        let hasRoom = Tenant.hasRoom(
+            holding: changes.count(of: tenant) + deferred.count(of: tenant),
+            total: changes.count + deferred.count + urgent.count, limit: Self.queueLimit)
+        guard hasRoom else { return false }
+        if isDeferred {
+            deferred.append(change, of: tenant)
+        } else {
+            changes.append(change, of: tenant)
+        }
         return true
     }
 
     mutating func releaseDeferredChanges() {
-        if hasDeferredChanges { changes += exchange(&deferred, with: []) }
+        while let change = deferred.popFirst() { changes.append(change, of: change.request.tenant) }
     }
 
-    mutating func prioritize(_ first: [QueuedChange]) { changes.prepend(contentsOf: first) }
-    mutating func takeChange() -> QueuedChange? { changes.popFirst() }
+    mutating func prioritize(_ first: [QueuedChange]) { urgent.prepend(contentsOf: first) }
+    mutating func takeChange() -> QueuedChange? { urgent.popFirst() ?? changes.popFirst() }
 
     mutating func add(
         _ action: Command.Action, from origin: CommandOrigin, to batch: inout CommandBatch

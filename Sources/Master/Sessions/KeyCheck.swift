@@ -28,7 +28,7 @@ enum KeyCheck {
         _ context: inout MasterContext
     ) -> Bool {
         guard let key = context.metadata.keys.key(request.address.key) else {
-            if requests.hasRoomForQuery {
+            if requests.hasRoomForQuery(of: request.tenant) {
                 requests.enqueue(QueuedQuery(request: request, query: .keys, hasUnknownKey: true))
             } else {
                 context.reply(.failed(.busy), to: request.address)

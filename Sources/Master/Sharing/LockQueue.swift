@@ -29,6 +29,7 @@ struct LockQueue: Sendable {
     struct Place: Sendable {
         let session: SessionID
         let lock: FileLock
+        fileprivate let tenant: Tenant
         fileprivate(set) var waiter: Waiter?
         fileprivate var until: Instant
 
@@ -50,15 +51,21 @@ struct LockQueue: Sendable {
     /// The queue entries whose clients are waiting for a reply.
     var waiting: [Place] { places.keys.sorted().flatMap { self[$0] }.filter { $0.waiter != nil } }
 
-    /// Queues a waiter, at its previous position if it has one. Returns false if the queue is full.
+    /// Queues a waiter, at its previous position if it has one. Returns false if its tenant has
+    /// used its share of the queue (S16).
     mutating func add(_ waiter: Waiter, for lock: FileLock, of session: SessionID, until: Instant)
         -> Bool
     {
-        let place = Place(session: session, lock: lock, waiter: waiter, until: until)
+        let tenant = Tenant(key: waiter.address.key, client: session.rawValue)
+        let place = Place(
+            session: session, lock: lock, tenant: tenant, waiter: waiter, until: until)
         if let index = vacantPlace(lock, session) {
             places[lock.inode]?[index] = place
         } else {
-            guard count < Self.bound else { return false }
+            let hasRoom = Tenant.hasRoom(
+                holding: places.values.joined().count(where: { $0.tenant == tenant }),
+                total: count, limit: Self.bound)
+            guard hasRoom else { return false }
             places[lock.inode, default: []].append(place)
             count += 1
         }

@@ -154,9 +154,10 @@ extension MasterState {
         guard let key = keys.key(keyID), !key.hasEnded(at: time),
             key.user == SessionID.none || key.user == known
         else { return .failed(.accessDenied) }
-        guard known != nil || sessions.count < Limits.sessions - Limits.keptSessions else {
-            return .failed(.busy)
-        }
+        let hasRoom = Tenant.hasRoom(
+            holding: format >= Feature.sessionShares.format ? keys.sessions(of: key).count : 0,
+            total: sessions.count, limit: Limits.sessions - Limits.keptSessions)
+        guard known != nil || hasRoom else { return .failed(.busy) }
         let outcome = sessions.open(nonce, label, at: time)
         if case .session(let session, _) = outcome, known == nil {
             keys.bind(session, to: key, &events)
