@@ -1,7 +1,6 @@
 // One replica on this disk, with the client requests that wait for it.
 
 import Base
-import DequeModule
 import Replication
 import Wire
 
@@ -22,8 +21,8 @@ struct HostedSet: Sendable {
     /// The bytes that the `PeerTable` counts for this set.
     private(set) var charged: [InFlight] = []
 
-    /// Writes that wait for the replica, oldest first.
-    var waiting = Deque<PendingWrite>()
+    /// Writes that wait for the replica.
+    var waiting = FairQueue<PendingWrite>()
     var trims = PendingTrims()
     var leaseWait = LeaseWait()
     /// The epoch in which this replica refused a write to a chunk of another set.

@@ -172,16 +172,17 @@ extension ChunkServerCore {
         if request.count == 0 { return replyStored(read) }
         let tag = pending.add(.read(read))
         let (set, through) = (request.context.set, read.epoch == nil ? read.through : nil)
+        let tenant = clients.tenant(of: read.asker, request.context)
         if let pages = read.asker.pages {
             return apply(
                 store.read(
                     token: tag, set: set, chunk: request.chunk, block: Int(request.block),
-                    pages: pages, through: through))
+                    pages: pages, through: through, for: tenant))
         }
         apply(
             store.read(
                 token: tag, set: set, chunk: request.chunk, blocks: blocks(of: request),
-                through: through))
+                through: through, for: tenant))
     }
 
     /// How much there is of each block: the index knows.

@@ -10,7 +10,6 @@
 //  4. Nothing of a fenced session gets a number (C16).
 
 import Base
-import DequeModule
 import Replication
 import Store
 import Wire
@@ -18,6 +17,7 @@ import Wire
 /// A client's write that waits for its set.
 struct PendingWrite: Sendable {
     var asker: Asker
+    var tenant: Tenant
     var request: WriteRequest
     /// Stored bytes.
     var size: Int
@@ -60,14 +60,16 @@ extension ChunkServerCore {
         if let status = isFenced ? .fenced : refusal(request.context, index) {
             return send(asker, WriteReply(status, sets[index].replica.promised))
         }
-        guard backlog.hasRoom(for: size), admit(asker) else {
+        let tenant = clients.tenant(of: asker, request.context)
+        guard backlog.hasRoom(for: size, of: tenant), admit(asker) else {
             return send(asker, WriteReply(.busy, sets[index].replica.promised))
         }
         clients.usage.add(
             request.context.session, bytes: request.extents.reduce(0) { $0 + Int($1.length) })
-        sets[index].waiting.append(
-            PendingWrite(asker: asker, request: request, size: size, kind: kind))
-        backlog.add(bytes: size, to: index)
+        let write = PendingWrite(
+            asker: asker, tenant: tenant, request: request, size: size, kind: kind)
+        sets[index].waiting.append(write, of: tenant)
+        backlog.add(write, to: index)
     }
 
     /// Extents with good checksums, of one chunk if there are cuts: truncation and cuts are said
@@ -109,6 +111,7 @@ extension ChunkServerCore {
     private mutating func drainQueue(_ index: Int) {
         var taken: [WriteDraft] = []
         var (bytes, records) = (0, 0)
+        var hasAdvanced = false
         while let write = sets[index].waiting.first {
             bytes += write.size
             records += write.request.extents.count
@@ -124,11 +127,12 @@ extension ChunkServerCore {
                 break
             }
             guard isLost || (takesWrites && hasCredit(index)) else {
-                if takesWrites { backlog.awaitCredit(index) }
+                if takesWrites { backlog.awaitCredit(index, hasAdvanced: hasAdvanced) }
                 break
             }
-            _ = sets[index].waiting.removeFirst()
-            backlog.remove(bytes: write.size)
+            _ = sets[index].waiting.popFirst()
+            backlog.remove(write)
+            hasAdvanced = true
             if let status = isLost ? .notPrimary : start(write, index, &taken) {
                 finish(write.asker, WriteReply(status, sets[index].replica.promised))
             }

@@ -35,6 +35,9 @@ struct ClientTable: Sendable {
 
     mutating func authenticate(_ connection: ConnectionID, key: UInt64) { keys[connection] = key }
     func hasCellKey(_ asker: Asker) -> Bool { keys[asker.connection] == nil }
+    func tenant(of asker: Asker, _ context: ChunkContext) -> Tenant {
+        Tenant(key: keys[asker.connection] ?? 0, client: context.session.rawValue)
+    }
     mutating func noteUnpermitted() { unpermitted += 1 }
 
     mutating func disconnect(_ connection: ConnectionID) {

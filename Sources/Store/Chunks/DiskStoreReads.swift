@@ -30,6 +30,8 @@ struct ReadJob: Sendable {
     var token: UInt64
     var set: SetID
     var purpose: Purpose
+    /// Nil for the server's own reads.
+    var tenant: Tenant?
     var waiting = 0
     var attempts = 0
     var isStale = false
@@ -65,21 +67,23 @@ extension DiskStore {
     /// damaged; without it, a read whose records were written elsewhere meanwhile starts again.
     package mutating func read(
         token: UInt64, set: SetID, chunk: ChunkID, blocks: Range<Int>,
-        through: RecordNumber? = nil, isExact: Bool = false
+        through: RecordNumber? = nil, isExact: Bool = false, for tenant: Tenant? = nil
     ) -> [StoreOutput] {
         start(
             ReadJob(
                 token: token, set: set, purpose: .blocks(chunk, blocks, through: through),
-                attempts: isExact ? ReadTable.attempts : 0))
+                tenant: tenant, attempts: isExact ? ReadTable.attempts : 0))
     }
 
     /// Like `read` for one block, but the answer may be reduced to these pages of it.
     package mutating func read(
         token: UInt64, set: SetID, chunk: ChunkID, block: Int, pages: Range<Int>,
-        through: RecordNumber? = nil
+        through: RecordNumber? = nil, for tenant: Tenant? = nil
     ) -> [StoreOutput] {
         let blocks = block..<block + 1
-        var job = ReadJob(token: token, set: set, purpose: .blocks(chunk, blocks, through: through))
+        var job = ReadJob(
+            token: token, set: set, purpose: .blocks(chunk, blocks, through: through),
+            tenant: tenant)
         // A second read could cost a hard disk a whole rotation.
         guard reads.scheduler.kind == .solidState, let index = ledgerIndex(set),
             !ledgers[index].isTailUnknown, ledgers[index].holes.isEmpty,
@@ -149,7 +153,7 @@ extension DiskStore {
     ) -> [StoreOutput] {
         var job = new
         job.waiting = parts.count
-        for part in parts { reads.scheduler.add(part) }
+        for part in parts { reads.scheduler.add(part, of: job.tenant) }
         reads.jobs[parts[0].job] = job
         // Otherwise the parts wait for the end of the turn, so that later requests can join them.
         return reads.scheduler.isIdle ? issueReads() : []

@@ -11,6 +11,8 @@
 //     `deferrals` whole sweeps.
 //  3. The parts of a joined read that fails are read again separately, so a bad sector fails only
 //     the requests that need it.
+//  4. A tenant with far fewer waiting reads than the others does not wait for the sweep (S16).
+//     Such a *detour* is at most every second read, and does not move the sweep.
 
 import Base
 
@@ -31,6 +33,7 @@ struct ReadScheduler: Sendable {
     }
     private struct Waiting: Sendable {
         var part: Part
+        var tenant: Tenant?
         /// The sweep during which it arrived.
         var sweep: Int
         var mayJoin: Bool
@@ -58,6 +61,11 @@ struct ReadScheduler: Sendable {
     private var run = 0
     /// Runs of this sweep whose first read arrived during it.
     private var late = 0
+    /// The number of waiting parts of each tenant.
+    private var shares = TenantShares()
+    /// The parts whose tenants were quiet when they arrived, oldest first.
+    private var detours: [(job: UInt64, position: (UInt32, Int))] = []
+    private var mayDetour = true
 
     init(_ kind: DiskKind) {
         self.kind = kind
@@ -70,16 +78,22 @@ struct ReadScheduler: Sendable {
     var isIdle: Bool { inFlight.isEmpty }
     func owns(_ operation: DiskOperation) -> Bool { inFlight[operation] != nil }
 
-    mutating func add(_ part: Part, mayJoin: Bool = true) {
+    mutating func add(_ part: Part, of tenant: Tenant?, mayJoin: Bool = true) {
         let position = (part.segment, part.range.lowerBound)
         let index = waiting.indices.sortedIndex(notBelow: { self.position(of: $0) <= position })
-        waiting.insert(Waiting(part: part, sweep: sweep, mayJoin: mayJoin), at: index)
+        waiting.insert(
+            Waiting(part: part, tenant: tenant, sweep: sweep, mayJoin: mayJoin), at: index)
+        guard let tenant else { return }
+        shares.add(1, to: tenant)
+        if isQuiet(tenant) { detours.append((part.job, position)) }
     }
 
     /// Returns the next read to issue, if the disk has room for one.
     mutating func next(numberedBy log: inout SegmentLog) -> DiskEffect? {
         guard inFlight.count < depth, !waiting.isEmpty else { return nil }
-        let read = take(from: choose())
+        let detour = mayDetour ? chooseDetour() : nil
+        mayDetour = detour == nil
+        let read = take(from: detour ?? choose(), isDetour: detour != nil)
         let operation = log.newOperation()
         inFlight[operation] = read
         return .read(
@@ -91,7 +105,7 @@ struct ReadScheduler: Sendable {
     mutating func completed(_ operation: DiskOperation, _ result: DiskResult) -> Read? {
         guard let read = inFlight.removeValue(forKey: operation) else { return nil }
         guard case .failed = result, read.parts.count > 1 else { return read }
-        for part in read.parts { add(part, mayJoin: false) }
+        for part in read.parts { add(part, of: nil, mayJoin: false) }
         return nil
     }
 
@@ -99,7 +113,30 @@ struct ReadScheduler: Sendable {
         (waiting[index].part.segment, waiting[index].part.range.lowerBound)
     }
 
-    /// Returns the index of the part that is read next.
+    /// Whether a tenant has at most a quarter of the mean number of waiting parts. Tenants with
+    /// similar loads cause no detours, which would cost a hard disk additional seeks.
+    private func isQuiet(_ tenant: Tenant) -> Bool {
+        4 * shares[tenant] * shares.holders <= shares.total
+    }
+
+    /// Returns the index of the oldest waiting part whose tenant is still quiet.
+    private mutating func chooseDetour() -> Int? {
+        while !detours.isEmpty {
+            let (job, wanted) = detours.removeFirst()
+            var index = waiting.indices.sortedIndex(notBelow: { position(of: $0) < wanted })
+            while index < waiting.count, position(of: index) == wanted {
+                if waiting[index].part.job == job, let tenant = waiting[index].tenant,
+                    isQuiet(tenant)
+                {
+                    return index
+                }
+                index += 1
+            }
+        }
+        return nil
+    }
+
+    /// Returns the index of the sweep's next part.
     private mutating func choose() -> Int {
         let cursor = (head.segment, head.start)
         let first = waiting.indices.sortedIndex(notBelow: { position(of: $0) < cursor })
@@ -122,7 +159,7 @@ struct ReadScheduler: Sendable {
     }
 
     /// Removes a part and the neighbours that join it.
-    private mutating func take(from first: Int) -> Read {
+    private mutating func take(from first: Int, isDetour: Bool) -> Read {
         let part = waiting[first].part
         var read = Read(segment: part.segment, range: part.range, parts: [part])
         // Overlapping parts share their bytes, but each is verified in the turn of the completion.
@@ -130,7 +167,8 @@ struct ReadScheduler: Sendable {
         for other in waiting[(first + 1)...] {
             guard waiting[first].mayJoin, other.mayJoin, other.part.segment == read.segment,
                 other.part.range.lowerBound <= read.range.upperBound + gap,
-                read.range.count < joinLimit, verified < 4 * joinLimit
+                read.range.count < joinLimit, verified < 4 * joinLimit,
+                !isDetour || other.tenant == waiting[first].tenant
             else { break }
             let end = max(read.range.upperBound, other.part.range.upperBound)
             read.range = read.range.lowerBound..<end
@@ -138,8 +176,13 @@ struct ReadScheduler: Sendable {
             verified += other.part.range.count
         }
         let last = first + read.parts.count - 1
-        head = (read.segment, position(of: last).1, read.range.upperBound)
-        run += read.range.count
+        if !isDetour {
+            head = (read.segment, position(of: last).1, read.range.upperBound)
+            run += read.range.count
+        }
+        for index in first...last {
+            if let tenant = waiting[index].tenant { shares.add(-1, to: tenant) }
+        }
         waiting.removeSubrange(first...last)
         return read
     }
