@@ -104,7 +104,7 @@ package struct LiveCluster: Sendable {
 
     /// The highest record number that a member has reported.
     package func lastRecord(of set: SetConfiguration, _ context: MasterContext) -> RecordNumber? {
-        guard let state = sets[set.set] else { return nil }
+        guard let state = sets.state(of: set.set, context) else { return nil }
         return set.members.compactMap { state.report(from: $0, context)?.prepared }.max()
     }
 

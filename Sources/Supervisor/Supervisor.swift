@@ -38,6 +38,10 @@ package struct Supervisor: Sendable {
     /// Starts the supervision under a new leader.
     package init(_ context: inout MasterContext) {
         cluster = LiveCluster(context)
+        // A set that is reviewed before its members have reported needs a review for each of them.
+        if context.metadata.cluster.setCount > Self.reviewsPerTurn {
+            cluster.reviews.postponeSweep()
+        }
         rounds = RoundSchedule(now: context.now)
         balancer = Balancer(now: context.now)
         context.faults.beginLeading(now: context.now)
@@ -248,6 +252,9 @@ package struct Supervisor: Sendable {
                 cluster.reviews.addSets(on: disk)
             }
         }
+        if cluster.reviews.isSweepPostponed, !cluster.servers.awaitsFirstReports(context) {
+            cluster.reviews.resumeSweep()
+        }
         slowDisks.judge(&cluster, &context)
     }
 
@@ -369,7 +376,7 @@ package struct Supervisor: Sendable {
         guard cluster.sets.isConsistent else {
             return "an index differs from the states of the sets"
         }
-        guard !rounds.isRequested, !cluster.reviews.hasWork,
+        guard !rounds.isRequested, !cluster.reviews.hasWork, !cluster.reviews.isCatchingUp,
             cluster.conditions == CellConditions(cluster, context)
         else { return nil }
         guard cluster.sets.isComplete(context) else { return "not all sets are loaded" }

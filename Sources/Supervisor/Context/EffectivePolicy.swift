@@ -32,6 +32,7 @@ struct GoalInference: Sendable {
     }
 
     mutating func observe(_ state: SetState, _ metadata: MasterState) {
+        guard !metadata.policy.isGoalConfirmed else { return }
         for replica in state.replicas where goal.hasSurplus(replica.members.count) {
             observe(replica.report(of: state.id), metadata)
         }

@@ -32,7 +32,7 @@ package struct ClusterReport {
     // MARK: Totals
 
     package var setCounts: SetCounts {
-        // A set that is not loaded yet has no reports, so it counts as waiting.
+        // A set that is not loaded yet is not known to serve, so it counts as waiting.
         SetCounts(
             total: UInt64(map.setCount), healthy: UInt64(sets.counts.healthy),
             waiting: UInt64(sets.counts.waiting + map.setCount - sets.count),

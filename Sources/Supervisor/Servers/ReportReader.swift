@@ -2,6 +2,7 @@
 //
 //   the report has                       the leader
 //   a new name, address or incarnation   registers the server through the log
+//   an unloaded set, as the log has it   stages the report until the set's first review
 //   a set that has changed               queues the set for a review
 //   a set in an epoch above the log's    freezes the set and deletes nothing (C10, S6)
 //   completed deletions and truncations  confirms them through the log, in batches
@@ -116,6 +117,10 @@ struct ReportReader: Sendable {
             context.report("\(name) has set \(set.set)\(detail)", isAlarm: true)
         }
         context.work.sets += 1
+        if cluster.sets.stage(set, from: incarnation, context) {
+            context.inference.observe(set, context.metadata)
+            return nil
+        }
         guard let state = cluster.sets.load(set.set, context) else {
             if cluster.sets.unknown.put(Replica(set, incarnation: incarnation), of: set.set),
                 !context.metadata.restore.isDiscarded(set.set)

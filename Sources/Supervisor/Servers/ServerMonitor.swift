@@ -10,12 +10,15 @@ import Wire
 package struct ServerMonitor: Sendable {
     /// The time that a running chunk server has to find a new leader.
     private static let failoverGrace = Interval.seconds(3)
+    /// A new leader waits for the first reports for at most this time per set. A longer wait would
+    /// cost more than the repeated reviews that it saves.
+    private static let patiencePerSet = Interval.microseconds(50)
 
     /// The start of the leadership.
     package let since: Instant
     private(set) var lastRegistration: Instant
     private(set) var table: ServerTable
-    private(set) var backlog = ReportBacklog()
+    private(set) var backlog: ReportBacklog
     /// The state of the disks, and their shares of free space, as of the last round.
     private(set) var disks = DiskWatch()
     private(set) var shares = FileSystemShares()
@@ -23,9 +26,17 @@ package struct ServerMonitor: Sendable {
     init(_ context: MasterContext) {
         (since, lastRegistration) = (context.now, context.now)
         table = ServerTable(context.metadata.cluster.serverRecords.map(\.id))
+        backlog = ReportBacklog(
+            replicas: context.metadata.cluster.setCount * context.metadata.cluster.widestSet)
     }
 
     // MARK: Reports
+
+    /// Whether a new leader should still wait for servers to report all their sets.
+    func awaitsFirstReports(_ context: MasterContext) -> Bool {
+        let patience = Self.patiencePerSet * Int64(context.metadata.cluster.setCount)
+        return context.now - since < patience && (table.awaitsInventory || !disks.unheard.isEmpty)
+    }
 
     /// Returns true if a later report of the same disk has already arrived.
     mutating func rejectIfLate(_ report: ServerReport, number: UInt64, now: Instant) -> Bool {

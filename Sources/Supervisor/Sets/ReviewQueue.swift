@@ -3,7 +3,7 @@
 //   source    sets                                              when
 //   changed   with a new record or report; open sets first      at once
 //   disks     on a disk that went down, came back or restarted  at once
-//   sweep     all, under a new leader or a new goal             at once
+//   sweep     all, under a new leader or a new goal             at once, unless it is postponed
 //   watched   whose next step depends on the time               a share in each round
 //   queued    that serve, and wait for a slot, a disk or space   a share in each round
 //   patrol    all, for retention times and chunk counts         a share in each periodic round
@@ -40,13 +40,17 @@ struct ReviewQueue: Sendable {
     /// The set at which the review of all sets continues; nil if no such sweep is running.
     private var sweep: SetID?
     private var repeatsSweep = false
+    /// The sweep does not advance. All other sources do.
+    private(set) var isSweepPostponed = false
     private var patrol = SetID.none
 
     var changedCount: Int { urgent.count + changed.count }
     var watchedCount: Int { watched.sets.count + queued.sets.count }
     /// Whether some sets do not yet reflect a change of a disk or of the whole cell.
     var isCatchingUp: Bool { sweep != nil || !walk.isEmpty || !disks.isEmpty }
-    var hasWork: Bool { changedCount > 0 || isCatchingUp }
+    var hasWork: Bool {
+        changedCount > 0 || sweep != nil && !isSweepPostponed || !walk.isEmpty || !disks.isEmpty
+    }
 
     mutating func add(_ set: SetID, isUrgent: Bool = false) {
         if isUrgent { urgent.insert(set) } else { changed.insert(set) }
@@ -59,6 +63,8 @@ struct ReviewQueue: Sendable {
     mutating func addAllSets() {
         if sweep == nil { sweep = SetID.none } else if sweep != SetID.none { repeatsSweep = true }
     }
+    mutating func postponeSweep() { isSweepPostponed = true }
+    mutating func resumeSweep() { isSweepPostponed = false }
     mutating func watch(_ set: SetID, if isWatched: Bool, isQueued: Bool) {
         watched.sets.include(set, if: isWatched && !isQueued)
         queued.sets.include(set, if: isWatched && isQueued)
@@ -73,7 +79,7 @@ struct ReviewQueue: Sendable {
             lastChanged = set
             batch.append(set)
         }
-        if let first = sweep {
+        if let first = sweep, !isSweepPostponed {
             let share = (limit - batch.count) / (walk.isEmpty && disks.isEmpty ? 1 : 2)
             let page = Self.page(from: first, limit: share, cluster)
             batch += page.sets

@@ -25,6 +25,17 @@ extension SetState {
     /// Whether a replica reports a learner, or members that are silent or slow.
     var hasDetail: Bool { replicas.contains { $0.hasDetail } }
 
+    /// Whether the replica is an undamaged member in exactly the state that the log implies.
+    func expects(_ replica: Replica) -> Bool {
+        guard let index = record.configuration.members.firstIndex(of: replica.disk) else {
+            return false
+        }
+        return replica.epoch == record.configuration.epoch
+            && replica.incarnation == record.incarnations[index]
+            && replica.isServing == (replica.disk == record.configuration.primary)
+            && !replica.hasRot && !replica.hasDetail
+    }
+
     /// The report from the current incarnation of a disk.
     func report(from disk: DiskID, _ context: MasterContext) -> SetReport? {
         guard let replica = replica(on: disk), replica.isCurrent(context) else { return nil }

@@ -119,8 +119,9 @@ struct SetState: Sendable {
     var completeCount = UInt8.max
 
     /// Creates the state of a set before its first review.
-    init(record: SetRecord, isHeld: Bool) {
+    init(record: SetRecord, isHeld: Bool, replicas: [Replica] = []) {
         self.record = record
+        self.replicas = replicas
         isFrozen = isHeld
         if isHeld { activity.held = .notOrdered }
     }
@@ -158,9 +159,11 @@ struct SetState: Sendable {
             replicas.firstIndex { $0.disk.rawValue >= replica.disk.rawValue } ?? replicas.count
         if index < replicas.count, replicas[index].disk == replica.disk {
             replicas[index] = replica
+        } else if replicas.count < replicas.capacity {
+            replicas.insert(replica, at: index)
         } else {
             var grown: [Replica] = []
-            grown.reserveCapacity(replicas.count + 1)
+            grown.reserveCapacity(max(replicas.count + 1, record.configuration.members.count))
             grown += replicas
             grown.insert(replica, at: index)
             replicas = grown

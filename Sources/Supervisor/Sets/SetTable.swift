@@ -1,7 +1,10 @@
 // The leader's table of replica sets, with its indexes and running counts (decision 0044).
 //
-// Invariant: every index and count is a function of the states alone. All changes pass through
-// `insert` and `update`, which apply the difference between the old state and the new one.
+// A new leader *stages* the reports that agree with the log: it stores them without indexing or
+// reviewing their sets (decision 0063). A staged set counts as not loaded.
+//
+// Invariant: every index and count is a function of the loaded states alone. All changes pass
+// through `insert` and `update`, which apply the difference between the old state and the new one.
 
 import Base
 import MasterState
@@ -88,9 +91,13 @@ struct SetTable: Sendable {
     /// The state of a set, or the state with which it would be loaded.
     func state(of id: SetID, _ context: MasterContext) -> SetState? {
         if let state = self[id] { return state }
-        return context.metadata.cluster.set(id).map {
-            SetState(record: $0, isHeld: context.metadata.restore.isHeld(id))
-        }
+        return context.metadata.cluster.set(id).map { initialState(of: $0, context) }
+    }
+
+    private func initialState(of record: SetRecord, _ context: MasterContext) -> SetState {
+        SetState(
+            record: record, isHeld: context.metadata.restore.isHeld(record.key),
+            replicas: states.staged(record.key)?.replicas ?? [])
     }
 
     var stalledCopies: [StalledCopy] {
@@ -103,18 +110,62 @@ struct SetTable: Sendable {
 
     // MARK: Transitions
 
+    /// Stages the report of a closed set that is not loaded. Returns false, and stores no report,
+    /// if the set may need action.
+    mutating func stage(
+        _ report: SetReport, from incarnation: Incarnation, _ context: MasterContext
+    ) -> Bool {
+        guard !isComplete(context) else { return false }
+        return states.stage(report.set) {
+            guard let record = context.metadata.cluster.set(report.set), record.isFull,
+                !context.metadata.restore.isHeld(report.set),
+                !context.goal(of: record.configuration).isShort(record.configuration.members.count)
+            else { return nil }
+            return SetState(record: record, isHeld: false)
+        } _: { state in
+            let replica = Replica(
+                report, incarnation: incarnation, sharing: state.record.configuration.members)
+            guard state.expects(replica) else { return false }
+            state.put(replica)
+            return true
+        }
+    }
+
     /// Loads a set if necessary. Returns nil if the log does not have it.
     mutating func load(_ id: SetID, _ context: MasterContext) -> SetState? {
         if let state = self[id] { return state }
-        if let state = state(of: id, context) { insert(state) }
-        return self[id]
+        guard let record = context.metadata.cluster.set(id) else { return nil }
+        let state = takeInitialState(of: record, context)
+        insert(state)
+        return state
+    }
+
+    /// Loads a set together with its condition, so that a healthy set never enters the indexes of
+    /// unhealthy ones.
+    private mutating func load(_ record: SetRecord, _ disks: DiskWatch, _ context: MasterContext)
+        -> SetState
+    {
+        var state = takeInitialState(of: record, context)
+        state.set(record, state.condition(under: record, disks, context), now: context.now)
+        if !state.isWaiting, !state.condition.isShort {
+            state.completeCount = UInt8(record.configuration.members.count)
+        }
+        insert(state)
+        return state
+    }
+
+    private mutating func takeInitialState(of record: SetRecord, _ context: MasterContext)
+        -> SetState
+    {
+        var state = initialState(of: record, context)
+        for replica in unknown.takeReplicas(of: state.id) { state.put(replica) }
+        return state
     }
 
     /// Brings the record and the condition of a set up to date.
     mutating func refresh(_ id: SetID, _ disks: DiskWatch, _ context: MasterContext) -> SetState? {
-        guard let record = context.metadata.cluster.set(id), var state = load(id, context) else {
-            return nil
-        }
+        guard let record = context.metadata.cluster.set(id) else { return nil }
+        guard var state = self[id] else { return load(record, disks, context) }
         if state.held != nil, !context.metadata.restore.isHeld(id) {
             state = update(id) { $0.resume() } ?? state
         }
@@ -175,8 +226,6 @@ struct SetTable: Sendable {
     // MARK: Indexes
 
     private mutating func insert(_ state: SetState) {
-        var state = state
-        for replica in unknown.takeReplicas(of: state.id) { state.put(replica) }
         states.insert(state)
         reindex(from: nil, to: state)
     }
