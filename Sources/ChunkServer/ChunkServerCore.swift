@@ -184,6 +184,13 @@ package struct ChunkServerCore: NodeCore {
             takeArchiveQuery(frame, Asker(connection: connection, request: frame.request))
         case (.permits, .master):
             if let secret = try? PermitSecret(frame) { clients.permits.learn(secret, now: now) }
+        case (.keyListUpdate, .master(let master)):
+            do throws(DecodeError) {
+                let request = clients.permits.learn(try KeyListUpdate(frame), now: now)
+                if let request { effects.append(.send(peer, request.frame())) }
+            } catch {
+                alarm("invalid key list from master \(master): \(error)")
+            }
         case (.volumeNotice, .master(let master)): takeNotice(frame, from: master)
         default: break
         }

@@ -144,8 +144,10 @@ package struct MasterState: Sendable {
             cluster.note(.restEnded, of: server, &events)
         }
         settings.endMutesAndMasterMaintenance(at: time, &events)
-        if format >= Feature.keyRenewal.format { keys.retainExpired(at: time, &events) }
-        for key in keys.all where key.hasEnded(at: time) { revoke(key) }
+        if format >= Feature.keyRenewal.format {
+            keys.retainExpired(at: time, format: format, &events)
+        }
+        for key in keys.ended(at: time) { revoke(key) }
     }
 
     private mutating func maintainVolumes(isShortOfSpace: Bool) {

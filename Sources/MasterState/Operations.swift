@@ -48,13 +48,14 @@ extension MasterState {
                 guard (try? tree.attributes(of: key.root))?.kind == .directory else {
                     throw Refusal(.badSetting, 0)
                 }
-                try keys.allow(key, at: time, &events)
+                try keys.allow(key, at: time, format: format, &events)
             case .revoke(let name): try revokeKey(named: name)
             case .setGoal(let goal): try settings.setGoal(goal, &events)
             case .setTrashHours(let hours): try settings.setTrashHours(hours, &events)
             case .maintainMaster(let master, let seconds):
                 try settings.setMaintenance(of: master, seconds, at: time, &events)
-            case .renewKey(let name, let seconds): try keys.renew(name, seconds, at: time, &events)
+            case .renewKey(let name, let seconds):
+                try keys.renew(name, seconds, at: time, format: format, &events)
             }
             return .done
         } catch {

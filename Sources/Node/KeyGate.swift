@@ -39,7 +39,7 @@ package struct KeyGate {
     )
     /// A deposed leader steps down, and a follower learns of a new key, well within this time.
     package static let confirmationTime = Limits.quorumLoss * 2
-    private static let rememberedKeys = 4 * ClientKey.bound
+    private static let rememberedKeys = 4 * ClientKey.limit
 
     private var valid = ValidKeys()
     /// For each key that a current list lacks, the time at which its refusal becomes final.
@@ -58,8 +58,8 @@ package struct KeyGate {
             return finalFrom.removeAll()
         }
         guard keys.ids != valid.ids else { return }
-        for key in keys.ids { finalFrom[key] = nil }
-        for key in valid.ids.subtracting(keys.ids) { finalFrom[key] = now }
+        for key in keys.ids where !finalFrom.isEmpty { finalFrom[key] = nil }
+        for key in valid.ids where !keys.ids.contains(key) { finalFrom[key] = now }
     }
 
     /// Why connections of this key must end; nil if the key is valid.

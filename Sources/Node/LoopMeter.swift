@@ -16,8 +16,8 @@ struct LoopMeter {
     private static let slow = (
         request: Interval.milliseconds(500), sync: Interval.milliseconds(100)
     )
-    /// The callbacks that wait for the core's metrics.
-    private var waiting: [([Measure]) -> Void] = []
+    /// The callbacks that wait for the core's metrics, in the order in which the core was asked.
+    private var waiting: [(scope: MeasureScope, callbacks: [([Measure]) -> Void])] = []
 
     /// Records the first reply to a request. For a slow request, returns a log line with the likely
     /// cause.
@@ -50,11 +50,15 @@ struct LoopMeter {
     }
 
     /// Registers a callback for the metrics. Returns true if the core has not been asked yet.
-    mutating func ask(_ hear: @escaping ([Measure]) -> Void) -> Bool {
-        waiting.append(hear)
-        return waiting.count == 1
+    mutating func ask(_ scope: MeasureScope, _ hear: @escaping ([Measure]) -> Void) -> Bool {
+        guard let index = waiting.firstIndex(where: { $0.scope == scope }) else {
+            waiting.append((scope, [hear]))
+            return true
+        }
+        waiting[index].callbacks.append(hear)
+        return false
     }
-    /// Adds the shell's metrics to those of the core, and passes them to all callbacks.
+    /// Adds the shell's metrics to those of the core, and passes them to the first callbacks.
     mutating func hear(_ ofCore: [Measure], _ transport: TransportStatistics) {
         let own = [
             Measure(.connections, transport.open), Measure(.badFrames, transport.badFrames),
@@ -66,7 +70,7 @@ struct LoopMeter {
             times.map { Measure(.requests, $0, MeasureLabel("operation", name)) }
         }
         let all = ofCore + own + times + Measure.ofProcess
-        for hear in waiting { hear(all) }
-        waiting = []
+        guard !waiting.isEmpty else { return }
+        for hear in waiting.removeFirst().callbacks { hear(all) }
     }
 }

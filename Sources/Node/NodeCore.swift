@@ -23,7 +23,7 @@ package enum NodeEvent: Hashable, Sendable {
     /// The last connection with the peer has closed. Frames that were sent may be lost.
     case disconnected(Peer)
     /// A request for metrics. The core answers with `measured` in the same step.
-    case measure
+    case measure(MeasureScope)
     /// The surroundings have changed. The shell checks them about once a second.
     case surroundings(NodeSurroundings)
     /// This is the last step. The shell executes only its disk effects, and waits for them.

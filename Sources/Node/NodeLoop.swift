@@ -449,19 +449,12 @@ extension NodeLoop {
 
 // Metrics.
 extension NodeLoop {
-    private func measure(_ hear: @escaping ([Measure]) -> Void) {
-        if meter.ask(hear) { add(.measure) }
+    private func measure(_ scope: MeasureScope, _ hear: @escaping ([Measure]) -> Void) {
+        if meter.ask(scope, hear) { add(.measure(scope)) }
     }
     private func tellMeasures(_ request: UInt64, _ link: Link) {
-        measure { measures in
-            var answer = Measures(measures).frame(request: request)
-            // In a very large cell, some metrics are omitted so that the reply fits a frame.
-            var left = measures.count
-            while answer.head.count > Limits.frameHead {
-                left /= 2
-                answer = Measures(Array(measures.prefix(left))).frame(request: request)
-            }
-            link.send(answer)
+        measure(.load) { measures in
+            link.send(Measures(measures).frame(request: request))
             link.flush()
         }
     }
@@ -470,7 +463,7 @@ extension NodeLoop {
         _ request: WebRequest, _ pages: WebPages?, _ reply: @escaping @Sendable (WebReply) -> Void
     ) {
         guard request.path != "/metrics" else {
-            return measure { measures in
+            return measure(.all) { measures in
                 let own = Array(Measures(measures).text.utf8)
                 let type = "text/plain; version=0.0.4; charset=utf-8"
                 guard let pages else { return reply(WebReply(type: type, body: own)) }

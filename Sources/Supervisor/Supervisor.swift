@@ -83,6 +83,11 @@ package struct Supervisor: Sendable {
         cluster.servers.record(receipt, of: server)
     }
 
+    package mutating func receive(_ request: KeyListRequest, from server: ServerID) {
+        cluster.orders.keyLists.receive(request, from: server)
+        if cluster.servers.isUp(server) { cluster.orders.owe(server) }
+    }
+
     package mutating func disconnect(_ server: ServerID, now: Instant) {
         cluster.servers.disconnect(server, now: now)
         cluster.orders.lose(server)
@@ -97,6 +102,8 @@ package struct Supervisor: Sendable {
     ) {
         switch action {
         case .registerServer: cluster.servers.forgetNames()
+        case .client(_, _, _, .operate(.allow)), .client(_, _, _, .operate(.renewKey)):
+            if context.isSmallCell { announceKeys(context) }
         case .operate(let operation), .client(_, _, _, .operate(let operation)):
             cluster.servers.forgetNames()
             if operation.changesAnySet { cluster.reviews.addAllSets() }
@@ -139,9 +146,19 @@ package struct Supervisor: Sendable {
 
     package mutating func requestRound() { rounds.request() }
 
-    /// Sends new orders to all servers, because the client keys or the barriers have changed.
+    /// Sends new orders to all servers, because the barriers have changed.
     package mutating func notifyServers() {
         for server in cluster.servers.up { cluster.orders.owe(server) }
+    }
+
+    /// Sends the changes of the key list now, without waiting for the servers' next reports.
+    package mutating func announceKeys(_ context: MasterContext) {
+        let version = context.metadata.keys.list.version
+        guard cluster.orders.keyLists.announce(version) else { return }
+        for server in cluster.servers.up where !cluster.orders.keyLists.wasSent(version, to: server)
+        {
+            cluster.orders.owe(server)
+        }
     }
 
     /// Sends the fence list to all servers if it has changed. The list names the expired sessions,

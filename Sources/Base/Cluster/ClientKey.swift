@@ -48,8 +48,13 @@ package struct ClientKey: Hashable, Listed {
         return isReadOnly ? rights.subtracting(.write) : rights
     }
 
-    /// Keys of a cell, and bytes of a name, a path and what is sealed: all fit one answer.
+    /// The most client keys of a cell.
+    package static let limit = 16_384
+    /// The most client keys and join tokens together. The excess over `limit` is for tokens only.
+    package static let limitWithTokens = limit + 1_024
+    /// The most keys in one reply. Before `Feature.keyLists`, it is also the limit of a cell.
     package static let bound = 1_024
+    /// The most bytes of a name, a path and a sealed cell key.
     package static let (nameLength, pathLength, sealedLength) = (64, 512, 256)
     /// User and group that root of a client's host is.
     package static let nobody: UInt32 = 65_534

@@ -21,6 +21,6 @@ extension ChunkServerCore {
             Measure(.passes, scrub.passes), Measure(.found, scrub.found + scrub.met),
             Measure(.repaired, scrub.repaired), Measure(.damaged, store.damaged),
             Measure(.disputed, max(scrub.disputes, scrub.disputed)),
-        ] + clients.usage.measures
+        ] + clients.usage.measures + clients.usage.diskKeyMeasures
     }
 }

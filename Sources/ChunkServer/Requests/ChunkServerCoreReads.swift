@@ -48,7 +48,8 @@ extension ChunkServerCore {
         guard admit(asker) else {
             return send(asker, Self.refusal(.busy, sets[index].replica.promised))
         }
-        clients.usage.add(request.context.session, bytes: Int(request.count) * Limits.block)
+        clients.noteUse(
+            by: asker, request.context.session, bytes: Int(request.count) * Limits.block)
         startRead(asker, request, index)
     }
 

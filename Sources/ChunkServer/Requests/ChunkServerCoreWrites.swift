@@ -64,8 +64,9 @@ extension ChunkServerCore {
         guard backlog.hasRoom(for: size, of: tenant), admit(asker) else {
             return send(asker, WriteReply(.busy, sets[index].replica.promised))
         }
-        clients.usage.add(
-            request.context.session, bytes: request.extents.reduce(0) { $0 + Int($1.length) })
+        clients.noteUse(
+            by: asker, request.context.session,
+            bytes: request.extents.reduce(0) { $0 + Int($1.length) })
         let write = PendingWrite(
             asker: asker, tenant: tenant, request: request, size: size, kind: kind)
         sets[index].waiting.append(write, of: tenant)

@@ -25,7 +25,7 @@ enum LocalCopy: Sendable {
 /// The keys, open requests and usage of clients.
 struct ClientTable: Sendable {
     var permits = PermitBook()
-    var usage = ClientUse()
+    private(set) var usage = ClientUse()
     /// The number of requests that were refused for lack of a valid permit.
     private(set) var unpermitted: UInt64 = 0
     private var keys: [ConnectionID: UInt64] = [:]
@@ -37,6 +37,9 @@ struct ClientTable: Sendable {
     func hasCellKey(_ asker: Asker) -> Bool { keys[asker.connection] == nil }
     func tenant(of asker: Asker, _ context: ChunkContext) -> Tenant {
         Tenant(key: keys[asker.connection] ?? 0, client: context.session.rawValue)
+    }
+    mutating func noteUse(by asker: Asker, _ session: SessionID, bytes: Int) {
+        usage.add(session, key: keys[asker.connection] ?? 0, bytes: bytes)
     }
     mutating func noteUnpermitted() { unpermitted += 1 }
 
@@ -69,7 +72,7 @@ struct ClientTable: Sendable {
     ) -> ChunkStatus? {
         guard let key = keys[asker.connection] else { return nil }
         if fences.contains(context.session) { return .fenced }
-        if permits.isEmpty { return .notServing }
+        if permits.isEmpty || permits.lacksKeyChanges { return .notServing }
         let holder = Permit.Holder(key: key, session: context.session, set: context.set)
         var checked: ChunkID?
         for chunk in chunks where chunk != checked {

@@ -11,17 +11,46 @@ struct PermitBook: Sendable {
     /// The secrets, oldest first.
     private var secrets: [PermitSecret] = []
     private var heard = Instant.zero
+    private var keys: Set<UInt64> = []
+    /// The version of `keys`, or 0 if a leader of an older release sent them.
+    private var keyVersion: UInt64 = 0
+    /// Whether the leader has another list of keys. Any key may have been revoked, so the server
+    /// must not serve client keys until it has the changes.
+    private(set) var lacksKeyChanges = false
     /// The log time of the cell's last barrier; nil if none is known.
     private var lastBarrier: Timestamp?
 
+    /// Adopts the secret and the whole list of keys from a leader of an older release.
     mutating func learn(_ secret: PermitSecret, now: Instant) {
+        guard adopt(secret, now: now) else { return }
+        (keys, keyVersion, lacksKeyChanges) = (Set(secret.keys), 0, false)
+    }
+
+    /// Returns a request for the leader if the update does not apply to this server's list.
+    mutating func learn(_ update: KeyListUpdate, now: Instant) -> KeyListRequest? {
+        guard adopt(update.secret, now: now) else { return nil }
+        if update.base == 0 { (keys, keyVersion) = ([], 0) }
+        if update.base == keyVersion {
+            for key in update.removed { keys.remove(key) }
+            for key in update.added { keys.insert(key) }
+            keyVersion = update.version
+        } else if update.version == 0 {
+            (keys, keyVersion) = ([], 0)
+        }
+        lacksKeyChanges = keyVersion != update.version
+        return lacksKeyChanges ? KeyListRequest(version: keyVersion) : nil
+    }
+
+    /// Returns false if the sender must be ignored.
+    private mutating func adopt(_ secret: PermitSecret, now: Instant) -> Bool {
         // A lower number comes from a deposed leader, or from masters restored from a dump.
         let isOlder = secret.number < secrets.last?.number ?? 0
-        if isOlder, now - heard < Limits.serverSilence { return }
+        if isOlder, now - heard < Limits.serverSilence { return false }
         if isOlder { lastBarrier = lastBarrier.map { min($0, secret.time) } }
         secrets.removeAll { $0.number >= secret.number }
         secrets = secrets.suffix(Self.kept - 1) + [secret]
         heard = now
+        return true
     }
     mutating func learn(barrier: Timestamp) {
         if barrier > lastBarrier ?? .zero { lastBarrier = barrier }
@@ -33,10 +62,10 @@ struct PermitBook: Sendable {
     /// Whether no leader has sent a secret since this process started.
     var isEmpty: Bool { secrets.isEmpty }
     /// The client keys that the leader listed last.
-    var validKeys: ValidKeys { ValidKeys(ids: secrets.last?.keys ?? []) }
+    var validKeys: ValidKeys { ValidKeys(ids: keys) }
 
     func holds(_ permit: Permit, for holder: Permit.Holder, now: Instant) -> Bool {
-        guard let last = secrets.last, last.keys.contains(holder.key),
+        guard let last = secrets.last, keys.contains(holder.key),
             last.time + (now - heard) < permit.until,
             let secret = secrets.last(where: { $0.number == permit.secret })
         else { return false }

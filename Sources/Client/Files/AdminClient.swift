@@ -105,6 +105,7 @@ package struct AdminClient: Sendable {
 
     /// All client keys and tokens; for a restricted client, only its own. Errors as `facts`.
     package func keys(_ cancellation: Cancellation? = nil) throws(FileError) -> [ClientKey] {
+        if let all = try pagedKeys(isExpired: false, cancellation) { return all }
         let deadline = deadline(cancellation)
         // A token opens one session, and reveals its content only in that session.
         let session = try metadata.masters.session(deadline)
@@ -112,6 +113,71 @@ package struct AdminClient: Sendable {
         guard case .keys(let keys) = reply else { throw .io }
         return keys
     }
+
+    /// The client keys that can be renewed. A restricted client sees none.
+    package func expiredKeys(_ cancellation: Cancellation? = nil) throws(FileError) -> [ClientKey] {
+        if let all = try pagedKeys(isExpired: true, cancellation) { return all }
+        guard let reply = try queryIfAvailable(.expiredKeys, cancellation) else { return [] }
+        guard case .expiredKeys(let keys) = reply else { throw .io }
+        return keys
+    }
+
+    /// Looks a name up among the valid keys and tokens, or among the expired keys.
+    package func key(named name: String, isExpired: Bool, _ cancellation: Cancellation? = nil)
+        throws(FileError) -> ClientKey?
+    {
+        guard name.utf8.count <= ClientKey.nameLength else { return nil }
+        var found = try keyPage(
+            KeySelection(first: name, count: 1, isExpired: isExpired), cancellation)
+        if found == nil { found = try isExpired ? expiredKeys(cancellation) : keys(cancellation) }
+        return found?.first { $0.name == name }
+    }
+
+    /// The requests of the cell key and of each client key; nil under an older leader.
+    package func keyUse(_ cancellation: Cancellation? = nil) throws(FileError) -> [KeyUse]? {
+        var all: [KeyUse] = []
+        while let reply = try queryIfAvailable(.keyUse(after: all.last?.id), cancellation) {
+            guard case .keyUse(let page) = reply else { throw .io }
+            all += page
+            if page.count < KeyUse.page { return all }
+        }
+        return nil
+    }
+
+    private func pagedKeys(isExpired: Bool, _ cancellation: Cancellation?) throws(FileError)
+        -> [ClientKey]?
+    {
+        var all: [ClientKey] = []
+        var next = KeySelection(first: "", count: UInt16(ClientKey.bound), isExpired: isExpired)
+        while let page = try keyPage(next, cancellation) {
+            guard page.count == ClientKey.bound, let last = page.last else { return all + page }
+            all += page.dropLast()
+            next.first = last.name
+        }
+        return nil
+    }
+
+    private func keyPage(_ selection: KeySelection, _ cancellation: Cancellation?)
+        throws(FileError) -> [ClientKey]?
+    {
+        guard let reply = try queryIfAvailable(.keys(selection), cancellation) else { return nil }
+        guard case .keys(let page) = reply else { throw .io }
+        return page
+    }
+
+    /// Returns nil for a restricted client, and if the leader runs an older release.
+    private func queryIfAvailable(_ wanted: CellQuery, _ cancellation: Cancellation?)
+        throws(FileError) -> CellReply?
+    {
+        guard !metadata.masters.isRestricted else { return nil }
+        do throws(FileError) {
+            return try query(wanted, cancellation)
+        } catch {
+            guard error == .notSupported else { throw error }
+            return nil
+        }
+    }
+
     /// The time of the masters' log.
     package func now(_ cancellation: Cancellation? = nil) throws(FileError) -> Timestamp {
         _ = try metadata.masters.session(deadline(cancellation))

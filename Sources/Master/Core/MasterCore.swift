@@ -123,7 +123,7 @@ package struct MasterCore: NodeCore, Sendable {
             leader?.disconnect(peer, now: context.now)
             if case .client(let connection) = peer { local.clients.close(connection, &context) }
         case .stop: local.log.segments.expediteMark()
-        case .measure: context.effects.append(.measured(measures))
+        case .measure(let scope): context.effects.append(.measured(measures(scope)))
         case .surroundings(let facts): local.resources.update(facts, &local.log.segments)
         }
     }

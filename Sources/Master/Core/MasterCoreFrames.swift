@@ -44,7 +44,8 @@ extension MasterCore {
         case (.linkProbe, .master(let follower)):
             receiveCutOff(try LinkProbe(frame), from: follower)
         case (.linkProbe, .server(let server)), (.volumeReceipt, .server(let server)),
-            (.writeReply, .server(let server)), (.auditReply, .server(let server)):
+            (.writeReply, .server(let server)), (.auditReply, .server(let server)),
+            (.keyListRequest, .server(let server)):
             try leader?.receive(frame, from: server, context)
         default: context.report("ignoring an unexpected \(frame.kind) frame from \(peer)")
         }

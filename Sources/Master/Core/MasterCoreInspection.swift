@@ -38,11 +38,11 @@ extension MasterCore {
     package var validKeys: ValidKeys {
         let hasCaughtUp =
             isLeading || !local.checkpoints.pausesPaxos && local.log.hasCaughtUp(context.now)
-        return ValidKeys(ids: context.metadata.keys.all.map(\.id), isCurrent: hasCaughtUp)
+        return ValidKeys(ids: context.metadata.keys.list.ids, isCurrent: hasCaughtUp)
     }
 
     /// The metrics of this master. Only the leader adds those of the cell.
-    var measures: [Measure] {
+    func measures(_ scope: MeasureScope) -> [Measure] {
         let own = [
             Measure(.leads, isLeading ? 1 : 0),
             Measure(.chosenSlot, (paxos?.chosen ?? .none).rawValue),
@@ -50,6 +50,6 @@ extension MasterCore {
             Measure(.masterFree, local.resources.freeBytes),
             Measure(.unpermitted, work.deniedRequests),
         ]
-        return own + (report?.measures ?? [])
+        return own + (report?.measures(scope) ?? [])
     }
 }

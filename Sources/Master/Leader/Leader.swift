@@ -73,6 +73,7 @@ struct Leader: Sendable {
         case .volumeReceipt:
             let isNew = supervisor.receive(try VolumeReceipt(frame), from: server)
             if isNew, volumes.awaitsReceipts(context) { supervisor.requestRound() }
+        case .keyListRequest: supervisor.receive(try KeyListRequest(frame), from: server)
         case .writeReply:
             archiver.receive(try WriteReply(frame), request: frame.request, now: context.now)
         default: audit.receive(try AuditReply(frame))

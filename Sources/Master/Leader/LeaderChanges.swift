@@ -38,6 +38,7 @@ extension Leader {
         }
         guard case .operate(let operation) = queued.change else { return nil }
         return FormatUpgrade.refusal(of: operation, local.masters, context)
+            ?? KeyCheck.refusal(of: operation, context)
             ?? Retirement.refusal(of: operation, supervisor.cluster, context)
     }
 
@@ -195,6 +196,8 @@ extension Leader {
                 }
             } else if case .session(let session, _) = outcome {
                 sessions.register(session, at: address, local, &context)
+                // The chunk servers need a new key only once it has a session.
+                if address.key != 0 { supervisor.announceKeys(context) }
             } else if address.key != 0, outcome == .failed(.accessDenied) {
                 context.work.deniedRequests += 1
             }
@@ -216,7 +219,7 @@ extension Leader {
         case .operate(.evict): sharing.recordExpiries(sessions, context)
         case .volume(let change):
             if volumes.didApply(change, number, of: session, context) { announceBarrier(context) }
-        case .operate(.allow), .operate(.revoke), .operate(.renewKey): supervisor.notifyServers()
+        case .operate(.revoke): supervisor.announceKeys(context)
         default: break
         }
     }

@@ -20,6 +20,9 @@ package struct CellReport {
     private var metadata: MasterState { context.metadata }
     private var servers: ServerMonitor { leader.supervisor.cluster.servers }
     private var volumes: VolumeReport { VolumeReport(leader.volumes.jobs, servers, context) }
+    private var tenants: KeyUseReport {
+        KeyUseReport(usage: local.clients.usage, metadata: metadata)
+    }
     package var cluster: ClusterReport { ClusterReport(leader.supervisor, context) }
 
     init(_ leader: Leader, _ local: LocalMaster, _ context: MasterContext) {
@@ -59,7 +62,13 @@ package struct CellReport {
         case .grayFaults: .grayFaults(grayFaults)
         case .clients(let last):
             .clients(metadata.clients(after: last).map { detail(of: $0.session, $0.label) })
-        case .expiredKeys: .expiredKeys(metadata.keys.expiredKeys)
+        case .expiredKeys: .expiredKeys(metadata.keys.expiredKeys.suffix(ClientKey.bound))
+        case .keys(let wanted):
+            .keys(
+                metadata.keys.page(
+                    from: wanted.first, count: min(Int(wanted.count), ClientKey.bound),
+                    isExpired: wanted.isExpired))
+        case .keyUse(let last): .keyUse(tenants.keyUse(after: last, count: KeyUse.page))
         case .status(let last): statusPage(after: last)
         case .restoreLosses(let cursor):
             .restoreLosses(leader.audit.losses(after: cursor, in: metadata))
@@ -187,9 +196,7 @@ package struct CellReport {
     private func expiringKeys(usedBy clients: [ClientDetail]) -> [ExpiringKey] {
         let sessions = Dictionary(clients.map { ($0.key, 1 as UInt32) }, uniquingKeysWith: +)
         let now = context.logTime
-        let keys = metadata.keys.all.filter {
-            !$0.isToken && $0.hasEnded(at: now + Self.expiryWarning)
-        }
+        let keys = metadata.keys.ended(at: now + Self.expiryWarning).filter { !$0.isToken }
         return keys.sorted { $0.until < $1.until }.map {
             ExpiringKey(
                 name: $0.name, seconds: ($0.until - now).wholeSeconds,
@@ -199,7 +206,7 @@ package struct CellReport {
 
     // MARK: Metrics
 
-    var measures: [Measure] {
+    package func measures(_ scope: MeasureScope) -> [Measure] {
         let (counts, sets, operations) = (metadata.counts, cluster.setCounts, cluster.operations)
         let (locks, resting) = (metadata.tree.locks.counts, Set(metadata.resting.map(\.server)))
         var all = masters.map {
@@ -219,7 +226,7 @@ package struct CellReport {
             Measure(.archiveLag, UInt64(ArchiveStatus(metadata, at: context.logTime).lagSeconds)),
         ]
         all += local.clients.usage.measures
-        // Servers and volumes come last, because a reply that exceeds a frame is truncated.
+        guard scope == .all else { return all }
         for server in metadata.cluster.serverRecords.map(\.id) {
             let disks = servers.knownDisks(of: server, context)
             let label = MeasureLabel("chunkserver", servers.name(of: server, context))
@@ -230,6 +237,6 @@ package struct CellReport {
                 Measure(.used, disks.map(\.used).reduce(0, +), label),
             ]
         }
-        return all + volumes.measures
+        return all + volumes.measures + tenants.measures
     }
 }

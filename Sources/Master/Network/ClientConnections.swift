@@ -27,7 +27,7 @@ struct ClientConnections: Sendable {
         var address = ReplyAddress(peer: peer, request: frame.request)
         if case .client(let connection) = peer { address.key = keys[connection] ?? 0 }
         let message = try MetadataRequest(frame)
-        usage.add(message.session)
+        usage.add(message.session, key: address.key)
         return ClientRequest(address: address, message: message)
     }
 

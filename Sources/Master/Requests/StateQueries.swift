@@ -47,7 +47,11 @@ extension MasterState {
             return .outcome(.entry(try tree.attributes(ofShared: inode)))
         case .format: return .format(format)
         case .facts: return .facts(cellFacts)
-        case .keys: return .keys(keys.all)
+        case .keys:
+            // An older tool cannot page. With a partial list, it would report that a key which it
+            // should revoke does not exist.
+            guard keys.count <= ClientKey.bound else { throw .listTooLong }
+            return .keys(keys.all)
         // A client with the cell key needs no permits.
         case .permits: return .permits([])
         default: throw .invalid

@@ -99,6 +99,24 @@ enum KeyCheck {
         return .outcome(.failed(error))
     }
 
+    /// Refuses a further client key while a connected chunk server could not learn all keys.
+    static func refusal(of operation: Operation, _ context: MasterContext) -> Outcome? {
+        let keys = context.metadata.keys
+        guard keys.clientKeyCount >= ClientKey.bound else { return nil }
+        switch operation {
+        case .allow(let key) where !key.isToken && keys.key(key.id) == nil: break
+        case .renewKey(let name, _) where keys.key(named: name) == nil: break
+        default: return nil
+        }
+        let older = context.versions.compactMap { peer, version -> ServerID? in
+            guard version < Feature.keyLists.version, case .server(let id) = peer else {
+                return nil
+            }
+            return id
+        }
+        return older.min().map { .refused(Refusal(.olderServer, UInt64($0.rawValue))) }
+    }
+
     static func countDenial(_ outcome: Outcome, of change: Change, _ context: inout MasterContext) {
         guard case .failed(let error) = outcome,
             [.accessDenied, .notPermitted, .readOnly, .stale].contains(error)

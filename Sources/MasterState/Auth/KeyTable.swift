@@ -9,6 +9,8 @@
 // Invariants:
 //  1. `restricted` contains exactly the live sessions that were opened with a key of this table.
 //  2. An expired key is not in `keys`, so it grants nothing until an operator renews it.
+//  3. Only `insert` and `erase` change the number, name or deadline of a live key. They keep the
+//     indexes equal to `keys`.
 
 package import Base
 import FileTree
@@ -29,17 +31,92 @@ extension ClientKey: Keyed {
     package var key: UInt64 { id }
 }
 
+/// An entry of an index by name.
+private struct Named<Value: Sendable>: Keyed, Sendable {
+    var key: String
+    var value: Value
+}
+
+/// An entry of the index by expiry.
+private struct KeyDeadline: Keyed, Comparable, Sendable {
+    var until: Timestamp
+    var id: UInt64
+    var key: KeyDeadline { self }
+
+    init(_ key: ClientKey) { (until, id) = (key.until, key.id) }
+    static func < (left: Self, right: Self) -> Bool {
+        (left.until, left.id) < (right.until, right.id)
+    }
+}
+
 package struct KeyTable: Sendable {
     private(set) var keys = OrderedTable<ClientKey>()
     private(set) var restricted = OrderedTable<RestrictedSession>()
     /// Client keys that an operator can still renew, oldest first.
     package private(set) var expiredKeys: [ClientKey] = []
+    package private(set) var list = VersionedKeyList()
+    private var names = OrderedTable<Named<UInt64>>()
+    private var expiredNames = OrderedTable<Named<ClientKey>>()
+    private var deadlines = OrderedTable<KeyDeadline>()
+    private var tokenCount = 0
 
     /// All live keys and tokens.
     package var all: [ClientKey] { Array(keys) }
+    package var count: Int { keys.count }
+    package var isEmpty: Bool { keys.isEmpty }
+    /// The number of live keys that are not tokens.
+    package var clientKeyCount: Int { keys.count - tokenCount }
     package func key(_ keyID: UInt64) -> ClientKey? { keys[keyID] }
-    func key(named name: String) -> ClientKey? { keys.first { $0.name == name } }
-    var hasDeadlines: Bool { keys.contains { $0.until > .zero } }
+    package func key(named name: String) -> ClientKey? { names[name].flatMap { keys[$0.value] } }
+    var hasDeadlines: Bool { !deadlines.isEmpty }
+
+    /// Live or expired keys in the order of their names.
+    package func page(from name: String, count: Int, isExpired: Bool) -> [ClientKey] {
+        isExpired
+            ? expiredNames.elements(from: name).prefix(count).map(\.value)
+            : names.elements(from: name).prefix(count).compactMap { keys[$0.value] }
+    }
+
+    /// Live keys that are not tokens, in the order of their numbers.
+    package func clientKeys(after last: UInt64, count: Int) -> [ClientKey] {
+        Array(keys.elements(from: last).lazy.filter { $0.id != last && !$0.isToken }.prefix(count))
+    }
+
+    /// The live keys and tokens whose deadline is at most `time`, in the order of their numbers.
+    package func ended(at time: Timestamp) -> [ClientKey] {
+        deadlines.prefix { $0.until <= time }.map(\.id).sorted().compactMap { keys[$0] }
+    }
+
+    /// Adds a key, or replaces the key with its number.
+    private mutating func insert(_ key: ClientKey) {
+        if let old = keys[key.id] {
+            deadlines.remove(KeyDeadline(old))
+        } else if key.isToken {
+            tokenCount += 1
+        }
+        keys.insert(key)
+        list.insert(key.id)
+        names.insert(Named(key: key.name, value: key.id))
+        if key.until > .zero { deadlines.insert(KeyDeadline(key)) }
+    }
+
+    /// Returns whether the key existed.
+    @discardableResult private mutating func erase(_ id: UInt64) -> Bool {
+        guard let key = keys.remove(id) else { return false }
+        list.remove(id)
+        names.remove(key.name)
+        deadlines.remove(KeyDeadline(key))
+        if key.isToken { tokenCount -= 1 }
+        return true
+    }
+
+    private func checkRoom(for key: ClientKey, format: UInt16) throws(Refusal) {
+        let total = format < Feature.keyLists.format ? ClientKey.bound : ClientKey.limitWithTokens
+        guard keys.count < total else { throw Refusal(.tooManyKeys, UInt64(total)) }
+        guard key.isToken || clientKeyCount < ClientKey.limit else {
+            throw Refusal(.tooManyKeys, UInt64(ClientKey.limit))
+        }
+    }
 
     // MARK: Sessions
 
@@ -50,6 +127,9 @@ package struct KeyTable: Sendable {
     package func key(of session: SessionID) -> ClientKey? {
         restricted.isEmpty ? nil : restricted[session].flatMap { keys[$0.keyID] }
     }
+
+    /// The numbers of the keys that have a session.
+    package var keysInUse: Set<UInt64> { Set(restricted.map(\.keyID)) }
 
     func sessions(of key: ClientKey) -> [SessionID] {
         restricted.filter { $0.keyID == key.id }.map(\.session)
@@ -63,12 +143,14 @@ package struct KeyTable: Sendable {
     }
     mutating func unbind(_ session: SessionID) {
         guard let restrictedSession = restricted.remove(session) else { return }
-        if keys[restrictedSession.keyID]?.user == session { keys.remove(restrictedSession.keyID) }
+        if keys[restrictedSession.keyID]?.user == session { erase(restrictedSession.keyID) }
     }
 
     // MARK: Keys
 
-    mutating func allow(_ key: ClientKey, at time: Timestamp, _ events: inout EventLog)
+    mutating func allow(
+        _ key: ClientKey, at time: Timestamp, format: UInt16, _ events: inout EventLog
+    )
         throws(Refusal)
     {
         guard (1...ClientKey.nameLength).contains(key.name.utf8.count), key.id != 0,
@@ -76,59 +158,65 @@ package struct KeyTable: Sendable {
             key.sealed.count <= ClientKey.sealedLength,
             !key.hasEnded(at: time)
         else { throw Refusal(.badSetting, 0) }
-        guard !keys.contains(key.id), !keys.contains(where: { $0.name == key.name }) else {
+        guard !keys.contains(key.id), !names.contains(key.name) else {
             throw Refusal(.usedName, 0)
         }
-        guard keys.count < ClientKey.bound else {
-            throw Refusal(.tooManyKeys, UInt64(ClientKey.bound))
-        }
-        keys.insert(key)
+        try checkRoom(for: key, format: format)
+        insert(key)
         _ = forgetExpiredKey(key.name)
         events.note(.keyMade, 0, key.name)
     }
 
     /// Removes a key that has no sessions. A token may already have gone with its session.
     mutating func remove(_ key: ClientKey, _ events: inout EventLog) {
-        if keys.remove(key.id) != nil { events.note(.keyRevoked, 0, key.name) }
+        if erase(key.id) { events.note(.keyRevoked, 0, key.name) }
     }
     mutating func removeTokens() {
-        for key in keys.filter(\.isToken) { keys.remove(key.id) }
+        for key in keys.filter(\.isToken) { erase(key.id) }
     }
 
     mutating func postponeDeadlines(by jump: Interval) {
-        for key in keys.filter({ $0.until > .zero }) {
-            keys.update(key.id) { $0.until = $0.until + jump }
+        for var key in keys.filter({ $0.until > .zero }) {
+            key.until = key.until + jump
+            insert(key)
         }
     }
 
     /// Remembers the client keys that the tick is about to remove.
-    mutating func retainExpired(at time: Timestamp, _ events: inout EventLog) {
-        for key in keys.filter({ $0.hasEnded(at: time) && !$0.isToken }) {
-            expiredKeys.append(key)
+    mutating func retainExpired(at time: Timestamp, format: UInt16, _ events: inout EventLog) {
+        for key in ended(at: time) where !key.isToken {
+            rememberExpired(key)
             events.note(.keyExpired, 0, key.name)
         }
-        expiredKeys.removeFirst(max(0, expiredKeys.count - ClientKey.bound))
+        let limit = format < Feature.keyLists.format ? ClientKey.bound : ClientKey.limit
+        let excess = max(0, expiredKeys.count - limit)
+        for key in expiredKeys.prefix(excess) { expiredNames.remove(key.name) }
+        expiredKeys.removeFirst(excess)
+    }
+
+    private mutating func rememberExpired(_ key: ClientKey) {
+        expiredKeys.append(key)
+        expiredNames.insert(Named(key: key.name, value: key))
     }
 
     /// Returns whether an expired key had this name.
     mutating func forgetExpiredKey(_ name: String) -> Bool {
-        guard let index = expiredKeys.firstIndex(where: { $0.name == name }) else { return false }
-        expiredKeys.remove(at: index)
+        guard expiredNames.remove(name) != nil else { return false }
+        expiredKeys.removeAll { $0.name == name }
         return true
     }
 
     mutating func renew(
-        _ name: String, _ seconds: UInt32, at time: Timestamp, _ events: inout EventLog
+        _ name: String, _ seconds: UInt32, at time: Timestamp, format: UInt16,
+        _ events: inout EventLog
     ) throws(Refusal) {
-        let live = keys.first { $0.name == name }
-        guard var key = live ?? expiredKeys.first(where: { $0.name == name }), !key.isToken,
+        let live = self.key(named: name)
+        guard var key = live ?? expiredNames[name]?.value, !key.isToken,
             live != nil || !keys.contains(key.id)
         else { throw Refusal(.unknownKey, 0) }
-        guard live != nil || keys.count < ClientKey.bound else {
-            throw Refusal(.tooManyKeys, UInt64(ClientKey.bound))
-        }
+        if live == nil { try checkRoom(for: key, format: format) }
         key.until = seconds == 0 ? .zero : time + .seconds(Int64(seconds))
-        keys.insert(key)
+        insert(key)
         _ = forgetExpiredKey(name)
         events.note(.keyRenewed, UInt64(seconds), name)
     }
@@ -137,7 +225,10 @@ package struct KeyTable: Sendable {
 
     mutating func readKey(_ reader: inout ByteReader) throws(DecodeError) {
         let key = try ClientKey(from: &reader)
-        guard keys.append(key) else { throw .invalid(field: "order of keys", value: key.id) }
+        if let last = keys.last, key.id <= last.id {
+            throw .invalid(field: "order of keys", value: key.id)
+        }
+        insert(key)
     }
     mutating func readRestrictedSession(_ reader: inout ByteReader, _ sessions: SessionTable)
         throws(DecodeError)
@@ -151,9 +242,9 @@ package struct KeyTable: Sendable {
         }
     }
     mutating func readExpiredKey(_ reader: inout ByteReader) throws(DecodeError) {
-        guard expiredKeys.count < ClientKey.bound else {
+        guard expiredKeys.count < ClientKey.limit else {
             throw .invalid(field: "expired keys", value: 0)
         }
-        expiredKeys.append(try ClientKey(from: &reader))
+        rememberExpired(try ClientKey(from: &reader))
     }
 }

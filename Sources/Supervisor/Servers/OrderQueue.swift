@@ -17,11 +17,10 @@ struct OrderQueue: Sendable {
         fileprivate(set) var lastDiscarded = SetID.none
         /// Whether the server was sent at least `busyOrders` orders and has not reported since.
         fileprivate(set) var isBusy = false
-        fileprivate var secret: (keys: [UInt64], sent: Instant)?
     }
     private static let busyOrders = 64
-    private static let secretInterval = Interval.seconds(1)
 
+    var keyLists = KeyListSender()
     private var histories: [ServerID: History] = [:]
     private var answers = Deque<ServerID>()
     private var due = Deque<ServerID>()
@@ -74,17 +73,7 @@ struct OrderQueue: Sendable {
         return announcedFences != version
     }
 
-    /// Whether the server needs the permit secret again. Records that it is sent.
-    mutating func admitSecret(to server: ServerID, keys: [UInt64], now: Instant) -> Bool {
-        if let last = histories[server]?.secret, last.keys == keys,
-            now - last.sent < Self.secretInterval
-        {
-            return false
-        }
-        histories[server, default: History()].secret = (keys, now)
-        return true
-    }
-    mutating func lose(_ server: ServerID) { histories[server]?.secret = nil }
+    mutating func lose(_ server: ServerID) { keyLists.lose(server) }
 
     func findsEnds(_ disk: DiskID) -> Bool { !endFinders.isEmpty && endFinders.contains(disk) }
 

@@ -29,8 +29,7 @@ struct OrderWriter {
     ) {
         (self.masters, self.moves) = (masters, moves)
         self.secret = PermitSecret(
-            number: secret.number, bytes: secret.bytes, time: context.logTime,
-            keys: context.metadata.keys.all.map(\.id))
+            number: secret.number, bytes: secret.bytes, time: context.logTime, keys: [])
         fenceVersion = context.metadata.sessions.fenceVersion
     }
 
@@ -92,14 +91,16 @@ struct OrderWriter {
             of: server, answering: history.report, hasUnreported: isKnown ? hasUnreported : nil,
             context)
         sendPermitRules(to: server, &cluster, &context)
+        let keys = cluster.orders.keyLists.frame(for: server, secret, context)
+        if let keys { context.send(.server(server), keys) }
         let frame = next.frame(request: history.report)
         context.send(.server(server), frame)
         cluster.orders.noteSent(next, to: server, isComplete: withSets)
         if !withSets, isCurrent { cluster.orders.owe(server) }
-        return frame.head.count
+        return frame.head.count + (keys?.head.count ?? 0)
     }
 
-    /// Sends the last barrier and the permit secret, which a server needs before it serves any set.
+    /// Sends the last barrier, which a server needs before it serves any set.
     private func sendPermitRules(
         to server: ServerID, _ cluster: inout LiveCluster, _ context: inout MasterContext
     ) {
@@ -110,12 +111,6 @@ struct OrderWriter {
                 lastBarrier: barrier,
                 wantsReceipt: receipt != VolumeReceipt(lastBarrier: barrier, fences: fenceVersion))
             context.send(.server(server), notice.frame())
-        }
-        if context.isSmallCell
-            || cluster.orders.admitSecret(to: server, keys: secret.keys, now: context.now),
-            context.supports(.clientKeys, .server(server))
-        {
-            context.send(.server(server), secret.frame())
         }
     }
 

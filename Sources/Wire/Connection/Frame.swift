@@ -54,6 +54,8 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case archiveQuery = 93
     case archiveReply = 94
     case measures = 96
+    case keyListUpdate = 104
+    case keyListRequest = 105
 }
 
 /// One message on its way: its kind, the request it belongs to, and its bytes.

@@ -9,7 +9,7 @@ package enum CellQuery: Hashable, Coded {
     case grayFaults
     /// One page of clients; an empty page is the last.
     case clients(after: SessionID)
-    /// Client keys that have expired and can be renewed.
+    /// The last `ClientKey.bound` client keys that have expired and can be renewed.
     case expiredKeys
     /// The status with one page of chunk servers, for cells whose status exceeds a frame.
     case status(after: ServerID?)
@@ -24,6 +24,10 @@ package enum CellQuery: Hashable, Coded {
     case archive
     /// Requires `Feature.spaceReserve`.
     case space
+    /// Requires `Feature.keyLists`.
+    case keys(KeySelection)
+    /// One page in the order of key numbers. Requires `Feature.keyLists`.
+    case keyUse(after: UInt64?)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -38,6 +42,8 @@ package enum CellQuery: Hashable, Coded {
         case .faults(let last): writer.put(tag: 8, last)
         case .archive: writer.write(12 as UInt8)
         case .space: writer.write(13 as UInt8)
+        case .keys(let selection): writer.put(tag: 24, selection)
+        case .keyUse(let last): writer.put(tag: 25, last)
         }
     }
 
@@ -54,6 +60,8 @@ package enum CellQuery: Hashable, Coded {
         case 8: self = try .faults(after: reader.get())
         case 12: self = .archive
         case 13: self = .space
+        case 24: self = try .keys(reader.get())
+        case 25: self = try .keyUse(after: reader.get())
         case let tag: throw .invalid(field: "cell query", value: UInt64(tag))
         }
     }
@@ -73,6 +81,8 @@ package enum CellReply: Hashable, Coded {
     case faults([SetFault], next: SetID?)
     indirect case archive(ArchiveStatus)
     case space(SpaceFacts)
+    case keys([ClientKey])
+    case keyUse([KeyUse])
 
     /// The maximum number of servers in one page of the status.
     package static let statusPage = 1_024
@@ -97,6 +107,8 @@ package enum CellReply: Hashable, Coded {
         case .sets(let sets, let next): writer.put(tag: 7, sets, next)
         case .archive(let status): writer.put(tag: 12, status)
         case .space(let facts): writer.put(tag: 13, facts)
+        case .keys(let keys): writer.put(tag: 24, keys)
+        case .keyUse(let rows): writer.put(tag: 25, rows)
         case .faults(let faults, let next): writer.put(tag: 8, faults, next)
         }
     }
@@ -114,6 +126,8 @@ package enum CellReply: Hashable, Coded {
         case 8: self = try .faults(reader.get(atMost: SetFault.page), next: reader.get())
         case 12: self = try .archive(reader.get())
         case 13: self = try .space(reader.get())
+        case 24: self = try .keys(reader.get(atMost: ClientKey.bound))
+        case 25: self = try .keyUse(reader.get(atMost: KeyUse.page))
         case let tag: throw .invalid(field: "cell reply", value: UInt64(tag))
         }
     }

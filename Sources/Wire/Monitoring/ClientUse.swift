@@ -1,41 +1,85 @@
-// Who asks a server for how much, for `martlet top`.
+// A server's count of requests by session and by key, for `martlet top` and the metrics.
 //
-// Invariant: it forgets everything when too many were seen; who reads it takes that for a start.
+// Invariant: a table that is full starts again from zero. Readers treat that like a restart.
 
 package import Base
 
 package struct ClientUse: Sendable {
-    private struct Count: Sendable {
-        var requests: UInt64 = 0
-        var bytes: UInt64 = 0
-    }
-    /// Sessions that are remembered, and told.
-    private static let remembered = 4_096
-    private static let told = 64
-    private var counts: [SessionID: Count] = [:]
+    /// The number of sessions, and of keys, in a server's metrics.
+    package static let reported = (sessions: 64, keys: 32)
 
-    /// Nobody came.
+    private var sessions = UseTable(capacity: 4_096)
+    private var keys = UseTable(capacity: 2 * ClientKey.limit)
+
     package init() {}
 
-    /// A session asked for something, or wrote it: so many bytes of content.
-    package mutating func add(_ session: SessionID, bytes: Int = 0) {
-        guard session != .none else { return }
-        if counts.count >= Self.remembered, counts[session] == nil { counts = [:] }
-        counts[session, default: Count()].requests &+= 1
-        counts[session, default: Count()].bytes &+= UInt64(bytes)
+    /// Counts a request that reads or writes `bytes` of content. The cell key has the number 0.
+    package mutating func add(_ session: SessionID, key: UInt64, bytes: Int = 0) {
+        keys.add(key, bytes: bytes)
+        if session != .none { sessions.add(session.rawValue, bytes: bytes) }
     }
 
-    /// Of those who asked most.
+    package func requests(ofKey key: UInt64) -> UInt64 { keys.counts[key]?.requests ?? 0 }
+
+    /// The counters of the busiest sessions.
     package var measures: [Measure] {
-        let most = counts.sorted {
-            ($0.value.requests, $0.key.rawValue) > ($1.value.requests, $1.key.rawValue)
-        }
-        return most.prefix(Self.told).flatMap { session, count in
-            let label = MeasureLabel("client", "\(session)")
+        sessions.busiest(Self.reported.sessions).flatMap { session, count in
+            let label = MeasureLabel("client", "\(SessionID(rawValue: session))")
             return [
                 Measure(.clientRequests, count.requests, label),
                 Measure(.clientBytes, count.bytes, label),
             ]
         }
+    }
+
+    /// The counters of a disk's busiest keys.
+    package var diskKeyMeasures: [Measure] {
+        keys.busiest(Self.reported.keys).flatMap { key, count in
+            let label = MeasureLabel(keyID: key)
+            return [
+                Measure(.diskKeyRequests, count.requests, label),
+                Measure(.diskKeyBytes, count.bytes, label),
+            ]
+        }
+    }
+}
+
+/// Counters that are ranked by their recent growth, so that past load does not hide present load.
+private struct UseTable: Sendable {
+    struct Count: Sendable {
+        var requests: UInt64 = 0
+        var bytes: UInt64 = 0
+        /// The requests as of `period`, of which each earlier period counts half.
+        var recent: UInt64 = 0
+        var period: UInt64 = 0
+
+        func weight(in current: UInt64) -> UInt64 { recent >> (current - period) }
+
+        mutating func add(bytes size: Int, in current: UInt64) {
+            requests &+= 1
+            bytes &+= UInt64(size)
+            (recent, period) = (weight(in: current) + 1, current)
+        }
+    }
+    private static let requestsPerPeriod: UInt64 = 4_096
+
+    private let capacity: Int
+    private(set) var counts: [UInt64: Count] = [:]
+    private var total: UInt64 = 0
+
+    init(capacity: Int) { self.capacity = capacity }
+
+    mutating func add(_ id: UInt64, bytes: Int) {
+        if counts.count >= capacity, counts[id] == nil { counts = [:] }
+        total += 1
+        let period = total / Self.requestsPerPeriod
+        counts[id, default: Count()].add(bytes: bytes, in: period)
+    }
+
+    func busiest(_ limit: Int) -> ArraySlice<(key: UInt64, value: Count)> {
+        let period = total / Self.requestsPerPeriod
+        return counts.sorted {
+            ($0.value.weight(in: period), $0.key) > ($1.value.weight(in: period), $1.key)
+        }.prefix(limit)
     }
 }

@@ -163,7 +163,7 @@ package struct CellDiagnostics: Hashable, Listed {
         self.policy = policy
         self.repair = repair
         self.rotation = rotation
-        self.expiringKeys = expiringKeys
+        self.expiringKeys = Array(expiringKeys.prefix(ClientKey.bound))
         self.clients = Array(clients.prefix(Self.clientLimit))
         self.volumes = Array(volumes.prefix(VolumeFault.limit))
     }

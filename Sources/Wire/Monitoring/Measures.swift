@@ -3,7 +3,7 @@
 //
 // Invariants:
 //  1. Times are nanoseconds here and seconds in text, as Prometheus wants them.
-//  2. Labels have few values: a server, a volume, an operation, never a file or a client.
+//  2. Labels have few values: a server, a volume, a key, an operation, never a file or a client.
 
 package import Base
 
@@ -48,6 +48,9 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
     case snapshots = "martlet_volume_snapshots"
     case mirrorAge = "martlet_volume_mirror_age_seconds"
     case mirrorMaxAge = "martlet_volume_mirror_max_age_seconds"
+    case metadataBytes = "martlet_volume_metadata_bytes"
+    case metadataLimit = "martlet_volume_metadata_limit_bytes"
+    case keyRequests = "martlet_key_requests_total"
     case historyRows = "martlet_history_rows"
     case frozenChunks = "martlet_frozen_chunks"
     // Chunk servers
@@ -67,6 +70,8 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
     case repaired = "martlet_damaged_records_repaired_total"
     case damaged = "martlet_damaged_records"
     case disputed = "martlet_disputed_blocks"
+    case diskKeyRequests = "martlet_disk_key_requests_total"
+    case diskKeyBytes = "martlet_disk_key_bytes_total"
     // Mounts
     case calls = "martlet_mount_call_seconds"
     case unsent = "martlet_mount_unsent_changes"
@@ -129,6 +134,11 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
         case .quotaFiles: "The volume's quota on inodes, if it has one."
         case .deletedBytes: "Sum of the sizes of the deleted files that the volume keeps."
         case .snapshots: "Snapshots of the volume."
+        case .metadataBytes: "Estimated memory of the volume's metadata on each master."
+        case .metadataLimit: "The volume's limit on metadata, if it has one."
+        case .keyRequests: "Metadata requests with a key."
+        case .diskKeyRequests: "Reads and writes with one of the disk's busiest keys."
+        case .diskKeyBytes: "Bytes read and written with one of the disk's busiest keys."
         case .historyRows: "Old versions of inodes, names and layouts that snapshots keep."
         case .frozenChunks: "Chunks that snapshots, clones or overlays refer to."
         case .stored: "Stored bytes of live data."
@@ -159,6 +169,13 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
     }
 }
 
+/// The metrics that a reader needs.
+package enum MeasureScope: Hashable, Sendable {
+    /// Omits the leader's rows for each chunk server, volume and key, which may exceed a frame.
+    case load
+    case all
+}
+
 /// A name and a value that tell measures of one kind apart.
 package struct MeasureLabel: Hashable, Listed {
     package var name: String
@@ -168,6 +185,8 @@ package struct MeasureLabel: Hashable, Listed {
         self.name = name
         self.value = value
     }
+    /// The number of a client key as `martlet key list --json` prints it; 0 for the cell key.
+    package init(keyID: UInt64) { self.init("key_id", String(keyID, radix: 16)) }
     /// Different volumes get different values, even if their paths are very long or not UTF-8.
     package init(volume: VolumeID, path: [UInt8]) {
         let text = String(path: path)

@@ -38,14 +38,17 @@ private func keyLifetime(_ time: String) throws(MartletError) -> UInt32 {
 extension Admin {
     /// Client keys that `key renew --for` can revive, by name. Older masters keep none.
     fileprivate func expiredKeys() throws(MartletError) -> [ClientKey] {
-        guard fileSystem.ownKey == nil,
-            case .expiredKeys(let keys)? = try reply(to: .expiredKeys, "keys")
-        else { return [] }
+        let keys = try request("keys") { () throws(FileError) in try fileSystem.admin.expiredKeys()
+        }
         return keys.sorted { $0.name < $1.name }
     }
     fileprivate func key(named name: String) throws(MartletError) -> (ClientKey, isExpired: Bool) {
-        if let key = try listedKeys().first(where: { $0.name == name }) { return (key, false) }
-        if let key = try expiredKeys().first(where: { $0.name == name }) { return (key, true) }
+        for isExpired in [false, true] {
+            let key = try request("keys") { () throws(FileError) in
+                try fileSystem.admin.key(named: name, isExpired: isExpired)
+            }
+            if let key { return (key, isExpired) }
+        }
         throw MartletError(.notFound, "\(name.shown): \(Refusal(.unknownKey, 0))")
     }
     /// Keys and tokens, by name.

@@ -1,0 +1,48 @@
+// The operator's paged queries about client keys. They require `Feature.keyLists`.
+
+package import Base
+
+/// Selects keys and tokens in the order of their names.
+package struct KeySelection: Hashable, Listed {
+    /// The smallest name that is selected.
+    package var first: String
+    /// The leader returns at most `ClientKey.bound` keys.
+    package var count: UInt16
+    /// Whether it selects the expired keys in place of the valid ones.
+    package var isExpired: Bool
+
+    package init(first: String, count: UInt16, isExpired: Bool) {
+        self.first = first
+        self.count = count
+        self.isExpired = isExpired
+    }
+    package static let fields = Fields(
+        "key selection", Self.init(first:count:isExpired:),
+        Field("first name", \.first, .text(atMost: ClientKey.nameLength)),
+        Field("count", \.count, .integer), Field("expired", \.isExpired, .flag))
+}
+
+/// The metadata requests of one client key.
+package struct KeyUse: Hashable, Listed {
+    /// The most rows in one reply. A shorter page is the last.
+    package static let page = 2_048
+
+    /// 0 for the cell key, whose name is empty.
+    package var id: UInt64
+    package var name: String
+    /// The innermost volume that contains the key's directory.
+    package var volume: VolumeID
+    /// The requests that the answering master has received since it started.
+    package var requests: UInt64
+
+    package init(id: UInt64, name: String, volume: VolumeID, requests: UInt64) {
+        self.id = id
+        self.name = name
+        self.volume = volume
+        self.requests = requests
+    }
+    package static let fields = Fields(
+        "key use", Self.init(id:name:volume:requests:), Field("number", \.id, .integer),
+        Field("name", \.name, .text(atMost: ClientKey.nameLength)),
+        Field("volume", \.volume, .id), Field("requests", \.requests, .integer))
+}
