@@ -52,6 +52,8 @@ private struct KeyDeadline: Keyed, Comparable, Sendable {
 package struct KeyTable: Sendable {
     private(set) var keys = OrderedTable<ClientKey>()
     private(set) var restricted = OrderedTable<RestrictedSession>()
+    /// The number of restricted sessions of each key.
+    private(set) var sessionCounts = TenantShares()
     /// Client keys that an operator can still renew, oldest first.
     package private(set) var expiredKeys: [ClientKey] = []
     package private(set) var list = VersionedKeyList()
@@ -137,12 +139,14 @@ package struct KeyTable: Sendable {
 
     mutating func bind(_ session: SessionID, to key: ClientKey, _ events: inout EventLog) {
         restricted.insert(RestrictedSession(session: session, keyID: key.id))
+        sessionCounts.add(1, to: Tenant(key: key.id))
         guard key.isToken else { return }
         keys.update(key.id) { $0.user = session }
         events.note(.joined, 0, key.name)
     }
     mutating func unbind(_ session: SessionID) {
         guard let restrictedSession = restricted.remove(session) else { return }
+        sessionCounts.add(-1, to: Tenant(key: restrictedSession.keyID))
         if keys[restrictedSession.keyID]?.user == session { erase(restrictedSession.keyID) }
     }
 
@@ -240,6 +244,7 @@ package struct KeyTable: Sendable {
         else {
             throw .invalid(field: "session of a key", value: restrictedSession.session.rawValue)
         }
+        sessionCounts.add(1, to: Tenant(key: restrictedSession.keyID))
     }
     mutating func readExpiredKey(_ reader: inout ByteReader) throws(DecodeError) {
         guard expiredKeys.count < ClientKey.limit else {

@@ -154,8 +154,9 @@ extension MasterState {
         guard let key = keys.key(keyID), !key.hasEnded(at: time),
             key.user == SessionID.none || key.user == known
         else { return .failed(.accessDenied) }
+        let held = keys.sessionCounts[Tenant(key: keyID)]
         let hasRoom = Tenant.hasRoom(
-            holding: format >= Feature.sessionShares.format ? keys.sessions(of: key).count : 0,
+            holding: format >= Feature.sessionShares.format ? held : 0,
             total: sessions.count, limit: Limits.sessions - Limits.keptSessions)
         guard known != nil || hasRoom else { return .failed(.busy) }
         let outcome = sessions.open(nonce, label, at: time)
