@@ -36,7 +36,7 @@ struct LargeCell {
     private(set) var servers = [Server](repeating: Server(), count: 3)
     private(set) var now = Instant.zero
     private(set) var replies: [UInt64: Frame] = [:]
-    private var lastRequest: UInt64 = 0
+    private(set) var lastRequest: UInt64 = 0
     private var configurations: [SetConfiguration] = []
     private var fences = FenceList()
     private(set) var leader = MasterID(rawValue: 1)
@@ -187,10 +187,12 @@ struct LargeCell {
         }
     }
 
-    mutating func read(set: Int, block: UInt16) -> UInt64 {
+    mutating func read(set: Int, block: UInt16, session: SessionID = SessionID(rawValue: 4))
+        -> UInt64
+    {
         ask(
             ReadRequest(
-                context: context(set, SessionID(rawValue: 4)), chunk: chunk(set), block: block,
+                context: context(set, session), chunk: chunk(set), block: block,
                 count: 1, backupFrom: nil))
     }
 

@@ -149,7 +149,7 @@ extension Cell {
         #expect(loaded.keys.all.map(\.name) == ["guest"])
     }
 
-    @Test("Guests leave sessions for the operator")
+    @Test("Guests leave sessions for the operator and for other keys (S16)")
     func sessions() {
         var cell = Cell.withKeys()
         cell.enter(ClientKey(id: 5, name: "guest"))
@@ -157,6 +157,8 @@ extension Cell {
             _ = cell.run(.openSession(nonce: nonce + 9, label: ""))
         }
         cell.keyID = 0
-        #expect(cell.open(nonce: 2) != .none)
+        cell.session = cell.open(nonce: 2)
+        cell.enter(ClientKey(id: 6, name: "quiet"))
+        #expect(cell.session != .none)
     }
 }

@@ -79,23 +79,25 @@ struct KeyGateTests {
         _ = try other.call(Self.request, timeout: .seconds(10))
     }
 
-    @Test("Unanswered requests of one key hold back that key only")
+    @Test("Unanswered requests of two keys hold back only those keys (S16)")
     func share() throws {
         let node = try ToyNode(master(1))
         defer { node.stop() }
-        node.validKeys.withLock { $0 = [5, 6] }
-        let (greedy, modest) = (dialer(keyID: 5), dialer(keyID: 6))
-        defer { for dialer in [greedy, modest] { dialer.shutDown() } }
-        let connection = try greedy.connect(to: node.address)
+        node.validKeys.withLock { $0 = [5, 6, 7] }
+        let (greedy, modest) = ([dialer(keyID: 5), dialer(keyID: 7)], dialer(keyID: 6))
+        defer { for dialer in greedy + [modest] { dialer.shutDown() } }
+        let connections = try greedy.map { try $0.connect(to: node.address) }
         let payload = [UInt8](repeating: 0, count: Limits.framePayload)
         var sent = 0
-        while sent <= Limits.clientBudget,
-            try connection.call(Self.request, timeout: .seconds(20)).kind == .writeRequest
-        {
-            for _ in 0..<8 {
-                let frame = Frame(kind: .writeRequest, head: [4], payload: payload[...])
-                connection.start(frame, timeout: .seconds(60)) { _ in }
-                sent += payload.count
+        for connection in connections {
+            while sent <= Limits.clientBudget,
+                try connection.call(Self.request, timeout: .seconds(20)).kind == .writeRequest
+            {
+                for _ in 0..<8 {
+                    let frame = Frame(kind: .writeRequest, head: [4], payload: payload[...])
+                    connection.start(frame, timeout: .seconds(60)) { _ in }
+                    sent += payload.count
+                }
             }
         }
         #expect(sent < Limits.clientBudget)
