@@ -8,6 +8,7 @@
 //     commands or between leaders, and are never reused (S8).
 
 package import Base
+package import FileTree
 
 package struct Command: Hashable, Sendable {
     /// The leader's wall clock at the proposal. It never moves the log time backwards (M14).
@@ -84,6 +85,8 @@ package struct Command: Hashable, Sendable {
         /// One step of a conversion, of a snapshot's removal, and of the expiry of deleted files.
         /// With `isShortOfSpace`, the oldest deleted files go early. -> done
         case maintainVolumes(isShortOfSpace: Bool)
+        /// The same step, but it expires only within the scope. From log format 4 on. -> done
+        case maintainScope(ExpiryScope, isShortOfSpace: Bool)
         /// Every set fences the sessions up to this version of the fence list and has committed
         /// their writes, so their write leases are released (V1). -> done
         case freeLeases(UInt64)

@@ -2,6 +2,7 @@
 // client may send is always decodable: bounds of the format are above those that apply checks.
 
 package import Base
+import FileTree
 
 /// The version of the coding; another one is refused.
 private let version: UInt8 = 1
@@ -62,6 +63,7 @@ extension Command {
         case .reopenSet(let set): writer.put(tag: 24, set)
         case .extendPlan(let plan): writer.put(tag: 25, plan)
         case .maintainVolumes(let isShort): writer.put(tag: 26, isShort)
+        case .maintainScope(let scope, let isShort): writer.put(tag: 40, scope, isShort)
         case .freeLeases(let version): writer.put(tag: 27, version)
         case .scheduledSnapshot(let volume, let identity): writer.put(tag: 28, volume, identity)
         }
@@ -125,6 +127,7 @@ extension Command {
         case 24: action = try .reopenSet(reader.get())
         case 25: action = try .extendPlan(reader.get())
         case 26: action = try .maintainVolumes(isShortOfSpace: reader.get())
+        case 40: action = try .maintainScope(reader.get(), isShortOfSpace: reader.get())
         case 27: action = try .freeLeases(reader.get())
         case 28: action = try .scheduledSnapshot(reader.get(), identity: reader.get())
         case 32: action = try .archive(reader.get())

@@ -111,7 +111,8 @@ package struct MasterState: Sendable {
         case .postponeDeadlines(let jump): postponeDeadlines(by: jump)
         case .record(let kind, let subject, let name):
             events.note(kind, subject, name, merges: kind == .copyAbandoned)
-        case .maintainVolumes(let isShort): maintainVolumes(isShortOfSpace: isShort)
+        case .maintainVolumes(let isShort): maintainVolumes(nil, isShortOfSpace: isShort)
+        case .maintainScope(let scope, let isShort): maintainVolumes(scope, isShortOfSpace: isShort)
         case .freeLeases(let version): freeLeases(through: version)
         case .archive(let step): return apply(step)
         case .skipRestore(let number): return skipRestore(number)
@@ -150,8 +151,9 @@ package struct MasterState: Sendable {
         for key in keys.ended(at: time) { revoke(key) }
     }
 
-    private mutating func maintainVolumes(isShortOfSpace: Bool) {
-        tree.maintain(at: time, format: format, isShortOfSpace: isShortOfSpace) { [sessions] in
+    private mutating func maintainVolumes(_ scope: ExpiryScope?, isShortOfSpace: Bool) {
+        tree.maintain(at: time, format: format, isShortOfSpace: isShortOfSpace, scope: scope) {
+            [sessions] in
             SessionCensus(live: sessions.records.map(\.id), lastFenced: sessions.fences.last)
         }
     }

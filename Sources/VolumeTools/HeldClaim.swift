@@ -86,7 +86,9 @@ struct HeldClaim {
         if try isReserved(bound) { return }
         let result = try exact()
         if result != bound, try isReserved(result) { return }
-        let isOwn = !volume.volume.settings.quota.covers(result)
+        let isOwn =
+            !volume.volume.settings.quota.covers(result)
+            || (result - volume.used).files > volume.metadata.room
         throw MartletError(noRoomFor: result, in: isOwn ? volume.path.name : "an enclosing volume")
     }
 }
@@ -94,6 +96,6 @@ struct HeldClaim {
 extension MartletError {
     init(noRoomFor usage: VolumeUsage, in place: String) {
         self.init(file: .quota, "\(usage.bytes) bytes in \(usage.files) files do not fit \(place)")
-        message += "; raise it with martlet volume set --size or --files"
+        message += "; raise it with martlet volume set --size or --files, or with --metadata"
     }
 }

@@ -148,6 +148,7 @@ package struct VolumeService: Sendable {
             default: throw FileError.io
             }
         } catch {
+            if error == .quota, case .snapshot = change { return Refusal(.metadataLimit, 0) }
             throw error == .notSupported ? .olderMasters : MartletError(file: error, what)
         }
     }

@@ -78,14 +78,14 @@ func fullMemory() throws {
 @Test("New files are refused before a checkpoint outgrows its format")
 func largestCheckpoint() {
     var watch = MemoryWatch()
-    func shortage(percent: Int, inodes: UInt64) -> SpaceFacts.Shortage? {
+    func shortage(percent: Int, bytes: UInt64) -> SpaceFacts.Shortage? {
         let blocks = CheckpointPlan.blockBound * percent / 100
-        _ = watch.observe(memoryPercent: 10, blocks: blocks, inodes: inodes)
+        _ = watch.observe(memoryPercent: 10, blocks: blocks, bytes: bytes)
         return watch.shortage
     }
-    #expect(shortage(percent: 79, inodes: 1_000) == nil)
-    #expect(shortage(percent: 80, inodes: 1_001) == .checkpoint)
-    #expect(shortage(percent: 80, inodes: 1_000) == nil)
+    #expect(shortage(percent: 79, bytes: 1_000) == nil)
+    #expect(shortage(percent: 80, bytes: 1_001) == .checkpoint)
+    #expect(shortage(percent: 80, bytes: 1_000) == nil)
 }
 
 @Test("On a full disk a leader refuses changes and answers questions, until there is space (C20)")

@@ -36,6 +36,7 @@ extension Volume {
             ("snapshot-dir", settings.snapshotDirectory.map { String(name: $0) }),
             ("hourly", "\(kept.hourly)"), ("daily", "\(kept.daily)"), ("weekly", "\(kept.weekly)"),
             ("monthly", "\(kept.monthly)"), ("max-age", "\(schedule.maxAgeSeconds)s"),
+            ("metadata", supplement.metadataLimit.map(limit)),
         ]
         return texts.map { ($0, $1 ?? "inherit") }
     }

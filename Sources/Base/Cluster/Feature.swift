@@ -17,7 +17,7 @@ package enum Feature: Sendable {
     // Protocol 7, log format 4.
     case archive, deletedOrigins, eventAuthors, relay, reachSurvey, faultHistory, pathProbes
     case mirrorClaims, retention, goalChecks, spaceReserve, cloneFlags, futureTimes
-    case sessionGrace, orphanHandover, repeatedRestores, keyLists, sessionShares
+    case sessionGrace, orphanHandover, repeatedRestores, metadataLimits, keyLists, sessionShares
     case leaderLease, keptPages, nameLeases, overlays, snapshotListings
 
     /// The log format that this release writes.
@@ -32,7 +32,8 @@ package enum Feature: Sendable {
         case .sharedWriters, .fileDelegations, .orphanOwners, .keyRenewal, .restoreAudit: 3
         case .archive, .deletedOrigins, .eventAuthors, .relay, .reachSurvey, .faultHistory: 4
         case .pathProbes, .mirrorClaims, .retention, .goalChecks, .spaceReserve, .cloneFlags: 4
-        case .futureTimes, .sessionGrace, .orphanHandover, .repeatedRestores, .keyLists,
+        case .futureTimes, .sessionGrace, .orphanHandover, .repeatedRestores, .metadataLimits,
+            .keyLists,
             .sessionShares:
             4
         case .leaderLease, .keptPages, .nameLeases, .overlays, .snapshotListings: 4

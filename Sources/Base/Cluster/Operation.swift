@@ -289,6 +289,8 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
         case olderServer = 46
         case layersTooDeep = 47
         case changedChain = 48
+        /// Only scheduled snapshots get this cause. Clients get EDQUOT, which all releases know.
+        case metadataLimit = 61
     }
     package var cause: Cause
     package var subject: UInt64
@@ -370,6 +372,10 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
         case .layersTooDeep:
             "the chunk servers have not merged the layers of earlier snapshots: check their logs "
                 + "and their free space"
+        case .metadataLimit:
+            "the volume has reached its metadata limit: remove snapshots (martlet snapshot "
+                + "remove), purge deleted files (martlet deleted purge), or raise the limit "
+                + "(martlet volume set --metadata)"
         case .changedChain: "the layers of the chunk have changed"
         case .changeOpen where subject == 0:
             "another membership change is in progress: try again later"

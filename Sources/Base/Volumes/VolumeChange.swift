@@ -51,6 +51,8 @@ package enum VolumeChange: Hashable, Coded {
     case keepSnapshot(BarrierNumber, name: String, VolumeSnapshot.Origin, identity: UInt64)
     /// -> done or refused
     case schedule(VolumeID, VolumeSchedule)
+    /// Sets `Volume.Supplement.metadataLimit`. -> done or refused
+    case limitMetadata(VolumeID, UInt64?)
 
     /// The log format that introduced the change.
     package var format: UInt16 {
@@ -60,6 +62,7 @@ package enum VolumeChange: Hashable, Coded {
             Feature.retention.format
         case .restoreDeleted: Feature.deletedOrigins.format
         case .overlay: Feature.overlays.format
+        case .limitMetadata: Feature.metadataLimits.format
         case .reapplyGoal: Feature.goalChecks.format
         default: Feature.volumes.format
         }
@@ -98,6 +101,7 @@ package enum VolumeChange: Hashable, Coded {
         case .keepSnapshot(let snapshot, let name, let origin, let identity):
             writer.put(tag: 25, snapshot, name, origin, identity)
         case .schedule(let volume, let schedule): writer.put(tag: 26, volume, schedule)
+        case .limitMetadata(let volume, let bytes): writer.put(tag: 30, volume, bytes)
         }
     }
 
@@ -128,6 +132,7 @@ package enum VolumeChange: Hashable, Coded {
             self = try .keepSnapshot(
                 reader.get(), name: reader.get(), reader.get(), identity: reader.get())
         case 26: self = try .schedule(reader.get(), reader.get())
+        case 30: self = try .limitMetadata(reader.get(), reader.get())
         case let tag: throw .invalid(field: "volume change", value: UInt64(tag))
         }
     }

@@ -70,18 +70,20 @@ extension Volume: Supplemented {
         package var isRetiring = PerPeriod(repeating: false)
         /// When the volume became a mirror.
         package var mirrorSince: Timestamp?
+        /// The most bytes of metadata (V30). Nil inherits the limit, and `.max` means none.
+        package var metadataLimit: UInt64?
 
         package init() {}
 
         package func encode(into writer: inout ByteWriter) {
             writer.put(weekly, monthly, nextWeekly, nextMonthly)
-            writer.put(maxAgeSeconds, isRetiring, mirrorSince)
+            writer.put(maxAgeSeconds, isRetiring, mirrorSince, metadataLimit)
         }
         package init(from reader: inout ByteReader) throws(DecodeError) {
             (weekly, monthly) = try (reader.get(), reader.get())
             (nextWeekly, nextMonthly) = try (reader.get(), reader.get())
             (maxAgeSeconds, isRetiring) = try (reader.get(), reader.get())
-            mirrorSince = try reader.get()
+            (mirrorSince, metadataLimit) = try (reader.get(), reader.get())
         }
     }
 

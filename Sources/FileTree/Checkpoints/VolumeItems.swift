@@ -142,7 +142,9 @@ extension FileTree {
     /// Recomputes the usage of the volumes and the reference counts of frozen chunks.
     mutating func finishVolumes() -> Bool {
         guard hasVolumes else { return true }
-        for slot in 1...inodes.lastSlot where inodes[slot].kind != nil && !isHidden(slot) {
+        for slot in 1...inodes.lastSlot where inodes[slot].kind != nil {
+            recount(inodes.id(slot))
+            if isHidden(slot) { continue }
             volumes.count(used: inodes[slot].usage, in: inodes[slot].volume, &+)
         }
         return layers.finishRestore()

@@ -61,6 +61,10 @@ struct InodeVersion: Coded {
 
     init(_ inode: InodeID, _ record: InodeRecord) { (self.inode, self.record) = (inode, record) }
 
+    /// The size of the parts whose length varies.
+    var extraBytes: UInt64 {
+        VolumeMetadata.Cost.of(extended) + UInt64(target.count + 8 * homes.count)
+    }
     /// The directories that contain the inode.
     var parents: [InodeID] {
         if record.kind == .directory { return [InodeID(rawValue: record.place)] }
@@ -135,6 +139,10 @@ package struct HistoryTable: Sendable {
             return left.hash != right.hash ? left.hash < right.hash : left.row < right.row
         }
     }
+    private struct Total: Keyed, Sendable {
+        var key: VolumeID
+        var bytes: UInt64
+    }
     private(set) var inodes = OrderedTable<InodeRow>()
     private(set) var names = OrderedTable<NameRow>()
     /// The chunks of a content row are in the `LayerTable`.
@@ -143,8 +151,12 @@ package struct HistoryTable: Sendable {
     private var hashes = OrderedTable<NameHash>()
     /// By slot. It ends after the last stamp that was ever set.
     private var stamps = Slab<Stamps>()
+    private var totals = OrderedTable<Total>()
+    /// The estimated size of all rows (V30).
+    private(set) var bytes: UInt64 = 0
 
     package var count: Int { listings.count }
+    func bytes(in volume: VolumeID) -> UInt64 { totals[volume]?.bytes ?? 0 }
 
     subscript(slot: Int) -> Stamps {
         get { slot < stamps.count ? stamps[slot] : Stamps() }
@@ -216,15 +228,18 @@ package struct HistoryTable: Sendable {
 
     mutating func insert(_ row: InodeRow) {
         inodes.insert(row)
+        count(row.head, extra: row.version.extraBytes, &+)
         listings.insert(Listing(owner: row.head.owner, row: row.key))
     }
     mutating func insert(_ row: NameRow) {
         names.insert(row)
+        count(row.head, extra: UInt64(row.name.count), &+)
         hashes.insert(NameHash(hash: Checksum(of: row.name).value, row: row.key))
         listings.insert(Listing(owner: row.head.owner, row: row.key))
     }
     mutating func insert(content row: RowHead) {
         contents.insert(row)
+        count(row, extra: 0, &+)
         listings.insert(Listing(owner: row.owner, row: row.key))
     }
 
@@ -240,11 +255,22 @@ package struct HistoryTable: Sendable {
     mutating func remove(_ row: RowHead) {
         listings.remove(Listing(owner: row.owner, row: row.key))
         switch row.key.position {
-        case RowKey.inode: inodes.remove(row.key)
-        case RowKey.content: contents.remove(row.key)
+        case RowKey.inode:
+            if let old = inodes.remove(row.key) { count(row, extra: old.version.extraBytes, &-) }
+        case RowKey.content: if contents.remove(row.key) != nil { count(row, extra: 0, &-) }
         default:
             guard let name = names.remove(row.key)?.name else { return }
             hashes.remove(NameHash(hash: Checksum(of: name).value, row: row.key))
+            count(row, extra: UInt64(name.count), &-)
         }
+    }
+
+    private mutating func count(
+        _ row: RowHead, extra: UInt64, _ apply: (UInt64, UInt64) -> UInt64
+    ) {
+        let size = VolumeMetadata.Cost.historyRow + extra
+        let total = Total(key: row.volume, bytes: apply(bytes(in: row.volume), size))
+        if total.bytes == 0 { totals.remove(row.volume) } else { totals.insert(total) }
+        bytes = apply(bytes, size)
     }
 }

@@ -89,9 +89,20 @@ extension FileTree {
         if !own.isEmpty { inodes[slot].truncation &+= 1 }
     }
 
-    /// Passes at most `limit` rows of a hidden snapshot to its predecessor, or frees them.
+    /// Reclaims at most `limit` rows of hidden snapshots, in equal shares by volume (V31).
     mutating func passRows(limit: Int) {
-        guard let hidden = snapshots.removed.first else { return }
+        guard let oldest = snapshots.removed.first else { return }
+        guard context.format >= Feature.metadataLimits.format else {
+            return passRows(of: oldest, limit: limit)
+        }
+        // The log time stands in for a cursor, which checkpoints would have to store.
+        var random = SeededRandom(seed: UInt64(truncatingIfNeeded: context.time.nanoseconds))
+        let served = snapshots.oldestHidden(turn: random.next(), limit: ExpiryScope.limit)
+        for hidden in served { passRows(of: hidden, limit: max(1, limit / served.count)) }
+    }
+
+    /// Passes at most `limit` rows of a hidden snapshot to its predecessor, or frees them.
+    private mutating func passRows(of hidden: BarrierNumber, limit: Int) {
         let keys = history.lastRows(of: hidden, limit: limit)
         for key in keys {
             guard let row = history.head(key) else { preconditionFailure("a listed row exists") }

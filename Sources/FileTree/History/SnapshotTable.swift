@@ -28,6 +28,8 @@ package struct SnapshotTable: Sendable {
     private(set) var entries = OrderedTable<Entry>()
     /// The visible snapshots of each volume, in ascending order.
     private var lists = OrderedTable<List>()
+    /// The same for hidden snapshots.
+    private var hiddenLists = OrderedTable<List>()
     private var handles = OrderedTable<Handle>()
     /// Both in ascending order.
     private(set) var removed: [BarrierNumber] = []
@@ -39,6 +41,17 @@ package struct SnapshotTable: Sendable {
     func id(withHandle handle: UInt32) -> BarrierNumber? { handles[handle]?.id }
     func ids(of volume: VolumeID) -> [BarrierNumber] { lists[volume]?.ids ?? [] }
     package func count(of volume: VolumeID) -> Int { ids(of: volume).count }
+    /// The number of snapshots that are not temporary.
+    package func listedCount(of volume: VolumeID) -> Int {
+        let own = ids(of: volume)
+        return own.count - temporary.count { own.contains($0) }
+    }
+    /// The oldest hidden snapshots of at most `limit` volumes. `turn` selects the first volume.
+    func oldestHidden(turn: UInt64, limit: Int) -> [BarrierNumber] {
+        let skipped = hiddenLists.count > limit ? Int(turn % UInt64(hiddenLists.count)) : 0
+        let later = hiddenLists.dropFirst(skipped).prefix(limit).map { $0.ids[0] }
+        return later + hiddenLists.prefix(min(skipped, limit - later.count)).map { $0.ids[0] }
+    }
     /// Oldest first.
     package func all(of volume: VolumeID) -> [VolumeSnapshot] {
         ids(of: volume).compactMap { self[$0] }
@@ -67,6 +80,7 @@ package struct SnapshotTable: Sendable {
         handles.insert(Handle(key: id.handle, id: id))
         if entry.isRemoved {
             removed.append(id)
+            updateHidden(of: volume) { $0.append(id) }
         } else {
             lists.insert(List(key: volume, ids: ids(of: volume) + [id]))
             if entry.snapshot.kind == .temporary { temporary.append(id) }
@@ -85,11 +99,20 @@ package struct SnapshotTable: Sendable {
         if rest.isEmpty { lists.remove(volume) } else { lists.insert(List(key: volume, ids: rest)) }
         temporary.removeAll { $0 == id }
         removed.insert(id, at: removed.firstIndex { $0 > id } ?? removed.count)
+        updateHidden(of: volume) { $0.insert(id, at: $0.firstIndex { $0 > id } ?? $0.count) }
     }
     /// Forgets a hidden snapshot under which no row is listed.
     mutating func forget(_ id: BarrierNumber) {
-        entries.remove(id)
+        guard let volume = entries.remove(id)?.snapshot.volume else { return }
+        updateHidden(of: volume) { $0.removeAll { $0 == id } }
         handles.remove(id.handle)
         removed.removeAll { $0 == id }
+    }
+    private mutating func updateHidden(
+        of volume: VolumeID, _ change: (inout [BarrierNumber]) -> Void
+    ) {
+        var list = hiddenLists.remove(volume) ?? List(key: volume)
+        change(&list.ids)
+        if !list.ids.isEmpty { hiddenLists.insert(list) }
     }
 }

@@ -152,6 +152,7 @@ extension FileTree {
         own.rights = inodes[slot].mode
         let updated = ExtendedAttribute(name: AccessList.access, value: own.bytes)
         xattrs.replace(xattrs[inode].map { $0.name == updated.name ? updated : $0 }, of: inode)
+        recount(inode)
     }
 
     /// Validates a new ACL. Returns the value to store, if any, and the resulting mode.

@@ -82,6 +82,7 @@ extension FileTree {
         name == AccessList.access || name == AccessList.standard
     }
     private mutating func noteExtendedChange(_ inode: InodeID, _ slot: Int) {
+        recount(inode)
         if xattrs[inode].contains(where: { isAccessList($0.name) }) {
             inodes[slot].flags.insert(.accessList)
         } else {

@@ -100,6 +100,7 @@ extension FileTree {
         let barrier = volumes.counters.barrier
         if barrier != .none { history[slot] = Stamps(inode: barrier, content: barrier) }
         account(slot, from: .zero, isAllowed: context.isReplay)
+        defer { recount(inode) }
         if creation.inode != nil { delegations.removeReservation(inode, of: session) }
         if !inherited.lists.isEmpty { xattrs.replace(inherited.lists, of: inode) }
         guard isNamed else {
@@ -176,6 +177,7 @@ extension FileTree {
     mutating func addLink(_ slot: Int, _ parent: Int, _ name: [UInt8]) {
         let (inode, directory) = (inodes.id(slot), inodes.id(parent))
         inodes[slot].links += 1
+        recount(inode)
         noteChange(slot)
         homes.add(inode, &inodes[slot], to: directory)
         insertName(parent, name, inode)
@@ -225,6 +227,7 @@ extension FileTree {
             return dispose(of: entry.inode)
         }
         inodes[slot].links -= 1
+        defer { recount(entry.inode) }
         noteChange(slot)
         homes.remove(entry.inode, &inodes[slot], from: inodes.id(parent))
         // A conversion would not notice that the only link is now outside its volume.
@@ -257,6 +260,7 @@ extension FileTree {
         xattrs.replace([], of: inode)
         locks.removeAll(of: inode)
         inodes.free(slot)
+        recount(inode)
     }
 
     /// Releases a session's hold on an orphan, and frees the inode if that was the last one.

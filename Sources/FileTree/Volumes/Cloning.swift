@@ -95,6 +95,7 @@ extension FileTree {
             inodes[slot].flags.intersection(.sparse))
         if !old.flags.isDisjoint(with: .settable) { inodes.noteFlagged() }
         xattrs.replace(version.extended, of: inodes.id(slot))
+        recount(inodes.id(slot))
     }
 
     private mutating func copyContent(of source: Source, to slot: Int, isNew: Bool)

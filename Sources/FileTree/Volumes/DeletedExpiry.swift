@@ -58,65 +58,69 @@ extension FileTree {
         let keepsTooMany = deleted.usage(in: volume).files > limit.files
         return keepsTooMany || deleted.rows[key]?.isExpendable == true ? key : nil
     }
-    private func cellShortage(isShortOfSpace: Bool) -> PurgeOrder.Shortage? {
-        isShortOfSpace && deleted.holdsSpace
-            ? .bytes : deleted.count > Limits.deletedNames ? .names : nil
-    }
 
     /// Whether `expireDeleted` has work.
-    func hasDueDeleted(_ context: ChangeContext, isShortOfSpace: Bool) -> Bool {
-        guard context.hasDeletedDetails else {
-            return !expiringVolumes(at: context.time, isShortOfSpace: isShortOfSpace).isEmpty
-        }
-        return !deleted.bareRows.isEmpty || cellShortage(isShortOfSpace: isShortOfSpace) != nil
-            || deleted.oldestRows.contains {
-                isExpired($0, at: context.time)
-                    || excessRow(in: $0.key.volume, over: deletedLimit(in: $0.key.volume)) != nil
-            }
+    func hasDueDeleted(in volume: VolumeID, at time: Timestamp) -> Bool {
+        guard let oldest = oldestRows(in: volume, limit: 1).first else { return false }
+        return isExpired(oldest, at: time)
+            || excessRow(in: volume, over: deletedLimit(in: volume)) != nil
     }
 
-    /// Purges at most `limit` rows that are due, and as many for a shortage of the cell.
-    mutating func expireDeleted(isShortOfSpace: Bool, limit: Int) {
-        guard context.hasDeletedDetails else {
-            return expireOldest(at: context.time, isShortOfSpace: isShortOfSpace, limit: limit)
-        }
-        guard deleted.bareRows.isEmpty else { return completeBareRows(limit: limit) }
+    /// Purges at most `limit` rows that are too old, or exceed the volume's limit.
+    mutating func expireDeleted(in volume: VolumeID, limit: Int) {
         var left = limit
-        for oldest in deleted.oldestRows {
-            let volume = oldest.key.volume
-            while left > 0, let row = oldestRows(in: volume, limit: 1).first,
-                isExpired(row, at: context.time)
-            {
-                purge(row.key)
-                left -= 1
-            }
-            let most = deletedLimit(in: volume)
-            left -= purgeEarly(in: volume, limit: left) { $0.excessRow(in: volume, over: most) }
+        while left > 0, let row = oldestRows(in: volume, limit: 1).first,
+            isExpired(row, at: context.time)
+        {
+            purge(row.key)
+            left -= 1
         }
-        if let shortage = cellShortage(isShortOfSpace: isShortOfSpace) {
-            relieve(shortage, limit: limit)
+        let most = deletedLimit(in: volume)
+        purgeEarly(in: volume, limit: left) { $0.excessRow(in: volume, over: most) }
+    }
+
+    // MARK: Shortages of the cell
+
+    /// An early purge in the volume that keeps the most of what the cell lacks.
+    struct Relief {
+        let shortage: PurgeOrder.Shortage
+        let first: DeletedKey
+        /// The most rows that are needed.
+        let rows: Int
+    }
+
+    func relief(_ scope: ExpiryScope, isShortOfSpace: Bool) -> Relief? {
+        if isShortOfSpace, deleted.holdsSpace, let first = deleted.firstRow(for: .bytes, above: 0) {
+            return Relief(shortage: .bytes, first: first, rows: .max)
         }
+        let excess = scope.isShortOfMemory ? Int.max : deleted.count - Limits.deletedNames
+        // Every volume keeps its share of the table, whatever the others do.
+        let share = UInt64(Limits.deletedNames / Limits.volumes)
+        guard excess > 0, let first = deleted.firstRow(for: .names, above: share) else {
+            return nil
+        }
+        let rows = Int(deleted.weight(in: first.volume).files - share)
+        return Relief(shortage: .names, first: first, rows: min(excess, rows))
     }
 
     /// Disks report freed space late, so one step frees only a part of what deleted files hold.
-    private mutating func relieve(_ shortage: PurgeOrder.Shortage, limit: Int) {
-        guard let first = deleted.order.next(for: shortage, in: nil) else { return }
+    mutating func relieve(_ relief: Relief, limit: Int) {
+        let (shortage, first) = (relief.shortage, relief.first)
         let (before, isExpendable) = (deleted.storedBytes, deleted.rows[first]?.isExpendable)
         let enough = max(UInt64(Limits.chunk), before / 16)
         if shortage == .bytes { deleted.lastReclaim = context.time }
-        purgeEarly(in: first.volume, limit: limit) { tree in
-            guard tree.cellShortage(isShortOfSpace: shortage == .bytes) == shortage,
-                before &- tree.deleted.storedBytes < enough,
+        purgeEarly(in: first.volume, limit: min(limit, relief.rows)) { tree in
+            let needsBytes = tree.deleted.holdsSpace && before &- tree.deleted.storedBytes < enough
+            guard shortage == .names || needsBytes,
                 let next = tree.deleted.order.next(for: shortage, in: first.volume)
             else { return nil }
             return tree.deleted.rows[next]?.isExpendable == isExpendable ? next : nil
         }
     }
 
-    /// Returns the number of purged rows.
-    @discardableResult private mutating func purgeEarly(
+    private mutating func purgeEarly(
         in volume: VolumeID, limit: Int, _ next: (FileTree) -> DeletedKey?
-    ) -> Int {
+    ) {
         var (count, isLoss) = (0, false)
         while count < limit, let key = next(self) {
             if deleted.rows[key]?.isExpendable == false { isLoss = true }
@@ -124,7 +128,6 @@ extension FileTree {
             count += 1
         }
         if isLoss { note(.deletedPurgedEarly, of: volume) }
-        return count
     }
 
     // MARK: Log format 3
@@ -133,7 +136,7 @@ extension FileTree {
         !volumes.tightestQuota(of: volume).size.covers(deleted.usage(in: volume))
     }
     /// The volumes whose oldest rows must go.
-    private func expiringVolumes(at time: Timestamp, isShortOfSpace: Bool) -> [(
+    func expiringVolumes(at time: Timestamp, isShortOfSpace: Bool) -> [(
         id: VolumeID, isForced: Bool
     )] {
         let oldest = deleted.oldestRows
@@ -144,7 +147,7 @@ extension FileTree {
         }
         .map { ($0.key.volume, $0.key == first) }
     }
-    private mutating func expireOldest(at time: Timestamp, isShortOfSpace: Bool, limit: Int) {
+    mutating func expireOldest(at time: Timestamp, isShortOfSpace: Bool, limit: Int) {
         var left = limit
         for (volume, isForced) in expiringVolumes(at: time, isShortOfSpace: isShortOfSpace) {
             var isEarly = false

@@ -53,6 +53,7 @@ extension FileTree {
             return removeInode(inode)
         }
         locks.removeAll(of: inode)
+        recount(inode)
         weigh(slot)
     }
 

@@ -17,7 +17,8 @@ extension DeletedAccess {
         func isWithin(_ inner: [UInt8], _ outer: [UInt8]) -> Bool {
             (inner + slash).starts(with: outer + slash)
         }
-        let scanned = Array(tree.deleted.rows.elements(from: first).prefix(Limits.purgedNames + 1))
+        guard let start = firstRow(from: first, near: path) else { return ([], nil) }
+        let scanned = Array(tree.deleted.rows.elements(from: start).prefix(Limits.purgedNames + 1))
         guard let volume = scanned.first?.key.volume else { return ([], nil) }
         let root = tree.paths(of: [tree.volumes[volume]?.root ?? .root], limit: limit)[0]
         guard isWithin(root, wanted) || isWithin(wanted, root) else {
@@ -41,15 +42,37 @@ extension DeletedAccess {
         return (entries, scanned.dropFirst(rows.count).first?.key)
     }
 
+    /// The last live directory on a path, and whether the path ends there.
+    private func lastDirectory(of path: [UInt8]) -> (InodeID, isWhole: Bool) {
+        var last = base
+        for name in path.split(separator: UInt8(ascii: "/")) {
+            guard let next = tree.child(last, Array(name)), tree.home(of: next) == next else {
+                return (last, false)
+            }
+            last = next
+        }
+        return (last, true)
+    }
+
+    /// Skips the volumes that are neither around nor below the path, so they cost no requests.
+    private func firstRow(from first: DeletedKey, near path: [UInt8]) -> DeletedKey? {
+        let (top, isWhole) = lastDirectory(of: path)
+        let around = Set(ancestors(of: top))
+        var rows = tree.deleted.rows.elements(from: first)
+        while let key = rows.next()?.key {
+            guard let volume = tree.volumes[key.volume], volume.state == .active,
+                !around.contains(volume.root),
+                !(isWhole && ancestors(of: volume.root).contains(top))
+            else { return key }
+            rows = tree.deleted.rows.elements(from: DeletedKey(volume: key.volume, number: .max))
+        }
+        return nil
+    }
+
     /// One delegated directory of each other client whose journal may have removed names at or
     /// below `path`. A journal changes a volume only under a write lease (V1).
     package func delegations(at path: [UInt8]) -> [InodeID] {
-        var (way, isWhole) = ([base], true)
-        for name in path.split(separator: UInt8(ascii: "/")) where isWhole {
-            let next = tree.child(way[way.count - 1], Array(name))
-            if let next, tree.home(of: next) == next { way.append(next) } else { isWhole = false }
-        }
-        let top = way[way.count - 1]
+        let (top, isWhole) = lastDirectory(of: path)
         let volume = tree.volume(of: top)
         let writers = tree.leases.all.filter {
             !$0.isExpired && (volume == .none || tree.volumes.covers(volume, $0.volume))

@@ -46,6 +46,22 @@ package struct DeletedTable: Sendable {
     package func usage(in volume: VolumeID) -> VolumeUsage { totals[volume]?.usage ?? .zero }
     /// The allocated bytes and the number of the rows that have details.
     func weight(in volume: VolumeID) -> VolumeUsage { totals[volume]?.weight ?? .zero }
+    func count(in volume: VolumeID) -> UInt64 {
+        totals[volume].map { max($0.usage.files, $0.weight.files) } ?? 0
+    }
+    /// The next volumes that have rows, in ascending order.
+    func volumes(after last: VolumeID, limit: Int) -> [VolumeID] {
+        Array(totals.elements(from: last).lazy.map { $0.key }.filter { $0 != last }.prefix(limit))
+    }
+    /// The row to purge first in the volume that keeps the most, if it keeps more than `spared`.
+    func firstRow(for shortage: PurgeOrder.Shortage, above spared: UInt64) -> DeletedKey? {
+        var largest: (row: DeletedKey?, amount: UInt64) = (nil, spared)
+        for total in totals where shortage.amount(of: total.weight) > largest.amount {
+            guard let row = order.next(for: shortage, in: total.key) else { continue }
+            largest = (row, shortage.amount(of: total.weight))
+        }
+        return largest.row
+    }
     /// Whether a purge would free enough space to be worth the loss.
     package var holdsSpace: Bool { storedBytes >= PurgeOrder.largeSize || !bareRows.isEmpty }
     /// Whether rows of names in this directory exist.

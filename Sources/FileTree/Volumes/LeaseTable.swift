@@ -77,12 +77,15 @@ package struct LeaseTable: Sendable {
     }
 
     /// Grants `need`, which must fit, and an eighth of the remaining room. Returns the sum.
+    /// `inodeRoom` is what the volume's metadata limit leaves.
     mutating func grant(
         _ need: VolumeUsage, in volume: VolumeID, to session: SessionID, number: UInt64,
-        _ volumes: inout VolumeTable
+        inodeRoom: UInt64, _ volumes: inout VolumeTable
     ) -> VolumeUsage {
         var lease = lease(of: session, in: volume) ?? HeldLease(session: session, volume: volume)
-        let room = volumes.rewriter(of: volume) == session ? .unlimited : volumes.room(in: volume)
+        var room = volumes.room(in: volume)
+        room.files = min(room.files, max(need.files, inodeRoom))
+        if volumes.rewriter(of: volume) == session { room = .unlimited }
         func amount(_ part: (VolumeUsage) -> UInt64) -> UInt64 {
             if part(room) == .max { return .max }
             if part(need) == 0, part(lease.allowance) > 0 { return 0 }

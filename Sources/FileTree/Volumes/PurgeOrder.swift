@@ -1,4 +1,4 @@
-// The order in which deleted files are purged before their time (V16): temporary files first, then
+// The order in which a volume's deleted files are purged early (V16): temporary files first, then
 // those of the owner who keeps the most. The index is derived from the rows.
 
 import Base
@@ -70,8 +70,8 @@ struct PurgeOrder: Sendable {
         if sum != .zero { totals.insert(Total(key: queue, weight: sum)) }
     }
 
-    /// The row to purge next in a volume, or in the whole cell. `excess` is the amount to free.
-    func next(for shortage: Shortage, in volume: VolumeID?, excess: UInt64 = .max) -> DeletedKey? {
+    /// The row to purge next in a volume. `excess` is the amount to free.
+    func next(for shortage: Shortage, in volume: VolumeID, excess: UInt64 = .max) -> DeletedKey? {
         guard let (owner, sum) = firstAccount(for: shortage, in: volume) else { return nil }
         var found: [DeletedKey] = []
         for total in totals.elements(from: owner) {
@@ -90,11 +90,11 @@ struct PurgeOrder: Sendable {
     }
 
     /// The first queue of the account that must give way, and its amount. This visits each owner.
-    private func firstAccount(for shortage: Shortage, in volume: VolumeID?) -> (Queue, UInt64)? {
+    private func firstAccount(for shortage: Shortage, in volume: VolumeID) -> (Queue, UInt64)? {
         var current = (queue: Queue(volume: .none), sum: UInt64(0))
         var best = current
-        for total in totals.elements(from: Queue(volume: volume ?? .none)) {
-            guard total.key.volume == volume ?? total.key.volume else { break }
+        for total in totals.elements(from: Queue(volume: volume)) {
+            guard total.key.volume == volume else { break }
             let queue = Queue(volume: total.key.volume, account: total.key.account)
             if queue != current.queue { current = (queue, 0) }
             current.sum &+= shortage.amount(of: total.weight)

@@ -1,6 +1,7 @@
 // Taking and expiring scheduled snapshots, and the age of mirrors.
 //
 // Retention counts only the snapshots that exist, so an outage or a clock jump removes none.
+// A schedule that lacks room for metadata also counts those that it could not take (V31).
 
 package import Base
 
@@ -12,6 +13,7 @@ extension FileTree {
         guard let kind = volumes[id]?.dueSnapshot(at: time, format: format)?.kind else {
             return .done
         }
+        guard !metadata(in: id).isAtLimit else { return .refused(Refusal(.metadataLimit, 0)) }
         context = ChangeContext(time: time, format: format)
         do throws(Refusal) {
             let name = VolumeSnapshot.name(of: kind, at: time)
@@ -26,10 +28,15 @@ extension FileTree {
 
     private mutating func expire(_ kind: VolumeSnapshot.Kind, in id: VolumeID) {
         guard let kept = volumes[id]?.schedule.kept[kind] else { return }
-        for old in snapshots.all(of: id).filter({ $0.kind == kind }).dropLast(Int(kept))
-        where old.holds.isEmpty && volumes.claims.reader(of: old.id) == nil {
-            snapshots.hide(old.id)
-        }
+        for old in surplus(kind, in: id, beyond: Int(kept)) { snapshots.hide(old) }
+    }
+
+    /// The snapshots of a kind that precede the newest `kept`, and that nobody holds or reads.
+    private func surplus(_ kind: VolumeSnapshot.Kind, in id: VolumeID, beyond kept: Int)
+        -> [BarrierNumber]
+    {
+        snapshots.all(of: id).filter { $0.kind == kind }.dropLast(kept)
+            .filter { $0.holds.isEmpty && volumes.claims.reader(of: $0.id) == nil }.map { $0.id }
     }
 
     /// Applies a change that may alter the schedule. A new kind is due at once. The snapshots of a
@@ -49,24 +56,51 @@ extension FileTree {
         expireMirror(id)
     }
 
-    /// A kind that was removed from a schedule, and whose snapshots are due to expire.
-    func retiredKind(at time: Timestamp) -> (VolumeID, VolumeSnapshot.Kind)? {
-        for entry in volumes.entries {
-            for kind in VolumeSnapshot.Kind.scheduled
-            where entry.volume.supplement.isRetiring[kind] && entry.volume.dueTimes[kind] <= time {
-                return (entry.key, kind)
-            }
+    // MARK: Expiry without a new snapshot
+
+    /// The kinds that were removed from the schedule, and whose snapshots are due to expire.
+    private func retiredKinds(of volume: Volume, at time: Timestamp) -> [VolumeSnapshot.Kind] {
+        VolumeSnapshot.Kind.scheduled.filter {
+            volume.supplement.isRetiring[$0] && volume.dueTimes[$0] <= time
         }
-        return nil
     }
 
-    mutating func expireRetired(at time: Timestamp) {
-        guard let (id, kind) = retiredKind(at: time) else { return }
-        expire(kind, in: id)
-        let hasHeld = snapshots.all(of: id).contains { $0.kind == kind }
-        volumes.update(id) {
-            $0.supplement.isRetiring[kind] = hasHeld
-            $0.dueTimes[kind] = kind.nextPeriod(after: time)
+    /// The snapshots that expire although a limit stops the schedule. The newest of a kind stays.
+    private func stalledSurplus(of volume: Volume, at time: Timestamp, isShortOfMemory: Bool)
+        -> [BarrierNumber]
+    {
+        guard volume.dueSnapshot(at: time) != nil else { return [] }
+        let lacksRoom = isShortOfMemory || metadata(in: volume.id).isAtLimit
+        guard lacksRoom || snapshots.count(of: volume.id) >= Limits.snapshots else { return [] }
+        return VolumeSnapshot.Kind.scheduled.flatMap { kind -> [BarrierNumber] in
+            let (kept, due) = (Int(volume.schedule.kept[kind]), volume.dueTimes[kind])
+            guard kept > 0, due <= time else { return [] }
+            let delay = time - min(time, max(due, volumes.counters.clockJump))
+            let missed = lacksRoom ? 1 + Int(delay.wholeSeconds) / kind.longestPeriodSeconds : 0
+            return surplus(kind, in: volume.id, beyond: max(1, kept - missed))
+        }
+    }
+
+    /// Whether `expireSnapshots` has work.
+    func hasDueSnapshots(in id: VolumeID, at time: Timestamp, isShortOfMemory: Bool) -> Bool {
+        guard let volume = volumes[id] else { return false }
+        return !retiredKinds(of: volume, at: time).isEmpty
+            || !stalledSurplus(of: volume, at: time, isShortOfMemory: isShortOfMemory).isEmpty
+    }
+
+    mutating func expireSnapshots(in id: VolumeID, isShortOfMemory: Bool) {
+        guard let volume = volumes[id] else { return }
+        let time = context.time
+        for old in stalledSurplus(of: volume, at: time, isShortOfMemory: isShortOfMemory) {
+            snapshots.hide(old)
+        }
+        for kind in retiredKinds(of: volume, at: time) {
+            expire(kind, in: id)
+            let hasHeld = snapshots.all(of: id).contains { $0.kind == kind }
+            volumes.update(id) {
+                $0.supplement.isRetiring[kind] = hasHeld
+                $0.dueTimes[kind] = kind.nextPeriod(after: time)
+            }
         }
     }
 
@@ -81,6 +115,17 @@ extension FileTree {
         guard mirror.incoming == 0, mirror.base != .none else { return }
         for kind in VolumeSnapshot.Kind.scheduled where volume.schedule.kept[kind] > 0 {
             expire(kind, in: id)
+        }
+    }
+}
+
+extension VolumeSnapshot.Kind {
+    fileprivate var longestPeriodSeconds: Int {
+        switch self {
+        case .daily: 86_400
+        case .weekly: 7 * 86_400
+        case .monthly: 31 * 86_400
+        default: 3_600
         }
     }
 }

@@ -23,6 +23,10 @@ extension FileTree {
         case .configure(let id, let new):
             guard let old = volumes[id]?.settings else { return nil }
             return new.quota.covers(old.quota) && new.goal == old.goal ? nil : id
+        // Leases that were granted without a limit have unlimited allowances.
+        case .limitMetadata(let id, let bytes):
+            let new = bytes ?? volumes.metadataLimit(of: volumes[id]?.parent ?? .none)
+            return new < volumes.metadataLimit(of: id) ? id : nil
         case .mirror(let id, .some): return volumes[id]?.mirror?.receiver == session ? nil : id
         default: return nil
         }
@@ -186,6 +190,9 @@ extension FileTree {
         case .schedule(let id, let schedule):
             guard try active(id).schedule != schedule else { return }
             changeSettings(of: id) { $0.schedule = schedule }
+        case .limitMetadata(let id, let bytes):
+            guard try active(id).supplement.metadataLimit != bytes else { return }
+            changeSettings(of: id) { $0.supplement.metadataLimit = bytes }
         default: preconditionFailure("not an operator's change")
         }
     }
@@ -236,11 +243,14 @@ extension FileTree {
         !snapshots.removed.isEmpty
             || conversion?.phase ?? .refreshing != .refreshing && conversionObstacle == nil
     }
-    /// Whether deleted files, snapshots or removed volumes are due. This visits every volume.
-    package func hasExpired(at time: Timestamp, format: UInt16, isShortOfSpace: Bool) -> Bool {
-        unusedVolume != nil || retiredKind(at: time) != nil
-            || hasDueDeleted(
-                ChangeContext(time: time, format: format), isShortOfSpace: isShortOfSpace)
+    /// Whether deleted files, snapshots or removed volumes are due. Without a scope, this visits
+    /// every volume.
+    package func hasExpired(
+        at time: Timestamp, format: UInt16, isShortOfSpace: Bool, scope: ExpiryScope? = nil
+    ) -> Bool {
+        unusedVolume != nil
+            || hasExpired(
+                scope, ChangeContext(time: time, format: format), isShortOfSpace: isShortOfSpace)
     }
     /// A removed volume to which no lease, history row or other volume refers.
     private var unusedVolume: VolumeID? {
@@ -257,14 +267,13 @@ extension FileTree {
 
     /// Does a bounded amount of each kind of background work.
     package mutating func maintain(
-        at time: Timestamp, format: UInt16, isShortOfSpace: Bool,
+        at time: Timestamp, format: UInt16, isShortOfSpace: Bool, scope: ExpiryScope?,
         _ sessions: () -> SessionCensus
     ) {
         context = ChangeContext(time: time, format: format)
         convert(limit: Self.step.inodes, sessions)
         passRows(limit: Self.step.rows)
-        expireDeleted(isShortOfSpace: isShortOfSpace, limit: Self.step.rows)
-        expireRetired(at: time)
+        expire(scope, isShortOfSpace: isShortOfSpace, limit: Self.step.rows)
         if let unused = unusedVolume { volumes.forget(unused) }
     }
     /// Deleted files are kept for their full time after a forward jump of the clock.

@@ -27,6 +27,7 @@ extension FileTree {
         case .exceeds: throw .quota
         case .blocked: return false
         }
+        if !context.isReplay, exceedsMetadataLimit(change, by: session) { throw .quota }
         for inode in touched {
             if let slot = try? slot(inode) { preserve(slot) }
         }
@@ -77,7 +78,7 @@ extension FileTree {
     }
 
     /// What a change adds to a volume, unless an allowance covers it.
-    private func charge(of change: Change) -> (volume: VolumeID, need: VolumeUsage)? {
+    func charge(of change: Change) -> (volume: VolumeID, need: VolumeUsage)? {
         switch change {
         case .create(let creation) where child(creation.parent, creation.name) == nil:
             (volume(of: creation.parent), VolumeUsage(files: 1))
@@ -107,9 +108,9 @@ extension FileTree {
     /// What each enclosing quota would leave without those orphans.
     func rooms(in volume: VolumeID, withoutOrphansSince time: Timestamp) -> [DirectoryProbe.Room] {
         let limited = volumes.chain(volume).filter { $0.volume.settings.quota != .unlimited }
-        guard !limited.isEmpty else { return [] }
-        let recent = Set(orphans.holdings.prefix(Limits.sessions).map { $0.inode })
-            .compactMap(inodes.find).map { inodes[$0] }.filter { $0.changed >= time }
+        guard let outermost = limited.last?.key else { return [] }
+        let held = volumes.ledger.orphans(limit: Limits.sessions) { volumes.covers(outermost, $0) }
+        let recent = held.compactMap(inodes.find).map { inodes[$0] }.filter { $0.changed >= time }
         return limited.map { entry in
             let used = recent.filter { volumes.covers(entry.key, $0.volume) }
                 .reduce(volumes.committed(entry)) { $0 - $1.usage }
@@ -138,7 +139,9 @@ extension FileTree {
         case .acquire(let volume, let number, let need):
             guard volumes[volume]?.state ?? .removed != .removed else { throw .notFound }
             guard !volumes.isReadOnly(volume, for: session) else { throw .readOnly }
-            let allowance = leases.grant(need, in: volume, to: session, number: number, &volumes)
+            let room = unreservedInodes(in: volume)
+            let allowance = leases.grant(
+                need, in: volume, to: session, number: number, inodeRoom: room, &volumes)
             return .leased(
                 WriteLease(
                     volume: volume, barrier: volumes.barrier(of: volume), allowance: allowance,

@@ -53,6 +53,7 @@ package struct VolumeTable: Sendable {
     private var roots = OrderedTable<Root>()
     var counters = VolumeCounters()
     var claims = ClaimTable()
+    @Indirect var ledger = MetadataLedger()
 
     // MARK: Queries
 
@@ -90,6 +91,13 @@ package struct VolumeTable: Sendable {
     }
     package func snapshotDirectory(in id: VolumeID) -> [UInt8] {
         inherited(id) { $0.snapshotDirectory } ?? VolumeSettings.defaultSnapshotDirectory
+    }
+    /// `.max` means none.
+    func metadataLimit(of id: VolumeID) -> UInt64 {
+        for entry in chain(id) {
+            if let limit = entry.volume.supplement.metadataLimit { return limit }
+        }
+        return .max
     }
     /// The last barrier of the volume or of one that encloses it.
     package func barrier(of id: VolumeID) -> BarrierNumber {
@@ -153,14 +161,22 @@ package struct VolumeTable: Sendable {
     mutating func setParent(of id: VolumeID, to parent: VolumeID) {
         guard let entry = entries[id] else { return }
         let barrier = barrier(of: id)
-        count(used: entry.used, reserved: entry.reserved, in: entry.volume.parent, &-)
-        count(used: entry.used, reserved: entry.reserved, in: parent, &+)
+        countNested(used: entry.used, reserved: entry.reserved, in: entry.volume.parent, &-)
+        countNested(used: entry.used, reserved: entry.reserved, in: parent, &+)
         entries.update(id) { ($0.volume.parent, $0.volume.barrier) = (parent, barrier) }
     }
 
     /// Adds to or subtracts from the totals. They wrap around, so that a recount gives the same.
     mutating func count(
         used: VolumeUsage = .zero, reserved: VolumeUsage = .zero, in id: VolumeID,
+        _ apply: (UInt64, UInt64) -> UInt64
+    ) {
+        ledger.count(used: used, reserved: reserved, in: id, apply)
+        countNested(used: used, reserved: reserved, in: id, apply)
+    }
+    /// Changes only the totals that include nested volumes.
+    private mutating func countNested(
+        used: VolumeUsage, reserved: VolumeUsage, in id: VolumeID,
         _ apply: (UInt64, UInt64) -> UInt64
     ) {
         var next = id

@@ -39,7 +39,7 @@ struct HealthFault {
 extension CellOverview {
     /// The instances of a diagnostic finding; empty for other codes.
     func faults(_ code: HealthFinding.Code) -> [HealthFault] {
-        diagnosedFaults(code) + grayFaults(code)
+        diagnosedFaults(code) + grayFaults(code) + space.faults(code)
     }
 
     private func diagnosedFaults(_ code: HealthFinding.Code) -> [HealthFault] {
@@ -177,7 +177,7 @@ extension ClientDetail {
 }
 
 /// Quotes a client's text if it has control characters, which could forge a line of output.
-private func printable(_ text: String) -> String {
+func printable(_ text: String) -> String {
     text.unicodeScalars.contains { $0.properties.generalCategory == .control }
         ? text.shellQuoted : text
 }

@@ -209,7 +209,7 @@ extension CellOverview {
         facts.mastersInMaintenance = status.masters.filter { maintenanceLeft(of: $0) != nil }.map(
             \.id)
         facts.diagnosed = diagnostics.findings
-        if space.shortage != nil { facts.diagnosed.append(.diagnosed(.mastersFull)) }
+        facts.diagnosed += space.findings
         if archive.isBehind, !facts.isLeaderNew {
             facts.diagnosed.append(.diagnosed(.archiveBehind))
         }

@@ -37,7 +37,6 @@ struct HealthText {
             return
                 "the log of \(who) is damaged or on a different disk than before: the master "
                 + "follows the log but does not vote"
-        case .mastersFull: return overview.space.shortage?.cause ?? ""
         case .masterDiskNearlyFull:
             return "the disk of \(who) has less than \(Amounts.human(2 * UInt64(Limits.segment))) "
                 + "free: a master without space for its log cannot lead"
@@ -147,7 +146,8 @@ struct HealthText {
             return
                 "the master should vote again within seconds; if it does not, run martlet master "
                 + "replace"
-        case .mastersFull: return overview.space.shortage?.remedy ?? ""
+        case .mastersFull, .mastersNearlyFull, .volumeMetadataLimit:
+            return overview.space.remedy(for: finding.code)
         case .masterDiskNearlyFull: return "free space on that disk, or run martlet master replace"
         case .setsHeld:
             return

@@ -18,7 +18,8 @@ package struct VolumeReport: Report {
     package func text(_ show: NameStyle) -> String {
         guard !volumes.isEmpty else { return "no volumes" }
         let head = [
-            "VOLUME", "USED", "FILES", "GOAL", "SNAPSHOTS", "SCHEDULE", "DELETED", "KEPT", "STATE",
+            "VOLUME", "USED", "FILES", "GOAL", "SNAPSHOTS", "SCHEDULE", "DELETED", "KEPT",
+            "METADATA", "STATE",
         ]
         return table([head] + volumes.map { [show($0.path.name)] + $0.columns })
     }
@@ -42,8 +43,15 @@ extension VolumeStatus {
             "\(goal)",
             "\(snapshots)" + (snapshotBytes > 0 ? " (\(Amounts.human(snapshotBytes)))" : ""),
             schedule.isEmpty ? "-" : schedule.joined(separator: ", "), Amounts.human(deleted.bytes),
-            Amounts.duration(UInt64(keepDeletedSeconds)), stateText,
+            Amounts.duration(UInt64(keepDeletedSeconds)), metadataText, stateText,
         ]
+    }
+
+    private var metadataText: String {
+        // Masters before protocol version 7 report no metadata.
+        guard metadata.total > 0 else { return "-" }
+        return Amounts.human(metadata.total)
+            + (metadata.limit.map { " of \(Amounts.human($0))" } ?? "")
     }
 
     private var stateText: String {
@@ -51,6 +59,7 @@ extension VolumeStatus {
             return "\(volume.state)" + (awaited.map { ", waiting for client \($0)" } ?? "")
         }
         var parts = [volume.mirror == nil ? "active" : "mirror"]
+        if metadata.isAtLimit { parts.append("at its metadata limit") }
         if let age = mirrorAgeSeconds, volume.mirror?.base != BarrierNumber.none {
             parts.append("\(Amounts.duration(age)) old")
         }
@@ -84,6 +93,8 @@ extension VolumeStatus {
             "weekly": volume.schedule.kept.weekly, "monthly": volume.schedule.kept.monthly,
             "snapshot_dir": snapshotDirectory.name, "keep_deleted_seconds": keepDeletedSeconds,
             "deleted_bytes": deleted.bytes, "deleted_files": deleted.files, "mirror": mirror,
+            "metadata_bytes": metadata.total, "metadata_limit_bytes": metadata.limit,
+            "snapshot_metadata_bytes": metadata.history, "deleted_metadata_bytes": metadata.deleted,
         ])
     }
 }

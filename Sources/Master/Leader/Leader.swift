@@ -139,8 +139,7 @@ struct Leader: Sendable {
         -> PaxosTag?
     {
         if context.metadata.tree.hasVolumes {
-            let hasRoom = local.resources.shortage == nil
-            volumes.runTimers(hasRoom: hasRoom, supervisor.cluster, &sharing, &context)
+            volumes.runTimers(local.resources, supervisor.cluster, &sharing, &context)
             advanceBarriers(&context)
         }
         if requests.hasParked {

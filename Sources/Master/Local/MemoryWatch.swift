@@ -1,7 +1,7 @@
 // Stops the metadata from outgrowing the memory of a master, or the format of its checkpoints.
 //
-// A process rarely returns freed memory to the system. The watch therefore remembers how many
-// inodes there were when memory ran short, and deleting files makes room for as many new ones.
+// A process rarely returns freed memory to the system. The watch therefore remembers the size of
+// the metadata when memory ran short. Whatever is freed below that size makes room for new files.
 
 import Base
 package import Wire
@@ -11,27 +11,42 @@ package struct MemoryWatch: Sendable {
     /// leader's tables need the remaining memory.
     private static let shortPercent: UInt8 = 80
     private static let relievedPercent: UInt8 = 70
+    private static let warnedPercent: UInt8 = 60
+    /// Expiry tries to keep this fraction of the limit free.
+    private static let headroomDivisor: UInt64 = 64
 
-    /// The most inodes that the metadata may have; nil while there is enough memory.
-    private var inodeLimit: UInt64?
+    /// The sizes of the metadata from which it is refused and reported; nil while memory suffices.
+    private var limit: UInt64?
+    private var warnedSize: UInt64?
     /// The exhausted resource for which changes that add metadata are refused; nil if none.
     package private(set) var shortage: SpaceFacts.Shortage?
+    /// The resource that is nearly exhausted; nil during a shortage.
+    package private(set) var warning: SpaceFacts.Shortage?
+    /// Whether background steps must free metadata (V31).
+    package private(set) var needsRelief = false
     var isFull: Bool { shortage != nil }
 
     package init() {}
 
-    /// Updates `shortage`, and returns true if `isFull` has changed. `blocks` is the size of the
-    /// last checkpoint.
-    package mutating func observe(memoryPercent: UInt8, blocks: Int, inodes: UInt64) -> Bool {
+    /// Returns true if `isFull` has changed. `blocks` is the size of the last checkpoint, and
+    /// `bytes` is the estimated size of the metadata.
+    package mutating func observe(memoryPercent: UInt8, blocks: Int, bytes: UInt64) -> Bool {
         let percent = max(memoryPercent, UInt8(clamping: blocks * 100 / CheckpointPlan.blockBound))
         if percent >= Self.shortPercent {
-            inodeLimit = inodeLimit ?? inodes
+            limit = limit ?? bytes
         } else if percent < Self.relievedPercent {
-            inodeLimit = nil
+            limit = nil
+        }
+        if percent < Self.warnedPercent {
+            warnedSize = nil
+        } else if warnedSize == nil {
+            warnedSize = bytes * UInt64(Self.warnedPercent) / UInt64(percent)
         }
         let wasFull = isFull
-        shortage =
-            inodes < inodeLimit ?? .max ? nil : percent > memoryPercent ? .checkpoint : .memory
+        let resource: SpaceFacts.Shortage = percent > memoryPercent ? .checkpoint : .memory
+        shortage = bytes < limit ?? .max ? nil : resource
+        warning = isFull || bytes < warnedSize ?? .max ? nil : resource
+        needsRelief = limit.map { bytes >= $0 - $0 / Self.headroomDivisor } ?? false
         return isFull != wasFull
     }
 }

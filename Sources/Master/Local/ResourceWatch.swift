@@ -1,6 +1,7 @@
 // Watches the disk space and the memory of this master (C20).
 
 import Base
+import FileTree
 import MasterState
 import Node
 import Store
@@ -20,6 +21,8 @@ struct ResourceWatch: Sendable {
     private var memory = MemoryWatch()
 
     var shortage: SpaceFacts.Shortage? { isDiskFull ? .disk : memory.shortage }
+    var warning: SpaceFacts.Shortage? { memory.warning }
+    var needsMemory: Bool { memory.needsRelief }
 
     func lacksRoom(for change: Change) -> Bool {
         isDiskFull && !change.isEssential || memory.isFull && change.addsMetadata
@@ -47,16 +50,16 @@ struct ResourceWatch: Sendable {
     }
 
     mutating func watchMemory(checkpointBlocks blocks: Int, _ context: inout MasterContext) {
-        let (counts, percent) = (context.metadata.counts, surroundings.memoryPercent)
-        let inodes = counts.files + counts.directories
-        guard memory.observe(memoryPercent: percent, blocks: blocks, inodes: inodes) else { return }
+        let (bytes, percent) = (context.metadata.tree.metadataBytes, surroundings.memoryPercent)
+        guard memory.observe(memoryPercent: percent, blocks: blocks, bytes: bytes) else { return }
         let text =
             switch memory.shortage {
             case nil: "this master has room for new files again"
-            case .checkpoint: "the metadata has reached its maximum size; delete files or snapshots"
+            case .checkpoint: "the metadata has reached its maximum size; see martlet health"
             default:
                 "this master uses \(percent) % of its memory, and refuses new files while it "
-                    + "leads; delete files, or restart it with more memory"
+                    + "leads; remove files and snapshots and purge deleted files, or restart it "
+                    + "with more memory"
             }
         context.report(text, isAlarm: memory.isFull)
     }

@@ -72,7 +72,7 @@ package struct CellReport {
         case .status(let last): statusPage(after: last)
         case .restoreLosses(let cursor):
             .restoreLosses(leader.audit.losses(after: cursor, in: metadata))
-        case .space: .space(spaceFacts)
+        case .space: .space(volumes.spaceFacts(local.resources))
         case .summary: .summary(cluster.summary)
         case .archive: .archive(ArchiveStatus(metadata, at: context.logTime))
         case .sets(let selection, let last): cluster.selectedSets(selection, after: last)
@@ -123,16 +123,6 @@ package struct CellReport {
                 firstKept: peer?.start.next ?? .none,
                 connections: nil)
         }
-    }
-
-    private var spaceFacts: SpaceFacts {
-        var facts = SpaceFacts()
-        let tree = metadata.tree
-        facts.shortage = local.resources.shortage
-        facts.snapshotBytes = leader.volumes.jobs.retained.values.reduce(0, +)
-        facts.deletedBytes =
-            tree.volumes.all.map { tree.deleted.usage(in: $0.id) }.reduce(.zero, +).bytes
-        return facts
     }
 
     // MARK: Faults

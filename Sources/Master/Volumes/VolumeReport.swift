@@ -14,6 +14,9 @@ struct VolumeReport {
     /// The thresholds of health warnings: quota usage, and the delay of a scheduled snapshot.
     private static let warnedPercent: UInt64 = 90
     private static let warnedDelay = Interval.seconds(300)
+    private static let warnedMetadataPercent: UInt64 = 80
+    /// The number of volumes that a warning about the masters' memory names.
+    private static let namedHolders = 3
 
     private let jobs: LayerJobs
     private let servers: ServerMonitor
@@ -142,8 +145,8 @@ struct VolumeReport {
             (status.used, status.deleted) = (
                 tree.volumes.used(in: volume.id), tree.deleted.usage(in: volume.id)
             )
-            status.snapshots = UInt32(
-                tree.snapshots.all(of: volume.id).count { $0.kind != .temporary })
+            status.snapshots = UInt32(tree.snapshots.listedCount(of: volume.id))
+            status.metadata = tree.metadata(in: volume.id)
             let own = tree.volumes.goal(of: volume.id)
             status.goal = UInt8(context.goal.overridden(by: own).members)
             status.keepDeletedSeconds = tree.volumes.keepDeletedSeconds(in: volume.id)
@@ -160,6 +163,31 @@ struct VolumeReport {
     }
 
     // MARK: Monitoring
+
+    func spaceFacts(_ resources: ResourceWatch) -> SpaceFacts {
+        typealias Size = (volume: Volume, metadata: VolumeMetadata)
+        func holders(_ sizes: ArraySlice<Size>) -> [SpaceFacts.Holder] {
+            zip(paths(of: sizes.map { $0.volume }), sizes).map {
+                SpaceFacts.Holder(path: $0, metadata: $1.metadata)
+            }
+        }
+        let tree = metadata.tree
+        let sizes: [Size] = tree.volumes.all.map { ($0, tree.metadata(in: $0.id)) }
+        var facts = SpaceFacts()
+        (facts.shortage, facts.warning) = (resources.shortage, resources.warning)
+        facts.snapshotBytes = jobs.retained.values.reduce(0, +)
+        facts.deletedBytes =
+            sizes.map { tree.deleted.usage(in: $0.volume.id) }.reduce(.zero, +).bytes
+        if resources.needsMemory || facts.warning != nil {
+            let largest = sizes.sorted { $0.metadata.total > $1.metadata.total }
+            facts.largest = holders(largest.prefix(Self.namedHolders))
+        }
+        let limited = sizes.filter { _, size in
+            size.isAtLimit || size.total >= (size.limit ?? .max) / 100 * Self.warnedMetadataPercent
+        }.sorted { $0.metadata.room < $1.metadata.room }
+        facts.limited = holders(limited.prefix(SpaceFacts.Holder.limit))
+        return facts
+    }
 
     var faults: [VolumeFault] {
         func percent(_ used: UInt64, of quota: UInt64) -> UInt64 {
@@ -198,6 +226,8 @@ struct VolumeReport {
                     (.volumeBytes, status.used.bytes), (.volumeFiles, status.used.files),
                     (.quotaBytes, quota.bytes), (.quotaFiles, quota.files),
                     (.deletedBytes, status.deleted.bytes), (.snapshots, UInt64(status.snapshots)),
+                    (.metadataBytes, status.metadata.total),
+                    (.metadataLimit, status.metadata.limit ?? .max),
                     (.mirrorAge, status.mirrorAgeSeconds.map { $0 * second } ?? .max),
                     (.mirrorMaxAge, maxAge == 0 ? .max : UInt64(maxAge) * second),
                 ]

@@ -11,6 +11,7 @@ struct VolumeScheduler: Sendable {
     private var barriers = Barriers()
     private var schedules = ScheduleTimer()
     private var steps = StepTimer()
+    private var expiries = ExpiryQueue()
     @Indirect private(set) var jobs = LayerJobs()
 
     var wakeTime: Instant { min(barriers.wakeTime, steps.wakeTime ?? Instant(nanoseconds: .max)) }
@@ -134,7 +135,7 @@ struct VolumeScheduler: Sendable {
         // Recall the new lease, because a barrier began to pause writes after it was proposed.
         case .acquire(let volume, _, _) where barriers.withholds(volume, context.metadata.tree):
             barriers.notify([session])
-        case .snapshot, .configure, .reapplyGoal, .mirror, .create, .schedule:
+        case .snapshot, .configure, .reapplyGoal, .mirror, .create, .schedule, .limitMetadata:
             barriers.finish(.request(session, number))
             schedules.expedite()
             return true
@@ -194,40 +195,48 @@ struct VolumeScheduler: Sendable {
 
     // MARK: Schedules and background steps
 
-    /// Starts the scheduled snapshots and background steps that are due. `hasRoom` is false while
-    /// this master lacks disk space or memory.
+    /// Starts the scheduled snapshots and background steps that are due.
     mutating func runTimers(
-        hasRoom: Bool, _ cluster: LiveCluster, _ sharing: inout Sharing,
+        _ resources: ResourceWatch, _ cluster: LiveCluster, _ sharing: inout Sharing,
         _ context: inout MasterContext
     ) {
         func mustPurge() -> Bool {
             context.metadata.tree.deleted.holdsSpace && cluster.isNearlyFull(context)
         }
+        let (hasRoom, isScoped) = (resources.shortage == nil, context.isEnabled(.metadataLimits))
         let isCheckDue = schedules.takeCheck(now: context.now)
         if isCheckDue, hasRoom, jobs.depth < Limits.refusedDepth { beginSchedules(context) }
         if let conversion = context.metadata.tree.conversion {
             sharing.recall(context.metadata.tree.conversionObstacle, context)
             barriers.recallLabels(for: conversion)
         }
-        if context.metadata.tree.hasSteps
+        expiries.isShortOfMemory = resources.needsMemory
+        if isCheckDue, isScoped { expiries.scan(context.metadata.tree, at: context.logTime) }
+        if context.metadata.tree.hasSteps || !expiries.isEmpty
             || isCheckDue
                 && context.metadata.tree.hasExpired(
                     at: context.logTime, format: context.metadata.format,
-                    isShortOfSpace: mustPurge())
+                    isShortOfSpace: mustPurge(), scope: expiries.scope)
         {
             steps.request(now: context.now)
         }
         guard steps.begin(now: context.now) else { return }
-        context.submit(.maintainVolumes(isShortOfSpace: mustPurge()), for: .volumeStep)
+        let step: Command.Action =
+            isScoped
+            ? .maintainScope(expiries.beginStep(), isShortOfSpace: mustPurge())
+            : .maintainVolumes(isShortOfSpace: mustPurge())
+        context.submit(step, for: .volumeStep)
     }
 
     /// Schedules the next background step if work remains. Purges for lack of space run only once a
     /// second, because disks report freed space late.
     mutating func finishStep(_ context: MasterContext) {
         let state = context.metadata
+        expiries.endStep(state.tree, at: state.time)
         let hasMore =
-            state.tree.hasSteps
-            || state.tree.hasExpired(at: state.time, format: state.format, isShortOfSpace: false)
+            state.tree.hasSteps || !expiries.isEmpty
+            || state.tree.hasExpired(
+                at: state.time, format: state.format, isShortOfSpace: false, scope: expiries.scope)
         steps.end(hasMore: hasMore, now: context.now)
     }
 

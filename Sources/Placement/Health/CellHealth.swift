@@ -157,6 +157,7 @@ package struct HealthFinding: Hashable, Sendable {
         case masterDown = "MASTER_DOWN"
         case masterDamaged = "MASTER_DAMAGED"
         case masterDiskNearlyFull = "MASTER_DISK_NEARLY_FULL"
+        case mastersNearlyFull = "MASTERS_NEARLY_FULL"
         case serverDown = "SERVER_DOWN"
         case serverRefused = "SERVER_REFUSED"
         case serverUnreachable = "SERVER_UNREACHABLE"
@@ -183,6 +184,7 @@ package struct HealthFinding: Hashable, Sendable {
         case keyRotationUnfinished = "KEY_ROTATION_UNFINISHED"
         case keyExpiring = "KEY_EXPIRING"
         case volumeNearlyFull = "VOLUME_NEARLY_FULL"
+        case volumeMetadataLimit = "VOLUME_METADATA_LIMIT"
         case snapshotMissed = "SNAPSHOT_MISSED"
         case mirrorStale = "MIRROR_STALE"
 

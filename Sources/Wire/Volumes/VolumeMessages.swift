@@ -256,6 +256,7 @@ package struct VolumeStatus: Hashable, Coded {
     package var mirrorAgeSeconds: UInt64?
     /// An estimate of the old data of this volume that snapshots keep.
     package var snapshotBytes: UInt64 = 0
+    package var metadata = VolumeMetadata()
 
     package init(_ volume: Volume, path: [UInt8]) { (self.volume, self.path) = (volume, path) }
 
@@ -278,24 +279,25 @@ extension VolumeStatus: Supplemented {
         fileprivate var volume: Volume.Supplement
         fileprivate var mirrorAgeSeconds: UInt64?
         fileprivate var snapshotBytes: UInt64
+        fileprivate var metadata: VolumeMetadata
 
         fileprivate init(of status: VolumeStatus) {
             (volume, mirrorAgeSeconds) = (status.volume.supplement, status.mirrorAgeSeconds)
-            snapshotBytes = status.snapshotBytes
+            (snapshotBytes, metadata) = (status.snapshotBytes, status.metadata)
         }
         package func encode(into writer: inout ByteWriter) {
-            writer.put(volume, mirrorAgeSeconds, snapshotBytes)
+            writer.put(volume, mirrorAgeSeconds, snapshotBytes, metadata)
         }
         package init(from reader: inout ByteReader) throws(DecodeError) {
             (volume, mirrorAgeSeconds) = try (reader.get(), reader.get())
-            snapshotBytes = try reader.get()
+            (snapshotBytes, metadata) = try (reader.get(), reader.get())
         }
     }
     package var supplement: Supplement {
         get { Supplement(of: self) }
         set {
             (volume.supplement, mirrorAgeSeconds) = (newValue.volume, newValue.mirrorAgeSeconds)
-            snapshotBytes = newValue.snapshotBytes
+            (snapshotBytes, metadata) = (newValue.snapshotBytes, newValue.metadata)
         }
     }
 }

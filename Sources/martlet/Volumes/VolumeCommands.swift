@@ -24,6 +24,8 @@ struct VolumeOptions: ParsableArguments {
     var size: String?
     @Option(help: "The quota on files and directories, such as 50000, 50k or 1M, or `none`.")
     var files: String?
+    @Option(help: "The limit on the volume's metadata, such as 1GiB, `none` or `inherit`.")
+    var metadata: String?
     @Option(help: "The number of replicas, from 1 to \(Limits.volumeGoal), or `inherit`.")
     var goal: String?
     @Option(help: "How long deleted files are kept, such as 7d or 0, or `inherit`. Default: 1d.")
@@ -31,7 +33,9 @@ struct VolumeOptions: ParsableArguments {
     @Option(help: "The name of the hidden directory of snapshots. Default: .snapshots.")
     var snapshotDir: String?
 
-    var isEmpty: Bool { [size, files, goal, keepDeleted, snapshotDir].allSatisfy { $0 == nil } }
+    var isEmpty: Bool {
+        [size, files, metadata, goal, keepDeleted, snapshotDir].allSatisfy { $0 == nil }
+    }
 
     /// Warns of valid settings that are probably not what the operator means.
     func warn(_ service: VolumeService) throws(MartletError) {
@@ -55,6 +59,7 @@ struct VolumeOptions: ParsableArguments {
     }
 
     func applied(to old: VolumeSettings) throws(MartletError) -> VolumeSettings {
+        _ = try metadataLimit()
         var settings = old
         if let size {
             settings.quota.bytes =
@@ -79,6 +84,13 @@ struct VolumeOptions: ParsableArguments {
         return settings
     }
 
+    /// The value of `--metadata` as the masters store it.
+    fileprivate func metadataLimit() throws(MartletError) -> UInt64? {
+        guard let metadata, metadata != "inherit" else { return nil }
+        return metadata == "none"
+            ? .max : UInt64(try Amounts.size(metadata, of: "--metadata", atLeast: 1))
+    }
+
     private static func count(_ text: String) throws(MartletError) -> UInt64 {
         let units: [Character: UInt64] = ["k": 1_000, "m": 1_000_000, "g": 1_000_000_000]
         let unit = text.lowercased().last.flatMap { units[$0] }
@@ -92,13 +104,24 @@ struct VolumeOptions: ParsableArguments {
 
 extension VolumeService {
     /// Changes the settings of a volume, and prints it.
-    func configure(_ volume: VolumeStatus, _ settings: VolumeSettings, asJSON: Bool)
+    func configure(_ volume: VolumeStatus, _ options: VolumeOptions, asJSON: Bool)
         throws(MartletError)
     {
+        let settings = try options.applied(to: volume.volume.settings)
+        let (old, new) = (volume.volume.supplement.metadataLimit, try options.metadataLimit())
         if settings != volume.volume.settings {
             try perform(.configure(volume.volume.id, settings), volume.path.name)
         }
+        if options.metadata != nil, new != old {
+            do throws(MartletError) {
+                try perform(.limitMetadata(volume.volume.id, new), volume.path.name)
+            } catch {
+                guard settings != volume.volume.settings else { throw error }
+                throw MartletError(.partlyDone, "all settings but --metadata were set: \(error)")
+            }
+        }
         let changed = try status(of: volume.volume.id) ?? volume
+        if changed.metadata.isAtLimit { Warnings.report("\(Refusal(.metadataLimit, 0))") }
         if changed.goal != volume.goal, changed.snapshots > 0 {
             Warnings.report(
                 "existing snapshots keep their goal. If the new goal is higher, up to "
@@ -140,7 +163,8 @@ struct VolumeCreate: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
-        let (path, settings) = (try PathArgument(path), try options.applied(to: VolumeSettings()))
+        let path = try PathArgument(path)
+        _ = try options.applied(to: VolumeSettings())
         guard options.isEmpty || !wait.detach else {
             throw MartletError(.usage, "--detach takes no settings; use martlet volume set later")
         }
@@ -158,7 +182,7 @@ struct VolumeCreate: ParsableCommand {
             }
             try conversion.wait(wait, "volume create")
             do throws(MartletError) {
-                try service.configure(try service.volume(at: path), settings, asJSON: json)
+                try service.configure(try service.volume(at: path), options, asJSON: json)
             } catch {
                 throw MartletError(
                     .partlyDone,
@@ -188,7 +212,8 @@ struct VolumeSet: ParsableCommand {
         guard !options.isEmpty else {
             throw MartletError(
                 .usage,
-                "give at least one of --size, --files, --goal, --keep-deleted, --snapshot-dir")
+                "give at least one of --size, --files, --metadata, --goal, --keep-deleted, "
+                    + "--snapshot-dir")
         }
         _ = try options.applied(to: VolumeSettings())
         try cell.withVolumes("volume set") { service in
@@ -196,8 +221,7 @@ struct VolumeSet: ParsableCommand {
             let use: PathArgument.Use = options.keepDeleted == nil ? .existing : .destroying
             let volume = try service.volume(at: path.resolve(service, use))
             try options.warn(service)
-            try service.configure(
-                volume, try options.applied(to: volume.volume.settings), asJSON: json)
+            try service.configure(volume, options, asJSON: json)
         }
     }
 }
@@ -207,7 +231,9 @@ struct VolumeList: ParsableCommand {
         commandName: "list", abstract: "List volumes with their usage and settings.",
         discussion: """
             USED and FILES include nested volumes, but no snapshots or deleted files. DELETED is \
-            the size of the deleted files, and KEPT is how long they can be restored.
+            the size of the deleted files, and KEPT is how long they can be restored. METADATA \
+            estimates the masters' memory for the volume's files, snapshots and deleted files, \
+            without nested volumes.
             """)
 
     @Argument(help: "Show only this volume.")
