@@ -18,7 +18,7 @@ package enum Feature: Sendable {
     case archive, deletedOrigins, eventAuthors, relay, reachSurvey, faultHistory, pathProbes
     case mirrorClaims, retention, goalChecks, spaceReserve, cloneFlags, futureTimes
     case sessionGrace, orphanHandover, repeatedRestores, metadataLimits, keyLists, sessionShares
-    case leaderLease, keptPages, nameLeases, overlays, snapshotListings
+    case leaderLease, keptPages, nameLeases, overlays, snapshotListings, checkpointRequests
 
     /// The log format that this release writes.
     package static let newestFormat: UInt16 = 4
@@ -36,6 +36,7 @@ package enum Feature: Sendable {
             .keyLists,
             .sessionShares:
             4
+        case .checkpointRequests: 4
         case .leaderLease, .keptPages, .nameLeases, .overlays, .snapshotListings: 4
         }
     }

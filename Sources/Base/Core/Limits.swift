@@ -239,12 +239,10 @@ package enum Limits {
     package static let checkpointBlock = (1 << 20) - 64
     /// Items of a checkpoint that one turn encodes: well below a millisecond.
     package static let checkpointItems = 1_024
-    /// A leader calls for a checkpoint after so many entries (M15) …
+    /// A checkpoint needs at least this many log entries, or `checkpointBytes` of them (M16).
     package static let checkpointEntries: UInt64 = 100_000
-    /// … or so many bytes of them, and as many as the last checkpoint had, but not more than
-    /// `checkpointMost`.
     package static let checkpointBytes: UInt64 = 64 << 20
-    /// Bytes of entries after which a leader calls for a checkpoint, however large that is.
+    /// The most bytes of entries between two checkpoints while a master lacks space or memory.
     package static let checkpointMost: UInt64 = 256 << 20
     /// A page of a checkpoint that was asked of another master, and did not come within this, is
     /// asked of the next.

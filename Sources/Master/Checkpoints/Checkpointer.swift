@@ -45,10 +45,9 @@ struct Checkpointer: Sendable {
         var encoder: CheckpointEncoder?
     }
 
-    /// The amount of log applied since the last `checkpoint` command. `limit` has the thresholds
-    /// for the next checkpoint.
-    private var applied: (entries: UInt64, bytes: UInt64) = (0, 0)
-    private let limit: (entries: UInt64, bytes: UInt64)
+    private var schedule: CheckpointSchedule
+    /// The last measurement, with its expiry; nil until the schedule has its minimum.
+    @Indirect private var measured: (usage: CheckpointSchedule.Usage, until: Instant)?
     private var files = CheckpointFiles()
     private var inventory: DiskInventory?
     @Indirect private var loading: Loading?
@@ -60,7 +59,8 @@ struct Checkpointer: Sendable {
     private var pages = PageServer()
 
     init(_ configuration: MasterConfiguration) {
-        limit = (configuration.checkpointEntries, configuration.checkpointBytes)
+        schedule = CheckpointSchedule(
+            entries: configuration.checkpointEntries, bytes: configuration.checkpointBytes)
     }
 
     /// The durable checkpoints, newest first.
@@ -155,8 +155,9 @@ struct Checkpointer: Sendable {
                 "the checkpoint in \(file) is damaged; falling back to the other "
                     + "checkpoint or the log; check this master's disk", isAlarm: true)
         case .written(let manifest):
+            measured = nil
             if let fetched = fetch.take() {
-                applied = (0, 0)
+                schedule.restart()
                 return fetched.result
             }
             context.report(
@@ -178,16 +179,32 @@ struct Checkpointer: Sendable {
 
     // MARK: Writing
 
-    mutating func countEntry(bytes: Int) {
-        applied = (applied.entries + 1, applied.bytes + UInt64(bytes))
+    mutating func countEntry(bytes: Int) { schedule.countEntry(bytes: bytes) }
+
+    func needsMeasurement(now: Instant) -> Bool {
+        schedule.hasMinimum && !files.isWriting && now >= measured?.until ?? now
     }
 
-    /// On the leader: proposes a checkpoint after enough log entries or bytes have been applied.
+    /// Measures the log. A follower that cannot afford a longer one tells the leader.
+    mutating func measure(
+        _ log: ReplicatedLog, _ resources: ResourceWatch, _ context: inout MasterContext
+    ) {
+        var usage = CheckpointSchedule.Usage(files.manifests, log.segments, resources)
+        // A master of an older release could not report its shortage.
+        if !context.isEnabled(.checkpointRequests) { usage.room = 0 }
+        measured = (usage, context.now + Limits.masterHeartbeat)
+        guard schedule.isUrgent(usage), let paxos = log.paxos,
+            let leader = paxos.leaderHint(now: context.now), leader != context.id,
+            context.supports(.checkpointRequests, .master(leader)),
+            let mark = paxos.peers(now: context.now).first(where: { $0.id == leader })?.checkpoints
+                .first
+        else { return }
+        context.send(.master(leader), CheckpointMessage.due(after: mark).frame)
+    }
+
+    /// On the leader: proposes a checkpoint once the log has grown enough.
     func proposeIfDue(_ context: inout MasterContext) {
-        if applied.entries >= limit.entries { return propose(&context) }
-        guard applied.bytes >= limit.bytes else { return }
-        let size = files.manifests.first?.plan.blocks.reduce(0) { $0 + UInt64($1.length) } ?? 0
-        if applied.bytes >= min(size, Limits.checkpointMost) { propose(&context) }
+        if let usage = measured?.usage, schedule.isDue(usage) { propose(&context) }
     }
 
     /// On the leader: replies with a checkpoint to dump. Proposes one if none covers `slot`.
@@ -210,7 +227,8 @@ struct Checkpointer: Sendable {
     mutating func capture(
         _ state: MasterState, _ masters: KnownMasters, at slot: Slot, _ log: ReplicatedLog
     ) {
-        applied = (0, 0)
+        schedule.restart()
+        measured = nil
         // A joining master does not know the first membership, so its checkpoint would differ.
         guard !files.isWriting, fetch == nil, log.paxos?.hasRot == false,
             masters.membership != .none
@@ -273,6 +291,10 @@ struct Checkpointer: Sendable {
             let page = CheckpointPage(
                 receiver: .master(master), mark: mark, part: part, offset: offset)
             return serve(page, &log, &context)
+        }
+        if case .due(let mark) = message {
+            if mark == marks.first, schedule.hasMinimum { schedule.request() }
+            return
         }
         guard let (block, needsMore) = fetch?.receive(message, &context) else { return }
         if let block { execute(files.add(block, &log.segments), &log, &context) }

@@ -39,7 +39,7 @@ package struct MasterConfiguration: Sendable {
     /// The minimum is scaled down for small disks.
     package var balancePause: Interval
     package var balanceBytes: UInt64
-    /// The leader proposes a checkpoint after this many log entries, or bytes of entries (M15).
+    /// A checkpoint needs at least this many log entries, or bytes of entries (M16).
     package var checkpointEntries: UInt64
     package var checkpointBytes: UInt64
     /// The bytes on each disk that clients cannot reserve for buffered writes (K18).

@@ -73,6 +73,9 @@ package struct MasterCore: NodeCore, Sendable {
             order(.transfer(nil))
         }
         local.resources.watchMemory(checkpointBlocks: local.checkpoints.blockCount, &context)
+        if local.checkpoints.needsMeasurement(now: context.now) {
+            local.checkpoints.measure(local.log, local.resources, &context)
+        }
         if local.log.needsTick(now: context.now) { tick() }
         if isLeading { lead() }
         local.checkpoints.advance(local.roster.known.membership, &local.log, &context)

@@ -10,6 +10,8 @@ package enum CheckpointMessage: Hashable, Sendable {
     case page(CheckpointMark, CheckpointPart, offset: UInt32, length: UInt32, ArraySlice<UInt8>)
     /// The sender does not have it, or can't read it.
     case gone(CheckpointMark)
+    /// To the leader: the sender lacks space or memory, and needs a checkpoint after this one.
+    case due(after: CheckpointMark)
 
     /// As a frame; the bytes of a page are its payload, at most `Limits.frameData`.
     package var frame: Frame {
@@ -31,6 +33,9 @@ package enum CheckpointMessage: Hashable, Sendable {
         case .gone(let mark):
             writer.write(3 as UInt8)
             mark.encode(into: &writer)
+        case .due(let mark):
+            writer.write(4 as UInt8)
+            mark.encode(into: &writer)
         }
         return Frame(kind: .checkpoint, head: writer.bytes, payload: payload)
     }
@@ -51,6 +56,7 @@ package enum CheckpointMessage: Hashable, Sendable {
             else { throw .oversize(count: Int(length), bound: Limits.diskWrite) }
             self = .page(mark, part, offset: offset, length: length, frame.payload)
         case 3: self = .gone(mark)
+        case 4: self = .due(after: mark)
         default: throw .invalid(field: "checkpoint message", value: UInt64(tag))
         }
         try reader.finish()

@@ -39,7 +39,7 @@ struct MasterServe: ParsableCommand {
     @Option(
         help: ArgumentHelp("Seconds before a lost replica is replaced.", visibility: .hidden))
     var repairDelay: Int64?
-    @Option(help: ArgumentHelp("Log entries between checkpoints.", visibility: .hidden))
+    @Option(help: ArgumentHelp("Fewest log entries between checkpoints.", visibility: .hidden))
     var snapshotEntries = Limits.checkpointEntries
     @Option(help: ArgumentHelp("Stored bytes at which a replica set closes.", visibility: .hidden))
     var setSize: String?
