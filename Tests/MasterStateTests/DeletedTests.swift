@@ -310,10 +310,6 @@ private struct DeletedCell {
             own.cell.succeeds(.volume(.reapplyGoal(VolumeID(rawValue: 2))))
         }
         #expect(isMoving() == [true])
-        var sweep = LayerSweep(visitsFiles: true)
-        #expect(
-            sweep.advance(own.tree, cellGoal: 3, goal: { _ in 0 }, isNew: { _ in true }) == [
-                .flatten(file, index: 0)
-            ])
+        #expect(JobLeader.allJobs(in: own.tree) == [.flatten(file, index: 0)])
     }
 }

@@ -246,11 +246,7 @@ struct VolumeModel {
     // MARK: Background work
 
     private mutating func work() {
-        var (sweep, jobs) = (LayerSweep(visitsFiles: true), [LayerJob]())
-        while !sweep.isFinished {
-            jobs += sweep.advance(tree, cellGoal: 3, goal: { _ in 0 }, isNew: { _ in true })
-        }
-        switch pick(jobs) {
+        switch pick(JobLeader.allJobs(in: tree)) {
         case .merge(let layers, let next):
             merge(layers, next: next)
             reached.insert("merge")

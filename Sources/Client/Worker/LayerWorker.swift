@@ -13,8 +13,8 @@ import Wire
 package final class LayerWorker: Sendable {
     /// Without jobs, the pause between two queries doubles from the first value to the second.
     private static let idlePause = (first: Interval.milliseconds(250), last: Interval.seconds(4))
-    /// The pause between two queries while the leader sweeps.
-    private static let sweepPause = Interval.milliseconds(20)
+    /// The pause between two queries while the leader has more jobs.
+    private static let busyPause = Interval.milliseconds(20)
     private static let failurePause = Interval.seconds(1)
     /// The shortest time between two warnings in the log.
     private static let warningPause = Interval.seconds(60)
@@ -47,13 +47,17 @@ package final class LayerWorker: Sendable {
         var lastJob = BootClock.now()
         while rest(pause) {
             let (jobs, isSweeping) = fetchJobs(declined: exchange(&declined, with: []))
+            var hasFailed = false
             for job in jobs where !cancellation.isCancelled {
-                if perform(job) == .declined { declined.append(job) }
+                let result = perform(job)
+                if result == .declined { declined.append(job) }
+                if result == nil { hasFailed = true }
                 lastJob = BootClock.now()
             }
             if BootClock.now() - lastJob >= Self.lingering { closeSession() }
             if !jobs.isEmpty { idlePause = Self.idlePause.first }
-            pause = isSweeping || !jobs.isEmpty ? Self.sweepPause : idlePause.jittered
+            pause = isSweeping || !jobs.isEmpty ? Self.busyPause : idlePause.jittered
+            if hasFailed { pause = Self.failurePause }
             if jobs.isEmpty, !isSweeping { idlePause = min(idlePause * 2, Self.idlePause.last) }
         }
     }
@@ -76,7 +80,7 @@ package final class LayerWorker: Sendable {
         }
     }
 
-    /// Returns nil after a failure. The leader's next sweep finds the job again.
+    /// Returns nil after a failure. The leader offers the job again later.
     private func perform(_ job: LayerJob) -> LayerMerger.Result? {
         let start = BootClock.now()
         var result: LayerMerger.Result?
@@ -85,7 +89,7 @@ package final class LayerWorker: Sendable {
         } catch {
             warn(about: job, error)
         }
-        _ = rest(max(BootClock.now() - start, result == nil ? Self.failurePause : .zero))
+        _ = rest(BootClock.now() - start)
         return result
     }
 

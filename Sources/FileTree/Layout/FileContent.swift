@@ -114,6 +114,7 @@ extension FileTree {
         let slot = try fileSlot(inode)
         for offset in offsets {
             chunks.allocate(first + UInt32(offset), of: inode, &inodes[slot], in: sets[offset])
+            layers.noteTop(of: inode, first + UInt32(offset))
         }
         return .layout(layout(slot, first: first, count: UInt32(sets.count)))
     }

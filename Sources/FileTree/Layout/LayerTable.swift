@@ -4,6 +4,7 @@
 //  1. A frozen chunk's count is the number of references to it. The last one releases the chunk.
 //  2. A live file's writable chunk, if it has one at an index, lies on its reference at that index.
 //  3. A partial tree has only a placeholder for each file with layers, and no frozen chunks.
+//  4. Every change that can give a chain a job is recorded in `changes` (V29).
 
 import Base
 
@@ -28,9 +29,30 @@ struct FrozenChunk: Keyed, Coded {
     /// The chunk has content: it is an overlay, or part of a file without holes.
     var isWritten: Bool
     var parent: LayerReference?
-    /// All references, and those from frozen chunks. A checkpoint omits both.
-    var references: UInt32 = 0
-    var children: UInt32 = 0
+    /// All references, and those from frozen chunks. A checkpoint omits these and `referrers`.
+    private(set) var references: UInt32 = 0
+    private(set) var children: UInt32 = 0
+    /// The XOR of all referrers, which identifies the last one. All have the chunk's own index.
+    private var referrers: (version: UInt32, inode: UInt64) = (0, 0)
+
+    /// The chain that has the only reference. A content row counts as its file.
+    var soleReferrer: ChainHead? {
+        guard references == 1 else { return nil }
+        let file = InodeID(rawValue: referrers.inode)
+        return children == 0
+            ? .live(file, key.index)
+            : .frozen(ChunkID(inode: file, index: key.index, version: referrers.version))
+    }
+    fileprivate mutating func count(_ referrer: ChainHead, _ apply: (UInt32, UInt32) -> UInt32) {
+        references = apply(references, 1)
+        switch referrer {
+        case .live(let file, _): referrers.inode ^= file.rawValue
+        case .frozen(let child):
+            children = apply(children, 1)
+            referrers.inode ^= child.inode.rawValue
+            referrers.version ^= child.version
+        }
+    }
 
     init(_ place: LayoutChunk, truncation: UInt32, length: UInt32, isWritten: Bool) {
         (key, set) = (place.chunk, place.set)
@@ -63,6 +85,7 @@ struct FileReference: Keyed, Coded {
     }
     var key: Key
     var target: LayerReference
+    fileprivate var head: ChainHead { .live(key.file, key.index) }
 
     init(_ file: InodeID, _ index: UInt32, through: BarrierNumber = live, to target: LayerReference)
     {
@@ -80,11 +103,9 @@ struct FileReference: Keyed, Coded {
 package struct LayerTable: Sendable {
     private(set) var frozen = OrderedTable<FrozenChunk>()
     private(set) var references = OrderedTable<FileReference>()
-    /// Changes since this process started. The leader looks for work when the number changes.
-    package private(set) var changes: UInt64 = 0
-    /// Counts a change that concerns layers without altering them.
-    mutating func requestSweep() { changes += 1 }
+    private(set) var changes = LayerChanges()
 
+    package var changeCount: Int { changes.count }
     package var frozenCount: Int { frozen.count }
 
     // MARK: Queries
@@ -117,33 +138,49 @@ package struct LayerTable: Sendable {
 
     // MARK: Changes
 
+    private mutating func note(_ head: ChainHead) { changes.append(.chain(head)) }
+    /// Records that a file has a new volume or is visible again.
+    mutating func noteChains(of file: InodeID) {
+        for reference in references(of: file) { note(reference.head) }
+    }
+    mutating func noteTop(of file: InodeID, _ index: UInt32) {
+        if !frozen.isEmpty, reference(of: file, index) != nil { note(.live(file, index)) }
+    }
+    mutating func noteGoal(of volume: VolumeID, _ barrier: BarrierNumber) {
+        changes.append(.goal(volume, barrier))
+    }
+
     /// Adds a reference where there is none. Returns false if the chunk is not frozen.
     @discardableResult mutating func add(_ reference: FileReference) -> Bool {
-        guard !references.contains(reference.key), retain(reference.target.chunk) else {
+        guard !references.contains(reference.key),
+            retain(reference.target.chunk, by: reference.head)
+        else {
             return false
         }
         references.insert(reference)
+        note(reference.head)
         return true
     }
-    private mutating func retain(_ chunk: ChunkID, asParent: Bool = false) -> Bool {
+    private mutating func retain(_ chunk: ChunkID, by referrer: ChainHead) -> Bool {
         frozen.update(chunk) { chunk -> Bool in
-            chunk.references += 1
-            if asParent { chunk.children += 1 }
+            chunk.count(referrer, +)
             return true
         } ?? false
     }
-    private mutating func release(_ first: ChunkID, asParent: Bool, _ chunks: inout ChunkMap) {
-        var (next, asParent) = (ChunkID?.some(first), asParent)
-        changes += 1
+    private mutating func release(
+        _ first: ChunkID, by referrer: ChainHead, _ chunks: inout ChunkMap
+    ) {
+        var (next, referrer) = (ChunkID?.some(first), referrer)
+        note(referrer)
         while let id = next {
             let left = frozen.update(id) { chunk in
-                chunk.references -= 1
-                if asParent { chunk.children -= 1 }
+                chunk.count(referrer, -)
                 return chunk.references
             }
+            if left == 1 { note(.frozen(id)) }
             guard left == 0, let chunk = frozen.remove(id) else { return }
             chunks.release(LayoutChunk(chunk: id, set: chunk.set))
-            (next, asParent) = (chunk.parent?.chunk, true)
+            (next, referrer) = (chunk.parent?.chunk, .frozen(id))
         }
     }
 
@@ -152,15 +189,19 @@ package struct LayerTable: Sendable {
         var chunk = chunk
         let (file, index) = (chunk.key.inode, chunk.key.index)
         chunk.parent = reference(of: file, index)
-        chunk.references = 1
+        chunk.count(.live(file, index), +)
         if let parent = chunk.parent {
             chunk.isWritten = true
-            frozen.update(parent.chunk) { $0.children += 1 }
+            frozen.update(parent.chunk) {
+                $0.count(.live(file, index), -)
+                $0.count(.frozen(chunk.key), +)
+            }
+            note(.frozen(chunk.key))
         }
         frozen.insert(chunk)
         references.insert(
             FileReference(file, index, to: LayerReference(chunk: chunk.key, length: chunk.length)))
-        changes += 1
+        note(.live(file, index))
     }
 
     /// Shortens or removes the references of a file or a row, so that nothing shows from `size` on.
@@ -174,10 +215,10 @@ package struct LayerTable: Sendable {
             let length = min(reference.target.length, chunkLength(reference.key.index, size: size))
             if length > 0 {
                 references.update(reference.key) { $0.target.length = length }
-                changes += 1
+                if length < reference.target.length { note(reference.head) }
             } else {
                 references.remove(reference.key)
-                release(reference.target.chunk, asParent: false, &chunks)
+                release(reference.target.chunk, by: reference.head, &chunks)
             }
         }
     }
@@ -185,6 +226,7 @@ package struct LayerTable: Sendable {
     /// Applies the compare-and-set (V6). `isLive`: the target is a file's writable chunk.
     mutating func apply(_ bypass: LayerBypass, isLive: Bool, _ chunks: inout ChunkMap) -> Bool {
         let (file, index) = (bypass.target.inode, bypass.target.index)
+        let head = isLive ? ChainHead.live(file, index) : .frozen(bypass.target)
         let link = isLive ? reference(of: file, index) : frozen[bypass.target]?.parent
         let below = Array(chain(from: link).prefix(bypass.skipped.count + 1))
         guard let link,
@@ -193,7 +235,7 @@ package struct LayerTable: Sendable {
         // A worker skips nothing to learn whether the target still exists.
         guard !bypass.skipped.isEmpty else { return true }
         let next = bypass.next.map { LayerReference(chunk: $0, length: below.last?.length ?? 0) }
-        if let next { _ = retain(next.chunk, asParent: !isLive) }
+        if let next { _ = retain(next.chunk, by: head) }
         if !isLive {
             frozen.update(bypass.target) { $0.parent = next }
         } else if let next {
@@ -202,7 +244,7 @@ package struct LayerTable: Sendable {
             references.remove(
                 FileReference.Key(through: FileReference.live, file: file, index: index))
         }
-        release(link.chunk, asParent: !isLive, &chunks)
+        release(link.chunk, by: head, &chunks)
         return true
     }
 
@@ -219,8 +261,8 @@ package struct LayerTable: Sendable {
     mutating func restore(_ chunk: FrozenChunk) -> Bool { frozen.append(chunk) }
     /// Counts the references between frozen chunks. Returns false if a count is wrong.
     mutating func finishRestore() -> Bool {
-        for parent in frozen.compactMap({ $0.parent?.chunk }) where !retain(parent, asParent: true)
-        {
+        let links = frozen.compactMap { child in child.parent.map { (child.key, $0.chunk) } }
+        for (child, parent) in links where !retain(parent, by: .frozen(child)) {
             return false
         }
         return frozen.allSatisfy { $0.references > 0 }

@@ -177,7 +177,7 @@ extension FileTree {
             guard chunks.cuts[file] == nil else { return false }
             freeze(slot)
         }
-        if layers.isLayered(file) { layers.requestSweep() }
+        layers.noteChains(of: file)
         // No snapshot sees the file, but one of its new volume must not claim its chunks.
         inodes[slot].volume = volume
         history[slot] = Stamps(inode: volumes.counters.barrier, content: volumes.counters.barrier)

@@ -28,9 +28,7 @@ extension FileTree {
             left -= own.count + frozen.count
             let wanted = cellGoal.overridden(by: volumes.goal(of: record.volume))
             guard let fewest = (own + frozen).min(), fewest < wanted else { continue }
-            let isMoving =
-                own.allSatisfy { $0 >= wanted }
-                || history[slot].content < volumes.goalBarrier(of: record.volume)
+            let isMoving = own.allSatisfy { $0 >= wanted } || predatesGoal(slot)
             files.append(file)
             found.append(
                 GoalShortfall(

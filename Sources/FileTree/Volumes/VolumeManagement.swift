@@ -132,6 +132,7 @@ extension FileTree {
     private mutating func passGoalBarrier(of volume: VolumeID) throws(Refusal) {
         let number = try passBarrier(of: volume)
         volumes.update(volume) { $0.goalBarrier = number }
+        layers.noteGoal(of: volume, number)
     }
 
     // MARK: Operators' changes

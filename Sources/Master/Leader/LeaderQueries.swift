@@ -172,7 +172,7 @@ extension Leader {
         case .downgrade(let leases, let term):
             return .outcome(sharing.downgrade(leases, term: term, of: session, context))
         case .volume(let query):
-            return try volumes.answer(query, by: session, supervisor.cluster.servers, context)
+            return try volumes.answer(query, by: session, supervisor.cluster, context)
         case .statistics:
             let statistics = supervisor.cluster.servers.statistics(context)
             return statistics.map { .statistics($0) } ?? .outcome(.retry)

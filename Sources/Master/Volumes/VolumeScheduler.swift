@@ -14,7 +14,10 @@ struct VolumeScheduler: Sendable {
     private var expiries = ExpiryQueue()
     @Indirect private(set) var jobs = LayerJobs()
 
-    var wakeTime: Instant { min(barriers.wakeTime, steps.wakeTime ?? Instant(nanoseconds: .max)) }
+    var wakeTime: Instant {
+        let wake = barriers.wakeTime
+        return min(wake, steps.wakeTime ?? wake, jobs.wakeTime ?? wake)
+    }
     var sessions: [SessionID] { barriers.sessions }
 
     mutating func end(_ session: SessionID) { barriers.end(session) }
@@ -22,18 +25,15 @@ struct VolumeScheduler: Sendable {
     // MARK: Requests
 
     mutating func answer(
-        _ query: VolumeQuery, by session: SessionID, _ servers: ServerMonitor,
+        _ query: VolumeQuery, by session: SessionID, _ cluster: LiveCluster,
         _ context: MasterContext
     ) throws(FileError) -> MetadataReply {
         switch query {
         case .flushed(let volume):
             barriers.confirmFlush(of: volume, by: session)
             return .outcome(.done)
-        case .jobs(let declined):
-            let found = jobs.next(
-                declined: declined, context.metadata, cellGoal: context.goal, now: context.now)
-            return .volume(.jobs(found.jobs, isSweeping: found.isSweeping))
-        default: return try VolumeReport(jobs, servers, context).answer(query, by: session)
+        case .jobs(let declined): return .volume(jobs.answer(declined: declined, cluster, context))
+        default: return try VolumeReport(jobs, cluster.servers, context).answer(query, by: session)
         }
     }
 
@@ -115,7 +115,7 @@ struct VolumeScheduler: Sendable {
             let hadGoal = table[volume]?.goalBarrier ?? .none != .none
             return hadGoal && jobs.movingBytes(in: volume, table) != 0
                 ? .refused(Refusal(.hasOwnGoal, 0)) : nil
-        case .snapshot where jobs.depth >= Limits.refusedDepth:
+        case .snapshot(let id, _, _, _) where jobs.isTooDeep(id, context.metadata.tree.volumes):
             return .refused(Refusal(.layersTooDeep, 0))
         default: return nil
         }
@@ -204,8 +204,9 @@ struct VolumeScheduler: Sendable {
             context.metadata.tree.deleted.holdsSpace && cluster.isNearlyFull(context)
         }
         let (hasRoom, isScoped) = (resources.shortage == nil, context.isEnabled(.metadataLimits))
+        jobs.advance(&context)
         let isCheckDue = schedules.takeCheck(now: context.now)
-        if isCheckDue, hasRoom, jobs.depth < Limits.refusedDepth { beginSchedules(context) }
+        if isCheckDue, hasRoom { beginSchedules(context) }
         if let conversion = context.metadata.tree.conversion {
             sharing.recall(context.metadata.tree.conversionObstacle, context)
             barriers.recallLabels(for: conversion)
@@ -244,6 +245,7 @@ struct VolumeScheduler: Sendable {
         for volume in context.metadata.tree.volumes.all
         where volume.dueSnapshot(at: context.logTime) != nil {
             guard barriers.schedules.count < ScheduleTimer.concurrency else { break }
+            guard !jobs.isTooDeep(volume.id, context.metadata.tree.volumes) else { continue }
             guard schedules.mayTry(volume.id, now: context.now) else { continue }
             barriers.begin(
                 .schedule(volume.id), in: volume.id, context.metadata.tree, now: context.now)

@@ -1,0 +1,149 @@
+// Decides which jobs one chain of layers needs (V6, V12).
+
+package import Base
+
+/// The work that remains on a chain.
+struct ChainWork {
+    var volume: VolumeID
+    /// Empty if the chain waits for an event that `LayerChanges` does not record.
+    var jobs: [LayerJob] = []
+    /// The sets that the jobs access.
+    var sets: [SetID] = []
+    /// The visible length of the chunk, which bounds what a job copies.
+    var length: UInt32 = 0
+    /// The chunk is not stored at the goal of its volume.
+    var isMoving = false
+    var isTooDeep = false
+}
+
+package struct ChainInspector {
+    let tree: FileTree
+    let cellGoal: Redundancy
+    private let goal: (SetID) -> UInt8
+
+    /// `goal` returns the fixed goal of a set, or 0.
+    package init(_ tree: FileTree, cellGoal: Redundancy, goal: @escaping (SetID) -> UInt8) {
+        (self.tree, self.cellGoal, self.goal) = (tree, cellGoal, goal)
+    }
+
+    /// Returns nil if the chain needs nothing. Subtracts the visited entries from `budget`.
+    func work(on head: ChainHead, _ budget: inout Int) -> ChainWork? {
+        budget -= 1
+        switch head {
+        case .live(let file, let index): return work(onLive: file, index, &budget)
+        case .frozen(let id):
+            guard let chunk = tree.layers.frozen[id], chunk.parent != nil, !isMerged(chunk),
+                let job = merge(tree.layer(chunk, length: chunk.length), chunk.parent),
+                case .merge(let layers, _) = job
+            else { return nil }
+            budget -= layers.count
+            let volume =
+                tree.inodes.find(id.inode).map { tree.inodes[$0].volume }
+                ?? tree.history.content(of: id.inode, in: .none)?.volume
+            return ChainWork(
+                volume: volume ?? .none, jobs: [job], sets: layers.map(\.set), length: chunk.length)
+        }
+    }
+
+    /// The chains above a changed chunk whose jobs can include it.
+    func heads(above changed: ChunkID, _ budget: inout Int) -> [ChainHead] {
+        var id = changed
+        // The count bounds the walk even if a damaged checkpoint contained a cycle.
+        for _ in 0..<tree.layers.frozenCount {
+            budget -= 1
+            guard let referrer = tree.layers.frozen[id]?.soleReferrer else { break }
+            guard case .frozen(let child) = referrer else {
+                return id == changed ? [referrer] : [.frozen(id), referrer]
+            }
+            id = child
+        }
+        return id == changed ? [] : [.frozen(id)]
+    }
+
+    func head(of job: LayerJob) -> ChainHead? {
+        switch job {
+        case .flatten(let file, let index): return .live(file, index)
+        case .merge(let layers, _):
+            guard let id = layers.first?.chunk else { return nil }
+            return tree.layers.frozen.contains(id) ? .frozen(id) : .live(id.inode, id.index)
+        }
+    }
+
+    private func work(onLive file: InodeID, _ index: UInt32, _ budget: inout Int) -> ChainWork? {
+        guard let slot = tree.inodes.find(file), tree.inodes[slot].kind == .file,
+            !tree.isHidden(slot)
+        else { return nil }
+        let (record, base) = (tree.inodes[slot], tree.layers.reference(of: file, index))
+        let top = tree.chunks.chunk(index, of: file, record)
+        let wanted = tree.volumes.goal(of: record.volume)
+        let isTopMisplaced = top.map { goal($0.set) != wanted } ?? false
+        guard base != nil || isTopMisplaced && tree.predatesGoal(slot) else { return nil }
+        var work = ChainWork(volume: record.volume, length: chunkLength(index, size: record.size))
+        guard work.length > 0 else { return nil }
+        // An orphan can get a link again.
+        guard record.links > 0 else { return work }
+        let chain = tree.layers.chain(from: base).map { $0.chunk }
+        budget -= chain.count
+        // A shared layer with enough replicas stays, because a copy would only use more space.
+        let unshared = chain.prefix { $0.references == 1 }
+        let least = cellGoal.overridden(by: wanted)
+        work.isTooDeep = chain.count + 1 >= Limits.refusedDepth
+        work.isMoving =
+            chain.contains { cellGoal.overridden(by: goal($0.set)) < least }
+            || unshared.contains { goal($0.set) != wanted }
+            || isTopMisplaced && tree.isThawDue(file)
+        guard work.isMoving || tree.chunks.cuts[file] == nil else { return work }
+        var sources = chain[...]
+        if work.isMoving || chain.count >= Limits.flattenedDepth {
+            work.jobs = [.flatten(file, index: index)]
+        } else {
+            // The merge goes first, because only a merge can use the reserve of a full disk.
+            if let top, let job = merge(ChunkLayer(top: top, truncation: record.truncation), base) {
+                work.jobs.append(job)
+            }
+            if let base, let first = unshared.first, base.length <= first.length / 4 * 3 {
+                work.jobs.append(.flatten(file, index: index))
+            } else {
+                sources = unshared
+            }
+        }
+        // A misplaced top layer moves after the next barrier.
+        guard !work.jobs.isEmpty else { return isTopMisplaced ? work : nil }
+        work.sets = sources.map(\.set)
+        if let top { work.sets.append(top.set) }
+        return work
+    }
+
+    /// Whether the job of a higher layer includes this one.
+    private func isMerged(_ chunk: FrozenChunk) -> Bool {
+        let (file, index) = (chunk.key.inode, chunk.key.index)
+        guard chunk.references == 1 else { return false }
+        guard chunk.children == 0 else { return true }
+        return tree.layers.reference(of: file, index)?.chunk == chunk.key
+            && tree.top(of: file, index) != nil
+    }
+
+    private func merge(_ target: ChunkLayer, _ link: LayerReference?) -> LayerJob? {
+        var (layers, next) = ([target], ChunkID?.none)
+        for (chunk, length) in tree.layers.chain(from: link) {
+            guard chunk.references == 1, layers.count <= Limits.flattenedDepth else {
+                next = chunk.key
+                break
+            }
+            layers.append(tree.layer(chunk, length: length))
+        }
+        return layers.count > 1 ? .merge(layers, next: next) : nil
+    }
+}
+
+extension FileTree {
+    /// The writable chunk of a live file.
+    func top(of file: InodeID, _ index: UInt32) -> LayoutChunk? {
+        inodes.find(file).flatMap { chunks.chunk(index, of: file, inodes[$0]) }
+    }
+
+    /// Whether a file's writable chunks were allocated before the last change of its goal.
+    func predatesGoal(_ slot: Int) -> Bool {
+        history[slot].content < volumes.goalBarrier(of: inodes[slot].volume)
+    }
+}
