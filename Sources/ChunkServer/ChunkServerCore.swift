@@ -191,7 +191,8 @@ package struct ChunkServerCore: NodeCore {
             } catch {
                 alarm("invalid key list from master \(master): \(error)")
             }
-        case (.volumeNotice, .master(let master)): takeNotice(frame, from: master)
+        case (.volumeNotice, .master(let master)), (.permitNotice, .master(let master)):
+            takeNotice(frame, from: master)
         default: break
         }
     }

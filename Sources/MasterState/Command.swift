@@ -90,6 +90,11 @@ package struct Command: Hashable, Sendable {
         /// Every set fences the sessions up to this version of the fence list and has committed
         /// their writes, so their write leases are released (V1). -> done
         case freeLeases(UInt64)
+        /// The same for one lease, whose volume's sets have done so (V23). -> done
+        case freeLease(SessionID, VolumeID)
+        /// The sets that an expired session could write to fence it, so its locks are released
+        /// (V25). -> done
+        case freeLocks(SessionID)
         /// Takes the snapshot that a volume's schedule calls for. -> done or refused
         case scheduledSnapshot(VolumeID, identity: UInt64)
         /// Records the progress of the metadata archive. -> done or conflict

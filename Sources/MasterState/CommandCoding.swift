@@ -65,6 +65,8 @@ extension Command {
         case .maintainVolumes(let isShort): writer.put(tag: 26, isShort)
         case .maintainScope(let scope, let isShort): writer.put(tag: 40, scope, isShort)
         case .freeLeases(let version): writer.put(tag: 27, version)
+        case .freeLease(let session, let volume): writer.put(tag: 38, session, volume)
+        case .freeLocks(let session): writer.put(tag: 39, session)
         case .scheduledSnapshot(let volume, let identity): writer.put(tag: 28, volume, identity)
         }
     }
@@ -129,6 +131,8 @@ extension Command {
         case 26: action = try .maintainVolumes(isShortOfSpace: reader.get())
         case 40: action = try .maintainScope(reader.get(), isShortOfSpace: reader.get())
         case 27: action = try .freeLeases(reader.get())
+        case 38: action = try .freeLease(reader.get(), reader.get())
+        case 39: action = try .freeLocks(reader.get())
         case 28: action = try .scheduledSnapshot(reader.get(), identity: reader.get())
         case 32: action = try .archive(reader.get())
         case 33: action = try .skipRestore(reader.get())

@@ -114,6 +114,8 @@ package struct MasterState: Sendable {
         case .maintainVolumes(let isShort): maintainVolumes(nil, isShortOfSpace: isShort)
         case .maintainScope(let scope, let isShort): maintainVolumes(scope, isShortOfSpace: isShort)
         case .freeLeases(let version): freeLeases(through: version)
+        case .freeLease(let session, let volume): tree.freeLease(of: session, in: volume)
+        case .freeLocks(let session): tree.freeLocks(of: session, at: time)
         case .archive(let step): return apply(step)
         case .skipRestore(let number): return skipRestore(number)
         case .scheduledSnapshot(let volume, let identity):

@@ -38,6 +38,7 @@ package struct LiveCluster: Sendable {
     /// The sets that need a review, and the servers that need orders.
     var reviews = ReviewQueue()
     var orders = OrderQueue()
+    var notices = PermitNotices()
     /// The conditions as of the last round.
     var conditions = CellConditions()
 

@@ -146,11 +146,6 @@ package struct Supervisor: Sendable {
 
     package mutating func requestRound() { rounds.request() }
 
-    /// Sends new orders to all servers, because the barriers have changed.
-    package mutating func notifyServers() {
-        for server in cluster.servers.up { cluster.orders.owe(server) }
-    }
-
     /// Sends the changes of the key list now, without waiting for the servers' next reports.
     package mutating func announceKeys(_ context: MasterContext) {
         let version = context.metadata.keys.list.version

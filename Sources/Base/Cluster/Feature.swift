@@ -18,7 +18,8 @@ package enum Feature: Sendable {
     case archive, deletedOrigins, eventAuthors, relay, reachSurvey, faultHistory, pathProbes
     case mirrorClaims, retention, goalChecks, spaceReserve, cloneFlags, futureTimes
     case sessionGrace, orphanHandover, repeatedRestores, metadataLimits, keyLists, sessionShares
-    case leaderLease, keptPages, nameLeases, overlays, snapshotListings, checkpointRequests
+    case leaderLease, keptPages, nameLeases, overlays, snapshotListings, footprints,
+        checkpointRequests
 
     /// The log format that this release writes.
     package static let newestFormat: UInt16 = 4
@@ -37,7 +38,7 @@ package enum Feature: Sendable {
             .sessionShares:
             4
         case .checkpointRequests: 4
-        case .leaderLease, .keptPages, .nameLeases, .overlays, .snapshotListings: 4
+        case .leaderLease, .keptPages, .nameLeases, .overlays, .snapshotListings, .footprints: 4
         }
     }
 

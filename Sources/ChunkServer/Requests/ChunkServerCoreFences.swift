@@ -49,15 +49,26 @@ extension ChunkServerCore {
         if let (master, receipt) = fences.takeReceipt() {
             effects.append(.send(.master(master), receipt.frame()))
         }
+        if let (master, receipt) = fences.takePartialReceipt(sets) {
+            effects.append(.send(.master(master), receipt.frame()))
+        }
     }
 
     mutating func takeNotice(_ frame: Frame, from master: MasterID) {
         do throws(DecodeError) {
-            let notice = try VolumeNotice(frame)
+            let notice: VolumeNotice
+            if frame.kind == .permitNotice {
+                let new = try PermitNotice(frame)
+                clients.permits.voided.learn(new)
+                notice = VolumeNotice(lastBarrier: new.lastBarrier, wantsReceipt: new.wantsReceipt)
+            } else {
+                notice = try VolumeNotice(frame)
+                clients.permits.voided.voidAll(through: notice.lastBarrier)
+            }
             hasVolumes = true
-            clients.permits.learn(barrier: notice.lastBarrier)
             fences.install(barrier: notice.lastBarrier, sets, now: now)
-            fences.sendReceipts(to: notice.wantsReceipt ? master : nil)
+            fences.sendReceipts(
+                to: notice.wantsReceipt ? master : nil, takesPartial: frame.kind == .permitNotice)
         } catch {
             alarm("invalid volume notice from master \(master): \(error)")
         }

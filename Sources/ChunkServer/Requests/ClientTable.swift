@@ -89,7 +89,7 @@ struct ClientTable: Sendable {
             // A read that carries cuts changes the chunk too.
             let changes =
                 wanted.contains(.write) || !context.cuts.isEmpty && permit.rights.contains(.write)
-            if changes, permits.predatesBarrier(permit) { return .unpermitted }
+            if changes, permits.voided.contains(permit, of: holder.session) { return .unpermitted }
             checked = chunk
         }
         return nil

@@ -22,13 +22,20 @@ struct Fences: Sendable {
         var deadline: Instant
     }
 
+    /// The leader that waits for a receipt, and the last receipts sent to it.
+    private struct Recipient: Sendable {
+        let master: MasterID
+        let takesPartial: Bool
+        var sent: VolumeReceipt?
+        var sentPartial: PartialReceipt?
+    }
+
     /// The version of the last list; 0 until the first one arrives.
     private(set) var version: UInt64 = 0
     /// The last version under which all earlier writes have been committed.
     private(set) var settled: UInt64 = 0
     private var receipt = VolumeReceipt()
-    /// The leader that waits for a receipt, and the last receipt sent to it.
-    private var recipient: (master: MasterID, sent: VolumeReceipt?)?
+    private var recipient: Recipient?
     private var lastBarrier = Timestamp.zero
     private var sessions: Set<SessionID> = []
     private var open: [OpenWrites] = []
@@ -93,12 +100,30 @@ struct Fences: Sendable {
         return exchange(&settled, with: version) != version
     }
 
-    mutating func sendReceipts(to master: MasterID?) { recipient = master.map { ($0, nil) } }
+    mutating func sendReceipts(to master: MasterID?, takesPartial: Bool) {
+        recipient = master.map { Recipient(master: $0, takesPartial: takesPartial) }
+    }
     /// Returns the receipt if the leader waits for one and has not received this one.
     mutating func takeReceipt() -> (MasterID, VolumeReceipt)? {
-        guard let (master, sent) = recipient, sent != receipt else { return nil }
-        recipient = (master, receipt)
-        return (master, receipt)
+        guard let leader = recipient, leader.sent != receipt else { return nil }
+        recipient?.sent = receipt
+        return (leader.master, receipt)
+    }
+    /// Returns a receipt for the other sets while some sets delay the full receipt (V23).
+    mutating func takePartialReceipt(_ sets: borrowing ReplicaTable) -> (MasterID, PartialReceipt)?
+    {
+        guard receipt.fences != version || receipt.lastBarrier != lastBarrier, due.isEmpty,
+            let leader = recipient, leader.takesPartial,
+            open.count + blocked.count <= PartialReceipt.listLength
+        else { return nil }
+        var excepted: [SetID] = []
+        for index in blocked.union(open.map { $0.set }).sorted() {
+            excepted.append(sets[index].replica.set)
+        }
+        let partial = PartialReceipt(lastBarrier: lastBarrier, fences: version, excepted: excepted)
+        guard leader.sentPartial != partial else { return nil }
+        recipient?.sentPartial = partial
+        return (leader.master, partial)
     }
 
     // MARK: the index

@@ -4,7 +4,7 @@ import Base
 import Node
 import Wire
 
-/// The secrets, client keys and barrier time that the leaders have announced.
+/// The secrets, client keys and void permits that the leaders have announced.
 struct PermitBook: Sendable {
     /// The secrets of this many leaders are kept, so that permits survive a failover.
     private static let kept = 4
@@ -17,8 +17,7 @@ struct PermitBook: Sendable {
     /// Whether the leader has another list of keys. Any key may have been revoked, so the server
     /// must not serve client keys until it has the changes.
     private(set) var lacksKeyChanges = false
-    /// The log time of the cell's last barrier; nil if none is known.
-    private var lastBarrier: Timestamp?
+    var voided = VoidPermits()
 
     /// Adopts the secret and the whole list of keys from a leader of an older release.
     mutating func learn(_ secret: PermitSecret, now: Instant) {
@@ -46,18 +45,11 @@ struct PermitBook: Sendable {
         // A lower number comes from a deposed leader, or from masters restored from a dump.
         let isOlder = secret.number < secrets.last?.number ?? 0
         if isOlder, now - heard < Limits.serverSilence { return false }
-        if isOlder { lastBarrier = lastBarrier.map { min($0, secret.time) } }
+        if isOlder { voided.rewind(to: secret.time) }
         secrets.removeAll { $0.number >= secret.number }
         secrets = secrets.suffix(Self.kept - 1) + [secret]
         heard = now
         return true
-    }
-    mutating func learn(barrier: Timestamp) {
-        if barrier > lastBarrier ?? .zero { lastBarrier = barrier }
-    }
-    /// Whether the permit's chunk may have been frozen since the permit was issued (V10).
-    func predatesBarrier(_ permit: Permit) -> Bool {
-        lastBarrier.map { permit.until <= $0 + Limits.permitTime } ?? false
     }
     /// Whether no leader has sent a secret since this process started.
     var isEmpty: Bool { secrets.isEmpty }

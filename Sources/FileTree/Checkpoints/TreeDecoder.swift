@@ -108,6 +108,7 @@ package struct TreeDecoder: Sendable {
         }
         guard tree.finishVolumes() else { throw Self.wrong("references to frozen chunks") }
         for chunk in tree.layers.frozen { chunks[chunk.set, default: 0] += 1 }
+        tree.countFootprints()
         return tree
     }
 

@@ -111,10 +111,10 @@ extension FileTree {
         return isVolumeRoot(directory) || list.hasEntries ? list.attributes : nil
     }
 
-    /// When the snapshot of a historical inode was taken; nil for any other inode.
-    package func snapshotTime(of inode: InodeID) -> Timestamp? {
+    /// The snapshot of a historical inode; nil for any other inode.
+    package func snapshot(containing inode: InodeID) -> BarrierNumber? {
         guard inode.isHistorical, !inode.isSnapshotList else { return nil }
-        return snapshots.id(withHandle: inode.generation).flatMap { snapshots[$0]?.time }
+        return snapshots.id(withHandle: inode.generation)
     }
 
     func frozenLayers(from link: LayerReference?) -> [ChunkLayer] {

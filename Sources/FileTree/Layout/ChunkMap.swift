@@ -17,6 +17,8 @@ package import Base
 package struct ChunkMap: Sendable {
     private let isPartial: Bool
     private(set) var places = OrderedTable<ChunkPlace>()
+    /// Empty in a partial tree.
+    package internal(set) var footprints = Footprints()
     /// Pending truncations by file, and the same by replica set.
     private(set) var cuts = OrderedTable<FileCuts>()
     private(set) var cutOrders = OrderedTable<CutOrder>()
@@ -70,6 +72,7 @@ package struct ChunkMap: Sendable {
     mutating func allocate(
         _ index: UInt32, of inode: InodeID, _ record: inout InodeRecord, in set: SetID
     ) {
+        if !isPartial { footprints.add(set, to: record.volume) }
         if index == 0 {
             record.place = set.rawValue
             record.auxiliary = record.truncation
@@ -111,6 +114,7 @@ package struct ChunkMap: Sendable {
     {
         let taken = layout(of: inode, record, first: first, count: .max).chunks
         for place in taken {
+            if !isPartial { footprints.remove(place.set, from: record.volume) }
             if place.chunk.index == 0 { (record.place, record.auxiliary) = (0, 0) }
             places.remove(ChunkPlace.Key(inode: inode, index: place.chunk.index))
         }

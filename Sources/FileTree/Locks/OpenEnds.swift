@@ -73,6 +73,7 @@ extension FileTree {
 
     /// Releases the locks of an expired session that is fenced.
     package mutating func freeLocks(of session: SessionID, at time: Timestamp) {
+        guard locks.awaitingFence.contains(session) else { return }
         context = ChangeContext(time: time)
         for held in locksToFree(of: session) {
             if held.lock.flavour == .end, let slot = inodes.find(held.lock.inode) {
@@ -97,6 +98,11 @@ extension FileTree {
         setSize(slot, inodes[slot].size + UInt64(max(end.from, known.from) - known.from))
         touch(slot)
         closeEnd(of: file)
+    }
+
+    /// Whether a directory or a file is delegated to the session.
+    package func hasDelegations(_ session: SessionID) -> Bool {
+        locks.all(of: session).contains { $0.lock.flavour == .names || $0.lock.flavour == .end }
     }
 
     /// Whether fencing an expired session would release any of its locks.

@@ -97,6 +97,9 @@ extension FileTree {
         }
         let slot = inodes.add(record, as: creation.inode)
         let inode = inodes.id(slot)
+        if creation.kind == .file, let set = creation.set {
+            chunks.allocate(0, of: inode, &inodes[slot], in: set)
+        }
         let barrier = volumes.counters.barrier
         if barrier != .none { history[slot] = Stamps(inode: barrier, content: barrier) }
         account(slot, from: .zero, isAllowed: context.isReplay)
@@ -142,12 +145,7 @@ extension FileTree {
             record.place = creation.parent.rawValue
         case .symlink: record.size = UInt64(creation.target.count)
         case .characterDevice, .blockDevice: record.auxiliary = creation.device
-        case .file:
-            record.truncation = firstTruncation
-            if let set = creation.set {
-                record.auxiliary = record.truncation
-                record.place = set.rawValue
-            }
+        case .file: record.truncation = firstTruncation
         case .fifo, .socket: break
         }
         return record

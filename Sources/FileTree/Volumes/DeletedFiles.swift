@@ -165,9 +165,10 @@ extension FileTree {
         return slot
     }
 
-    /// Takes a hidden inode into a volume. Returns false while a truncation is pending.
+    /// Takes a hidden inode into a volume. Returns false while a truncation or a fence is pending.
     private mutating func reveal(_ slot: Int, in volume: VolumeID) -> Bool {
         let (file, old) = (inodes.id(slot), inodes[slot].volume)
+        guard !awaitsFence(toMoveFrom: old, to: volume) else { return false }
         if old == volume {
             thaw(slot)
         } else if context.hasDeletedDetails, inodes[slot].kind == .file,
@@ -179,7 +180,7 @@ extension FileTree {
         }
         layers.noteChains(of: file)
         // No snapshot sees the file, but one of its new volume must not claim its chunks.
-        inodes[slot].volume = volume
+        setVolume(slot, to: volume)
         history[slot] = Stamps(inode: volumes.counters.barrier, content: volumes.counters.barrier)
         volumes.count(used: inodes[slot].usage, in: volume, &+)
         return true

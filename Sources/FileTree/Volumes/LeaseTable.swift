@@ -5,7 +5,7 @@
 //   held      release                               (none)
 //   held      the session ends                      expired: it has no allowance, but its writes
 //                                                   may still arrive, so it blocks barriers
-//   expired   every set has fenced the session      (none)
+//   expired   the volume's sets fence the session   (none)
 
 package import Base
 

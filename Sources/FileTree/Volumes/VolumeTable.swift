@@ -194,7 +194,11 @@ package struct VolumeTable: Sendable {
 extension FileTree {
     /// Whether the cell has ever had a volume. Always false for a partial tree.
     package var hasVolumes: Bool { volumes.counters.volume != .none }
-    package var lastBarrierTime: Timestamp { volumes.counters.barrierTime }
+    package var lastBarrier: BarrierNumber { volumes.counters.barrier }
+    /// The volume that has just passed a barrier.
+    package func volume(ofBarrier number: BarrierNumber) -> VolumeID? {
+        snapshots[number]?.volume ?? volumes.entries.first { $0.volume.barrier == number }?.key
+    }
     /// The distinct goals of volumes, in ascending order.
     package var volumeGoals: [UInt8] { Set(volumes.all.compactMap(\.settings.goal)).sorted() }
 

@@ -44,6 +44,7 @@ extension MasterCore {
         case (.linkProbe, .master(let follower)):
             receiveCutOff(try LinkProbe(frame), from: follower)
         case (.linkProbe, .server(let server)), (.volumeReceipt, .server(let server)),
+            (.partialReceipt, .server(let server)),
             (.writeReply, .server(let server)), (.auditReply, .server(let server)),
             (.keyListRequest, .server(let server)):
             try leader?.receive(frame, from: server, context)

@@ -22,6 +22,7 @@ struct Leader: Sendable {
     var sharing: Sharing
     var sessions: SessionRegistry
     var permits: PermitIssuer
+    private var fences = FenceWatch()
     var volumes = VolumeScheduler()
     /// Monitors chunk servers, and places, repairs and balances replicas.
     var supervisor: Supervisor
@@ -37,6 +38,7 @@ struct Leader: Sendable {
         supervisor = Supervisor(&context)
         archiver = Archiver(now: context.now, time: context.logTime)
         transitions = TransitionWatch(after: context.metadata.events.all)
+        permits.ledger.setHorizon(&supervisor.cluster, context)
     }
 
     func wakeTime(_ context: MasterContext) -> Instant {
@@ -72,7 +74,10 @@ struct Leader: Sendable {
             supervisor.receive(probe, now: context.now)
         case .volumeReceipt:
             let isNew = supervisor.receive(try VolumeReceipt(frame), from: server)
-            if isNew, volumes.awaitsReceipts(context) { supervisor.requestRound() }
+            if isNew, awaitsReceipts(context) { supervisor.requestRound() }
+        case .partialReceipt:
+            let isNew = supervisor.cluster.record(try PartialReceipt(frame), of: server)
+            if isNew, awaitsReceipts(context) { supervisor.requestRound() }
         case .keyListRequest: supervisor.receive(try KeyListRequest(frame), from: server)
         case .writeReply:
             archiver.receive(try WriteReply(frame), request: frame.request, now: context.now)
@@ -87,7 +92,7 @@ struct Leader: Sendable {
         case (.volumeStep, _): volumes.finishStep(context)
         case (.archive, _): archiver.resume(now: context.now)
         case (.schedule(let volume), let outcome?):
-            if volumes.finishSchedule(of: volume, outcome, &context) { announceBarrier(context) }
+            volumes.finishSchedule(of: volume, outcome, &context)
         case (.tick, .some), (.skipRestore, .some):
             sharing.recordExpiries(sessions, context)
             let expired = sessions.takeExpired(context) { sharing.sessions + volumes.sessions }
@@ -103,10 +108,8 @@ struct Leader: Sendable {
         volumes.end(session)
     }
 
-    /// Notifies the chunk servers of a volume barrier, such as a snapshot. The servers must then
-    /// refuse write permits that predate the barrier (V10).
-    mutating func announceBarrier(_ context: MasterContext) {
-        if !context.metadata.keys.all.isEmpty { supervisor.notifyServers() }
+    private func awaitsReceipts(_ context: MasterContext) -> Bool {
+        permits.ledger.awaitsReceipts || FenceWatch.isWaiting(context)
     }
 
     // MARK: The phases of a turn, in order
@@ -121,8 +124,8 @@ struct Leader: Sendable {
         case .inspect:
             sharing.observeFences(sessions, supervisor.cluster, context)
             FormatUpgrade.propose(local.masters, &context)
-            sessions.confirmFences(supervisor.cluster, &context)
-            volumes.applyReceipts(supervisor.cluster, &context)
+            fences.advance(supervisor.cluster, &context)
+            permits.ledger.applyReceipts(&supervisor.cluster, context)
         case .plan:
             sessions.proposeTick(&context)
             transitions.record(local, leadingSince: supervisor.cluster.servers.since, &context)
@@ -143,9 +146,11 @@ struct Leader: Sendable {
             advanceBarriers(&context)
         }
         if requests.hasParked {
-            let releases = sharing.releases(context) &+ volumes.releases(context)
+            let releases =
+                sharing.releases(context) &+ volumes.releases(context) &+ permits.ledger.releases
             let resumed = requests.unpark(releases: releases, now: context.now) {
                 sharing.blocks($0, context) || volumes.blocks($0, context)
+                    || permits.ledger.blocks($0, context)
             }
             for request in resumed { admit(request, local, &context) }
         }

@@ -88,6 +88,11 @@ extension Leader {
     private mutating func checkVolumes(_ queued: QueuedChange, _ context: inout MasterContext)
         -> Hold?
     {
+        if case .volume(.clone(let items)) = queued.change, !queued.isSettled(context),
+            let conflict = permits.ledger.conflict(reading: items.map(\.source), context)
+        {
+            return .park(conflict)
+        }
         let hold = volumes.check(queued, sessions, context)
         guard case .park(let conflict)? = hold, case .barrier = conflict else { return hold }
         // The barrier need not wait if no client is writing to the volume.
@@ -178,6 +183,9 @@ extension Leader {
         _ local: LocalMaster, _ context: inout MasterContext
     ) {
         supervisor.didApply(action, outcome, &context)
+        if context.metadata.tree.hasVolumes {
+            permits.ledger.didApply(action, &supervisor.cluster, context)
+        }
         guard let proposed else { return }
         switch requests.finish(proposed) {
         case .leader(let purpose): finish(purpose, outcome, &context)
@@ -217,8 +225,7 @@ extension Leader {
             sharing.recordExpiries(sessions, context)
             end(session)
         case .operate(.evict): sharing.recordExpiries(sessions, context)
-        case .volume(let change):
-            if volumes.didApply(change, number, of: session, context) { announceBarrier(context) }
+        case .volume(let change): volumes.didApply(change, number, of: session, context)
         case .operate(.revoke): supervisor.announceKeys(context)
         default: break
         }

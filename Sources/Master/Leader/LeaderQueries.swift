@@ -94,7 +94,7 @@ extension Leader {
         var reply: MetadataReply
         if !queued.leases.isEmpty, let grants = sharing.grantLeases(of: queued, context) {
             reply = DirectoryGrant.reply(grants, supervisor.cluster.servers, context)
-        } else if address.key != 0, let refusal = KeyCheck.answer(&queued, permits, &context) {
+        } else if address.key != 0, let refusal = KeyCheck.answer(&queued, &permits, &context) {
             sharing.cancelOpen(queued)
             reply = refusal
         } else if case .wanted(let backlog, _) = queued.query {
@@ -123,7 +123,7 @@ extension Leader {
         -> Hold?
     {
         if let conflict = sharing.recallConflict(to: queued.query, for: queued.session, context)
-            ?? volumes.permitConflict(reading: queued.query.subjects, context)
+            ?? permits.ledger.conflict(reading: queued.query.subjects, context)
         {
             return queued.delegatedEntry(context).map { .reply(.delegated($0)) } ?? .park(conflict)
         }
@@ -134,7 +134,7 @@ extension Leader {
             return .refuse(.retry)
         }
         if case .open(let file, _)? = queued.resolution {
-            return volumes.permitConflict(reading: [file], context).map(Hold.park)
+            return permits.ledger.conflict(reading: [file], context).map(Hold.park)
                 ?? sharing.admitOpen(of: &queued, context)
         }
         guard case .openForWriting(let file) = queued.query else { return nil }

@@ -25,8 +25,8 @@ enum Conflict: Hashable, Sendable, CustomStringConvertible {
     case allowances(VolumeID)
     /// Removed files that count against a quota until their holders release them.
     case orphans
-    /// Chunk servers may still accept the write permits that were issued before this time (V10).
-    case permits(before: Timestamp)
+    /// Chunk servers may still accept the write permits from before this snapshot (V10).
+    case permits(before: BarrierNumber)
 
     var description: String {
         switch self {

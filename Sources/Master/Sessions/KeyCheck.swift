@@ -67,7 +67,7 @@ enum KeyCheck {
     /// Authorizes a query after its read index, and may restrict the query to the key's directory.
     /// Returns the reply, or nil if the caller must answer the query.
     static func answer(
-        _ queued: inout QueuedQuery, _ permits: PermitIssuer, _ context: inout MasterContext
+        _ queued: inout QueuedQuery, _ permits: inout PermitIssuer, _ context: inout MasterContext
     )
         -> MetadataReply?
     {

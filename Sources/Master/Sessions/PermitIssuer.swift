@@ -9,6 +9,7 @@ import Wire
 
 struct PermitIssuer: Sendable {
     let secret: PermitSecret
+    var ledger = PermitLedger()
 
     init(term: UInt64, masterSecret: [UInt8]) {
         let bytes = Digest(hmacOf: Array("\(term)".utf8), key: masterSecret).bytes
@@ -17,7 +18,7 @@ struct PermitIssuer: Sendable {
 
     /// Adds permits for the chunks in a reply, and for the first chunks of a journal's new files.
     /// That saves the client a query.
-    func attach(
+    mutating func attach(
         to reply: MetadataReply, after change: Change? = nil, for session: SessionID,
         _ keyID: UInt64,
         _ context: MasterContext
@@ -63,7 +64,7 @@ struct PermitIssuer: Sendable {
         return permits.isEmpty ? reply : .permitted(permits, reply)
     }
 
-    func issue(
+    mutating func issue(
         for chunks: [ChunkID], _ key: ClientKey, _ session: SessionID, _ context: MasterContext
     )
         -> [Permit]
@@ -81,18 +82,15 @@ struct PermitIssuer: Sendable {
         }
     }
 
-    private func sign(
+    private mutating func sign(
         _ rights: Rights, on layer: ChunkLayer, _ key: ClientKey, _ session: SessionID,
         _ context: MasterContext
     ) -> Permit {
-        // Backdate the permit, so that a proposed but unapplied barrier also invalidates it (V10).
-        let applied = max(
-            context.metadata.time, context.metadata.tree.lastBarrierTime + Interval(nanoseconds: 1))
-        let start = context.metadata.tree.hasVolumes ? applied : context.logTime
+        let holder = Permit.Holder(key: key.id, session: session, set: layer.set)
+        if rights.contains(.write) { ledger.record(holder, writing: layer.chunk.inode, context) }
         return Permit(
-            rights, on: layer.chunk, truncation: layer.bounds.truncation,
-            for: .init(key: key.id, session: session, set: layer.set),
-            until: start + Limits.permitTime, by: secret)
+            rights, on: layer.chunk, truncation: layer.bounds.truncation, for: holder,
+            until: ledger.start(context) + Limits.permitTime, by: secret)
     }
 }
 

@@ -1,4 +1,4 @@
-// Holds the leader's unreplicated state of client sessions, and proposes their expiry and fencing.
+// Holds the leader's unreplicated state of client sessions, and proposes their expiry.
 
 import Base
 import FileTree
@@ -92,15 +92,5 @@ struct SessionRegistry: Sendable {
                 context.now + .milliseconds(10) * Int64(context.metadata.counts.sessions)
         }
         return candidates.filter { !table.contains($0) }
-    }
-
-    /// Frees the locks of expired sessions once all primaries refuse their writes (C16).
-    func confirmFences(_ cluster: LiveCluster, _ context: inout MasterContext) {
-        let newest = context.metadata.sessions.fenceVersion
-        guard !context.proposals.isPending(.fence), let owed = context.metadata.owedFence,
-            let version = cluster.enforced(upTo: newest, context, { fences, _ in fences }),
-            owed <= version
-        else { return }
-        context.submit(.confirmFences(version), for: .fence)
     }
 }

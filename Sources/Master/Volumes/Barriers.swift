@@ -55,8 +55,6 @@ struct Barriers: Sendable {
     private var conversion: UInt32?
     /// A counter that rises whenever a request parked behind a barrier may be able to resume.
     private(set) var releases: UInt64 = 0
-    /// All sets refuse the write permits that were issued before this time (V10).
-    private(set) var voidPermits = Timestamp.zero
 
     var wakeTime: Instant { attempts.map(\.deadline).min() ?? Instant(nanoseconds: .max) }
     var isIdle: Bool { attempts.isEmpty && unnotified.isEmpty }
@@ -90,11 +88,6 @@ struct Barriers: Sendable {
     mutating func finish(_ owner: Owner) {
         guard let index = attempts.firstIndex(where: { $0.owner == owner }) else { return }
         attempts.remove(at: index)
-        releases += 1
-    }
-    mutating func noteVoidPermits(through time: Timestamp) {
-        guard time > voidPermits else { return }
-        voidPermits = time
         releases += 1
     }
     mutating func confirmFlush(of volume: VolumeID, by session: SessionID) {

@@ -70,11 +70,6 @@ struct VolumeScheduler: Sendable {
         if case .acquire(let volume, _, _) = change, barriers.withholds(volume, tree) {
             return .park(.pause(volume))
         }
-        if case .clone(let items) = change,
-            let conflict = permitConflict(reading: items.map(\.source), context)
-        {
-            return .park(conflict)
-        }
         return checkQuota(queued, context)
     }
 
@@ -121,11 +116,11 @@ struct VolumeScheduler: Sendable {
         }
     }
 
-    /// Updates the barriers after an applied change. Returns true if a barrier may have completed.
+    /// Updates the barriers after an applied change.
     mutating func didApply(
         _ change: VolumeChange, _ number: RequestNumber, of session: SessionID,
         _ context: MasterContext
-    ) -> Bool {
+    ) {
         switch change {
         case .release(let volume, _)
         where context.metadata.tree.leases.lease(of: session, in: volume) == nil:
@@ -138,10 +133,8 @@ struct VolumeScheduler: Sendable {
         case .snapshot, .configure, .reapplyGoal, .mirror, .create, .schedule, .limitMetadata:
             barriers.finish(.request(session, number))
             schedules.expedite()
-            return true
         default: break
         }
-        return false
     }
 
     /// A counter that rises whenever a conflict over a barrier or a write lease may have ended.
@@ -154,8 +147,7 @@ struct VolumeScheduler: Sendable {
         switch conflict {
         case .barrier(let session, let number): barriers.delays(.request(session, number))
         case .pause(let volume): barriers.withholds(volume, context.metadata.tree)
-        case .permits(let time): hasWritePermits(before: time, context)
-        case .allowances, .orphans, .delegation, .leases, .kernelLease, .writers: false
+        case .permits, .allowances, .orphans, .delegation, .leases, .kernelLease, .writers: false
         }
     }
 
@@ -252,70 +244,22 @@ struct VolumeScheduler: Sendable {
         }
     }
 
-    /// Handles the outcome of a scheduled snapshot. Returns true if the snapshot was taken.
+    /// Handles the outcome of a scheduled snapshot.
     mutating func finishSchedule(
         of volume: VolumeID, _ outcome: Outcome, _ context: inout MasterContext
-    ) -> Bool {
+    ) {
         barriers.finish(.schedule(volume))
         schedules.expedite()
         guard case .refused(let refusal) = outcome else {
             schedules.succeed(volume)
-            return true
+            return
         }
         guard schedules.fail(volume, now: context.now),
             let due = context.metadata.tree.volumes[volume]?.dueSnapshot(at: context.logTime)
-        else { return false }
+        else { return }
         let path = String(decoding: context.metadata.tree.path(of: volume), as: UTF8.self)
         let name = VolumeSnapshot.name(of: due.kind, at: context.logTime) + path
         context.report("the scheduled snapshot \(name.debugDescription) failed: \(refusal)")
         context.record(.snapshotMissed, subject: UInt64(volume.rawValue), name: name)
-        return false
-    }
-
-    // MARK: Receipts of chunk servers
-
-    func awaitsReceipts(_ context: MasterContext) -> Bool {
-        context.metadata.owedLeaseFence != nil || hasOldPermits(context)
-    }
-
-    /// Frees the write leases of ended sessions (V1), and allows reads of new snapshots (V10), once
-    /// all primaries have confirmed that they refuse the old writes.
-    mutating func applyReceipts(_ cluster: LiveCluster, _ context: inout MasterContext) {
-        let (fences, barrier) = (
-            context.metadata.sessions.fenceVersion, context.metadata.tree.lastBarrierTime
-        )
-        // Wait until all sets serve, or an uncommitted write could commit after a snapshot.
-        if let owed = context.metadata.owedLeaseFence, !cluster.hasWaitingSets,
-            !context.proposals.isPending(.fence),
-            let version = cluster.enforced(upTo: fences, context, { $1.fences }), owed <= version
-        {
-            context.submit(.freeLeases(version), for: .fence)
-        }
-        if hasOldPermits(context),
-            let time = cluster.enforced(upTo: barrier, context, { $1.lastBarrier })
-        {
-            barriers.noteVoidPermits(through: time)
-        }
-    }
-
-    /// Returns a conflict if an inode is in a snapshot that an old write permit could still change.
-    func permitConflict(reading inodes: @autoclosure () -> [InodeID], _ context: MasterContext)
-        -> Conflict?
-    {
-        guard hasOldPermits(context),
-            let time = inodes().compactMap(context.metadata.tree.snapshotTime).max(),
-            hasWritePermits(before: time, context)
-        else { return nil }
-        return .permits(before: time)
-    }
-
-    private func hasOldPermits(_ context: MasterContext) -> Bool {
-        hasWritePermits(before: context.metadata.tree.lastBarrierTime, context)
-    }
-
-    /// Whether a client may have a valid write permit from before this time.
-    private func hasWritePermits(before time: Timestamp, _ context: MasterContext) -> Bool {
-        time > barriers.voidPermits && context.logTime < time + Limits.permitTime
-            && !context.metadata.keys.all.isEmpty
     }
 }

@@ -207,7 +207,8 @@ extension Command.Action {
     fileprivate var isNeededForRecovery: Bool {
         switch self {
         case .tick, .begin, .archive, .record, .openSession, .confirmDrops, .confirmFences,
-            .freeLeases, .client(_, _, _, .renewSession), .client(_, _, _, .closeSession):
+            .freeLeases, .freeLease, .freeLocks, .client(_, _, _, .renewSession),
+            .client(_, _, _, .closeSession):
             false
         default: true
         }

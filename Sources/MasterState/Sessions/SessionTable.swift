@@ -135,7 +135,7 @@ package struct SessionTable: Sendable {
     }
 
     /// The first version of `fences` that contained the session.
-    func fenceVersion(of session: SessionID) -> UInt64 {
+    package func fenceVersion(of session: SessionID) -> UInt64 {
         // A session that has left the list is older than all that are in it.
         guard let index = fences.lastIndex(of: session) else { return 0 }
         return fenceVersion - UInt64(fences.count - 1 - index)

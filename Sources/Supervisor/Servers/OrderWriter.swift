@@ -105,12 +105,11 @@ struct OrderWriter {
         to server: ServerID, _ cluster: inout LiveCluster, _ context: inout MasterContext
     ) {
         if context.metadata.tree.hasVolumes, context.supports(.volumes, .server(server)) {
-            let barrier = context.metadata.tree.lastBarrierTime
-            let receipt = cluster.servers.table.read(server) { $0.receipt }
-            let notice = VolumeNotice(
-                lastBarrier: barrier,
-                wantsReceipt: receipt != VolumeReceipt(lastBarrier: barrier, fences: fenceVersion))
-            context.send(.server(server), notice.frame())
+            let receipt = cluster.servers.table.read(server) { $0.receipt } ?? VolumeReceipt()
+            let notice = cluster.notices.next(
+                to: server, receipt: receipt, fences: fenceVersion,
+                namesSessions: context.supports(.footprints, .server(server)))
+            context.send(.server(server), notice)
         }
     }
 

@@ -54,6 +54,8 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case archiveQuery = 93
     case archiveReply = 94
     case measures = 96
+    case permitNotice = 104
+    case partialReceipt = 105
     case keyListUpdate = 104
     case keyListRequest = 105
 }
