@@ -1,9 +1,10 @@
-// The samples of `martlet top`: the load by server, operation and client.
+// The samples of `martlet top`: the load by server, operation, client and tenant.
 
 import Base
 import Client
 package import MartletKit
 import Platform
+import VolumeTools
 import Wire
 
 /// The metrics of all servers at one moment.
@@ -12,14 +13,24 @@ struct LoadReading {
     let status: CellStatus
     let operations: CellOperations
     let clients: [ClientView]
+    /// Nil if tenants are not sampled, or if the leader runs an older release.
+    let keys: [KeyUse]?
+    let includesDisks: Bool
     /// The metrics of each master, then of each chunk server; nil if it does not answer.
     let measures: [[Measure]?]
 
-    init(_ admin: Admin, _ reader: MeasureReader, serverLimit: Int) throws(MartletError) {
+    init(_ admin: Admin, _ reader: MeasureReader, serverLimit: Int, withKeys: Bool)
+        throws(MartletError)
+    {
         status = try admin.status("top")
         operations = try admin.operations("top")
         clients = try admin.clients("top")
+        keys = try admin.request("top") { () throws(FileError) -> [KeyUse]? in
+            guard withKeys else { return nil }
+            return try admin.fileSystem.admin.keyUse(admin.cancellation)
+        }
         let isWithinLimit = status.servers.count <= serverLimit
+        includesDisks = isWithinLimit
         let servers =
             status.masters.map { (address: $0.address, isRead: $0.isUp) }
             + status.servers.map { (address: $0.address, isRead: $0.isUp && isWithinLimit) }
@@ -28,6 +39,16 @@ struct LoadReading {
         }
     }
 
+    /// The metadata requests of each key since `old`. The counters of two leaders are unrelated.
+    func keyLoad(since old: LoadReading, seconds: Double) -> [UInt64: TenantLoad] {
+        let leaders = [old, self].map { $0.status.masters.first(where: \.isLeader)?.id }
+        guard leaders[0] == leaders[1], let earlier = old.keys, let keys else { return [:] }
+        let before = Dictionary(earlier.map { ($0.id, $0.requests) }) { $1 }
+        return keys.reduce(into: [:]) { load, key in
+            let growth = MeasureChange.growth(from: before[key.id] ?? 0, to: key.requests)
+            load[key.id] = TenantLoad(metadataRequests: growth / seconds)
+        }
+    }
 }
 
 extension Distribution {
@@ -54,50 +75,24 @@ package struct TopSample: JSONConvertible {
     private(set) var requests: [Row] = []
     private(set) var clients: [Row] = []
     let reading: LoadReading
+    private(set) var tenants: TenantTable?
 
-    /// The change in one server's metrics. After a restart, the new values count in full.
-    private struct Change {
-        let old: [Measure]
-        let new: [Measure]
-        let seconds: Double
-
-        func rate(_ name: MeasureName) -> Double {
-            counts(name).first?.1 ?? 0
-        }
-        private func before(_ measure: Measure) -> Measure? {
-            old.first { $0.name == measure.name && $0.labels == measure.labels }
-        }
-        /// The distributions of a metric, keyed by the value of a label.
-        func times(_ name: MeasureName, by label: String = "") -> [(String, Distribution)] {
-            new.filter { $0.name == name.rawValue }.compactMap { measure in
-                guard let times = Distribution(measure.values) else { return nil }
-                let before = before(measure).flatMap { Distribution($0.values) }
-                return (measure.label(label), before.map(times.since) ?? times)
-            }
-        }
-        func counts(_ name: MeasureName, by label: String = "") -> [(String, Double)] {
-            new.filter { $0.name == name.rawValue }.map { measure in
-                let value = measure.values.first ?? 0
-                let before = before(measure)?.values.first ?? 0
-                return (
-                    measure.label(label), Double(value >= before ? value - before : value) / seconds
-                )
-            }
-        }
-    }
-
-    init(from old: LoadReading, to new: LoadReading) {
+    init(
+        from old: LoadReading, to new: LoadReading, volumes: [VolumeStatus],
+        _ selection: TenantSelection
+    ) {
         reading = new
         let seconds = max(0.001, (new.at - old.at).seconds)
         var byOperation: [String: Row] = [:]
         var byClient: [String: Row] = [:]
-        func change(_ index: Int) -> Change? {
+        var byKey = new.keyLoad(since: old, seconds: seconds)
+        func change(_ index: Int) -> MeasureChange? {
             guard index < old.measures.count, let before = old.measures[index],
                 let now = new.measures[index]
             else { return nil }
-            return Change(old: before, new: now, seconds: seconds)
+            return MeasureChange(old: before, new: now, seconds: seconds)
         }
-        func note(_ change: Change, in row: inout Row) {
+        func note(_ change: MeasureChange, in row: inout Row) {
             for (operation, times) in change.times(.requests, by: "operation")
             where times.count > 0 {
                 guard !RequestNames.isPatient(operation) else { continue }
@@ -106,12 +101,8 @@ package struct TopSample: JSONConvertible {
                 byOperation[operation, default: Row(name: operation)].times.add(times)
                 byOperation[operation]?.requests += Double(times.count) / seconds
             }
-            for (client, rate) in change.counts(.clientRequests, by: "client") where rate > 0 {
-                byClient[client, default: Row(name: client)].requests += rate
-            }
-            for (client, rate) in change.counts(.clientBytes, by: "client") where rate > 0 {
-                byClient[client, default: Row(name: client)].received += rate
-            }
+            Self.addClients(of: change, to: &byClient)
+            Self.addKeys(of: change, to: &byKey)
             row.received = change.rate(.received)
             row.sent = change.rate(.sent)
             row.processTime = change.rate(.processTime) / 1e7
@@ -137,6 +128,32 @@ package struct TopSample: JSONConvertible {
             row.name = labels[row.name] ?? "client \(row.name)"
             return row
         }
+        tenants = new.keys.map { TenantTable(keys: $0, load: byKey, volumes: volumes, selection) }
+    }
+
+    private static func addClients(of change: MeasureChange, to rows: inout [String: Row]) {
+        let limit = ClientUse.reported.sessions
+        for (client, rate) in change.rates(.clientRequests, by: "client", limit: limit)
+        where rate > 0 {
+            rows[client, default: Row(name: client)].requests += rate
+        }
+        for (client, rate) in change.rates(.clientBytes, by: "client", limit: limit) where rate > 0
+        {
+            rows[client, default: Row(name: client)].received += rate
+        }
+    }
+
+    private static func addKeys(of change: MeasureChange, to load: inout [UInt64: TenantLoad]) {
+        func rates(_ name: MeasureName) -> [(UInt64, Double)] {
+            change.rates(name, by: "key_id", limit: ClientUse.reported.keys).compactMap {
+                id, rate in
+                UInt64(id, radix: 16).map { ($0, rate) }
+            }
+        }
+        for (id, rate) in rates(.diskKeyRequests) {
+            load[id, default: TenantLoad()].dataRequests += rate
+        }
+        for (id, rate) in rates(.diskKeyBytes) { load[id, default: TenantLoad()].bytes += rate }
     }
 
     package var json: JSON {
@@ -157,29 +174,37 @@ package struct TopSample: JSONConvertible {
         let operations = list(requests) { row in
             JSON(["p50_ms": number(row.times.latency(50)), "p99_ms": number(row.times.latency())])
         }
-        return JSON([
+        let load = JSON([
             "schema": 1, "servers": servers, "operations": operations,
             "clients": list(clients) { JSON(["bytes_per_second": number($0.received)]) },
             "repair_bytes": reading.operations.repairBytes,
             "copied_per_second": reading.operations.copyRate,
+            "includes_disks": reading.includesDisks,
         ])
+        return tenants.map { load + $0.json } ?? load
     }
 }
 
 /// Samples the load of a cell. Each sample covers the time since the previous one.
 package final class TopSampler {
+    /// A list of more than this many volumes is reused for `volumeLifetime`, to spare the leader.
+    private static let fewVolumes = 128
+    private static let volumeLifetime = Interval.seconds(10)
+
     private let admin: Admin
     private let reader: MeasureReader
     private let serverLimit: Int
+    private let withTenants: Bool
     private var last: LoadReading
+    private var volumes: (list: [VolumeStatus], at: Instant) = ([], .zero)
 
     /// Each server takes a connection. With more than `serverLimit` chunk servers, only the masters
     /// are sampled.
-    package init(_ admin: Admin, serverLimit: Int) throws(MartletError) {
+    package init(_ admin: Admin, serverLimit: Int, withTenants: Bool) throws(MartletError) {
         let reader = try Result { () throws(ClientError) in try MeasureReader(of: admin.target) }
             .mapError { MartletError($0) }.get()
         do throws(MartletError) {
-            last = try LoadReading(admin, reader, serverLimit: serverLimit)
+            last = try LoadReading(admin, reader, serverLimit: serverLimit, withKeys: withTenants)
         } catch {
             reader.close()
             throw error
@@ -187,16 +212,24 @@ package final class TopSampler {
         self.admin = admin
         self.reader = reader
         self.serverLimit = serverLimit
+        self.withTenants = withTenants
     }
 
     /// Whether the cell has too many chunk servers to sample them.
-    package var omitsChunkServers: Bool { last.status.servers.count > serverLimit }
+    package var omitsChunkServers: Bool { !last.includesDisks }
 
     package func close() { reader.close() }
 
-    package func next() throws(MartletError) -> TopSample {
-        let now = try LoadReading(admin, reader, serverLimit: serverLimit)
+    package func next(_ selection: TenantSelection) throws(MartletError) -> TopSample {
+        let now = try LoadReading(admin, reader, serverLimit: serverLimit, withKeys: withTenants)
         defer { last = now }
-        return TopSample(from: last, to: now)
+        if now.keys != nil,
+            volumes.list.count <= Self.fewVolumes || now.at - volumes.at >= Self.volumeLifetime
+        {
+            volumes = (
+                try VolumeService(admin.fileSystem, admin.cancellation).list().volumes, now.at
+            )
+        }
+        return TopSample(from: last, to: now, volumes: volumes.list, selection)
     }
 }

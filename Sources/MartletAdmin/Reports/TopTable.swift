@@ -1,10 +1,14 @@
-// The layout of `martlet top`: three tables that share the lines of a screen.
+// The layout of `martlet top`: tables that share the lines of a screen.
 
 import Base
 import Wire
 
 package enum TopTable {
-    package enum Order: String, CaseIterable, Sendable { case name, requests, p99 }
+    package enum Order: String, CaseIterable, Sendable {
+        case name, requests, p99
+        /// These orders apply to tenants. The other tables are then sorted by requests.
+        case traffic, stored, metadata
+    }
 
     /// Divides lines among tables with these numbers of rows. Each gets up to three; then the first
     /// one gets all it needs, and the others share the rest.
@@ -20,19 +24,39 @@ package enum TopTable {
         return room
     }
 
-    package static func text(_ sample: TopSample, _ order: Order, _ height: Int) -> [String] {
+    static func rate(_ value: Double) -> String {
+        Amounts.decimal(value, places: value < 10 ? 1 : 0)
+    }
+
+    /// All tables. The tenants get up to a quarter of the lines, however many servers there are.
+    package static func text(_ sample: TopSample, _ order: Order, width: Int, height: Int)
+        -> [String]
+    {
+        guard let tenants = sample.tenants, !tenants.isTrivial else {
+            return loadText(sample, order, height)
+        }
+        let lines = [""] + tenants.lines(width: width, height: height / 4)
+        return loadText(sample, order, height - lines.count) + lines
+    }
+
+    package static func tenantText(_ sample: TopSample, width: Int, height: Int) -> [String] {
+        sample.tenants?.lines(width: width, height: height)
+            ?? ["the leader does not count requests by tenant: upgrade the masters"]
+    }
+
+    private static func loadText(_ sample: TopSample, _ order: Order, _ height: Int) -> [String] {
         func sorted(_ rows: [TopSample.Row]) -> [TopSample.Row] {
             rows.sorted { left, right in
                 switch order {
                 case .name: (left.name.count, left.name) < (right.name.count, right.name)
-                case .requests: (right.requests, left.name) < (left.requests, right.name)
+                case .requests, .traffic, .stored, .metadata:
+                    (right.requests, left.name) < (left.requests, right.name)
                 case .p99:
                     (right.times.latency() ?? 0, left.name)
                         < (left.times.latency() ?? 0, right.name)
                 }
             }
         }
-        func rate(_ value: Double) -> String { Amounts.decimal(value, places: value < 10 ? 1 : 0) }
         func time(_ value: Double?) -> String {
             value.map { Amounts.decimal($0, places: $0 < 10 ? 1 : 0) + " ms" } ?? "-"
         }

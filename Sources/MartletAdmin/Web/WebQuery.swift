@@ -15,9 +15,13 @@ import VolumeTools
 /// The raw values are the routes below /api.
 package enum WebQuery: String, CaseIterable, Sendable {
     case health, status, top, rebalance, clients, events, list, info, explain, volumes, snapshots
+    /// Like `top`, with the tenants of a `TenantSelection`.
+    case tenants
 
-    /// Whether the query needs a path or the name of a server.
-    package var takesSubject: Bool { [.list, .info, .explain, .snapshots].contains(self) }
+    /// Whether the query needs a path, the name of a server or a selection.
+    package var takesSubject: Bool {
+        [.list, .info, .explain, .snapshots, .tenants].contains(self)
+    }
 }
 
 /// Runs the queries of one master against its own cell. Calls block.
@@ -52,7 +56,7 @@ package struct WebBackend: Sendable {
             guard query == .health, error.status != .interrupted else { throw error }
             json = HealthReport(failure: error).json
         }
-        return json.encoded(indented: query != .top) + "\n"
+        return json.encoded(indented: query != .top && query != .tenants) + "\n"
     }
 
     /// The health for metrics, which need no paths of damaged files.
@@ -97,11 +101,14 @@ package struct WebBackend: Sendable {
         case .snapshots:
             let service = VolumeService(admin.fileSystem, admin.cancellation)
             return try SnapshotReport(try RemotePath(subject), service)
-        case .top:
-            let sampler = try TopSampler(admin, serverLimit: sampledServers)
+        case .top, .tenants:
+            let selection =
+                query == .top ? TenantSelection() : try TenantSelection(parsing: subject)
+            let sampler = try TopSampler(
+                admin, serverLimit: sampledServers, withTenants: query == .tenants)
             defer { sampler.close() }
             usleep(500_000)
-            return try sampler.next()
+            return try sampler.next(selection)
         }
     }
 }

@@ -8,14 +8,17 @@ import MartletKit
 import Platform
 
 extension TopTable.Order: ExpressibleByArgument {}
+extension TenantSelection.Grouping: ExpressibleByArgument {}
 
 struct TopCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "top", abstract: "Show the current load by server, operation and client.",
+        commandName: "top",
+        abstract: "Show the current load by server, operation, client and tenant.",
         discussion: """
             On a terminal, press n, r or p to sort by name, requests or p99 latency, and q to \
-            quit. The servers count the requests, so calls that a mount serves from its cache are \
-            not included.
+            quit. Press t to show only the tenants, and b, s or m to sort them by traffic, stored \
+            bytes or metadata. The servers count the requests, so calls that a mount serves from \
+            its cache are not included.
             """)
 
     @Option(help: "Seconds between samples.")
@@ -24,11 +27,20 @@ struct TopCommand: ParsableCommand {
     var count: Int?
     @Option(help: "The sort order.")
     var sort = TopTable.Order.requests
+    @Flag(help: "Show only the table of tenants.")
+    var tenants = false
+    @Option(name: .customLong("by"), help: "Whether a tenant is a key, or a volume with its keys.")
+    var grouping = TenantSelection.Grouping.key
+    @Option(help: "Show the tenants whose key name or volume path contains this text.")
+    var filter: String?
+    @Option(help: "The most tenants in a sample.")
+    var limit = TenantSelection.defaultLimit
     @OptionGroup var cell: CellOptions
     @Flag(help: "Print one line of JSON per sample.")
     var json = false
 
     func validate() throws {
+        if limit < 1 { throw ValidationError("--limit must be at least 1") }
         if !(interval >= 0.1 && interval <= 3_600) {
             throw ValidationError("--interval must be from 0.1 to 3600 seconds")
         }
@@ -38,7 +50,8 @@ struct TopCommand: ParsableCommand {
         let admin = try cell.admin("top")
         defer { admin.close() }
         // 32 descriptors remain for other uses.
-        let sampler = try TopSampler(admin, serverLimit: raiseDescriptorLimit() - 32)
+        let sampler = try TopSampler(
+            admin, serverLimit: raiseDescriptorLimit() - 32, withTenants: true)
         defer { sampler.close() }
         if sampler.omitsChunkServers {
             Warnings.report(
@@ -56,6 +69,10 @@ struct TopCommand: ParsableCommand {
                     case "n": sort = .name
                     case "r": sort = .requests
                     case "p": sort = .p99
+                    case "b": sort = .traffic
+                    case "s": sort = .stored
+                    case "m": sort = .metadata
+                    case "t": tenants.toggle()
                     case "q", "\u{3}": return
                     default: break
                     }
@@ -63,15 +80,19 @@ struct TopCommand: ParsableCommand {
             } else {
                 usleep(UInt32(interval * 1e6))
             }
-            let sample = try sampler.next()
+            let sample = try sampler.next(
+                TenantSelection(by: grouping, order: sort, filter: filter ?? "", limit: limit))
             shown += 1
             if json {
                 print(sample.json.encoded())
             } else {
                 let size = screen?.size ?? (width: 80, height: 1_000)
-                let text = TopTable.text(sample, sort, size.height).map { line in
-                    String(line.prefix(size.width))
-                }
+                let lines =
+                    tenants
+                    ? TopTable.tenantText(
+                        sample, width: size.width, height: screen == nil ? .max : size.height)
+                    : TopTable.text(sample, sort, width: size.width, height: size.height)
+                let text = lines.map { String($0.prefix(size.width)) }
                 if let screen { screen.show(text) } else { print(text.joined(separator: "\n")) }
             }
         }

@@ -4,6 +4,7 @@
 
 const main = document.getElementById("main");
 const state = document.getElementById("state");
+const filter = document.getElementById("filter");
 const trend = { requests: [], p99: [] };
 let round = 0;
 let open = 0;
@@ -89,6 +90,16 @@ function table(heads, rows, none) {
     make("thead", {}, make("tr", {}, heads.map((head) => cell("th", head)))),
     make("tbody", {}, rows.map((row) => make("tr", {}, row.map((value) => cell("td", value)))))));
 }
+
+// The first items that match the filter, and a note if there are more.
+function select(items, namesOf) {
+  const matching = items.filter((item) => namesOf(item).some((name) => name?.includes(filter.value)));
+  const shown = matching.slice(0, 200);
+  return [shown, omitted(shown.length, matching.length)];
+}
+const omitted = (shown, total) => (shown === total ? null
+  : make("p", { class: "faint" }, "The first " + count(shown) + " of " + count(total) + " are shown. Use the filter to find others."));
+const unlessFiltered = (text) => (filter.value === "" ? text : "Nothing matches the filter.");
 
 const critical = {
   NO_QUORUM: "The masters have no quorum", DATA_LOST: "Data is lost", WRITES_FAIL: "Writes fail",
@@ -185,7 +196,9 @@ const pages = {
       if (!hosts.has(key)) hosts.set(key, { rack, host, boxes: [] });
       hosts.get(key).boxes.push(box);
     };
-    for (const server of status.chunkservers) {
+    // Servers that are down come first, so that the limit omits running ones.
+    const [servers, more] = select(status.chunkservers.sort((one, other) => one.up - other.up), (server) => [server.name, server.address, server.rack]);
+    for (const server of servers) {
       const capacity = server.disks.reduce((sum, disk) => sum + disk.capacity, 0);
       const used = server.disks.reduce((sum, disk) => sum + disk.used, 0);
       const now = load.get(server.name);
@@ -201,7 +214,7 @@ const pages = {
         make("span", { class: master.up ? "good" : "bad" }, master.up ? "● " + (master.leader ? "leader" : "up") : "○ down")));
     }
     const sorted = [...hosts.values()].sort((one, other) => (one.rack + one.host).localeCompare(other.rack + other.host));
-    return [make("h1", {}, "Hosts and servers"), sorted.map((host) => make("section", { class: "host" },
+    return [make("h1", {}, "Hosts and servers"), more, sorted.map((host) => make("section", { class: "host" },
       make("header", {}, host.host, host.rack ? make("span", { class: "faint" }, " in rack " + host.rack) : null),
       make("div", { class: "cards" }, host.boxes)))];
   },
@@ -225,14 +238,16 @@ const pages = {
   async clients() {
     const [clients, top] = await Promise.all([ask("clients"), askLoad()]);
     const load = new Map(top.clients.map((client) => [client.name, client]));
-    return [make("h1", {}, "Clients"), table(["client", "address", "key", "last seen", { number: "requests/s" }, { number: "bytes/s" }, { number: "directories" }, { number: "locks" }, "problems"],
-      clients.map((client) => {
+    const hasProblems = (client) => client.lost_files > 0 || client.unreachable?.length > 0;
+    const [shown, more] = select(clients.sort((one, other) => hasProblems(other) - hasProblems(one)), (client) => [client.client, client.address, client.key]);
+    return [make("h1", {}, "Clients"), more, table(["client", "address", "key", "last seen", { number: "requests/s" }, { number: "bytes/s" }, { number: "directories" }, { number: "locks" }, "problems"],
+      shown.map((client) => {
         const now = load.get(client.client);
         const problems = (client.unreachable ?? []).map((server) => "cannot reach " + server);
         if (client.lost_files > 0) problems.push("lost writes to " + count(client.lost_files) + " files");
         return [{ wide: client.client }, client.address ?? "–", client.key ?? "–", client.silent_seconds + " s ago", { number: now ? count(now.requests_per_second) : "0" },
           { number: now ? bytes(now.bytes_per_second) : "–" }, { number: count(client.directories) }, { number: count(client.locks) }, { wide: problems.join("; ") }];
-      }), "No clients are connected.")];
+      }), unlessFiltered("No clients are connected."))];
   },
 
   async volumes(path) {
@@ -250,6 +265,7 @@ const pages = {
       return [make("h1", {}, "Volume ", link("files", volume.id, volume.id)),
         make("div", { class: "cards" },
           card("used", usage(volume.bytes, volume.quota_bytes, bytes)), card("files", usage(volume.files, volume.quota_files, count)),
+          volume.metadata_bytes > 0 ? card("metadata", usage(volume.metadata_bytes, volume.metadata_limit_bytes, bytes)) : null,
           card("deleted files", count(volume.deleted_files), note(bytes(volume.deleted_bytes))), volume.mirror && mirrorCard(volume.mirror)),
         make("h2", {}, "Settings"),
         table(["state", "goal", "schedule", "deleted files are kept", "snapshot directory"], [[volume.text,
@@ -260,11 +276,32 @@ const pages = {
           { number: bytes(snapshot.bytes) }, { number: count(snapshot.files) }, snapshot.holds.join(", ")]), "No snapshots."),
         make("p", {}, make("a", { href: "#/volumes" }, "all volumes"))];
     }
-    return [make("h1", {}, "Volumes"),
-      table(["volume", "used", "files", "goal", { number: "snapshots" }, "schedule", { number: "deleted" }, "state"], (await ask("volumes")).volumes.map((volume) => [
+    const [shown, more] = select((await ask("volumes")).volumes, (volume) => [volume.id]);
+    return [make("h1", {}, "Volumes"), more,
+      table(["volume", "used", "files", "goal", { number: "snapshots" }, "schedule", { number: "deleted" }, "state"], shown.map((volume) => [
         { wide: link("volumes", volume.id, volume.id) }, usage(volume.bytes, volume.quota_bytes, bytes), usage(volume.files, volume.quota_files, count),
         count(volume.goal), { number: count(volume.snapshots) }, schedule(volume), { number: bytes(volume.deleted_bytes) }, volume.text]),
-      "No volumes. martlet volume create makes one.")];
+      unlessFiltered("No volumes. martlet volume create makes one."))];
+  },
+
+  // The master sorts, filters and limits the tenants. `view` is "GROUPING,ORDER".
+  async tenants(view = "key,requests") {
+    const [grouping, order] = view.split(",");
+    const found = await ask("tenants", [grouping, order, filter.value].join(","));
+    if (!found.tenants) throw new Error("The leader does not count requests by tenant: upgrade the masters.");
+    const link = (text, ...target) => (target.join(",") === view ? make("b", {}, text) : make("a", { href: "#/tenants/" + target.join(",") }, text));
+    const sorter = (text, by) => ({ number: link(text, grouping, by) });
+    const size = (value) => ({ number: value === null ? "–" : bytes(value) });
+    return [make("h1", {}, "Tenants"),
+      make("p", {}, link("by key", "key", order), " · ", link("by volume", "volume", order)),
+      found.includes_disks ? null : make("p", { class: "faint" }, "In a cell of this size, the page counts only metadata requests. martlet top --tenants includes reads and writes."),
+      omitted(found.tenants.length, found.tenant_count),
+      table([...["key", "volume"].map((name) => (name === grouping ? link(name, grouping, "name") : name)),
+        sorter("requests/s", "requests"), sorter("bytes/s", "traffic"), sorter("stored", "stored"), sorter("metadata", "metadata")],
+      found.tenants.map((tenant) => [tenant.key ?? (tenant.key_count > 0 ? count(tenant.key_count) + " keys" : "–"),
+        { wide: tenant.volume === null ? "–" : make("a", { href: "#/volumes/" + encodeURIComponent(tenant.volume) }, tenant.volume) },
+        { number: count(tenant.requests_per_second) }, size(found.includes_disks ? tenant.bytes_per_second : null), size(tenant.stored_bytes), size(tenant.metadata_bytes)]),
+      "Nothing matches the filter.")];
   },
 
   async events() {
@@ -316,6 +353,9 @@ async function show(isAgain = false) {
 async function draw(mine, isAgain) {
   const [, page = "", ...rest] = location.hash.split("/");
   const fill = pages[page] || pages[""];
+  filter.hidden = page !== "tenants" && !(["servers", "clients", "volumes"].includes(page) && rest.length === 0);
+  if (filter.dataset.page !== page) filter.value = "";
+  filter.dataset.page = page;
   for (const link of document.querySelectorAll("nav a")) {
     const isHere = link.getAttribute("href") === "#/" + page;
     if (isHere) link.setAttribute("aria-current", "page");
@@ -348,6 +388,11 @@ window.addEventListener("hashchange", () => {
   scrollTo(0, 0);
   takeKey();
   show();
+});
+let typing;
+filter.addEventListener("input", () => {
+  clearTimeout(typing);
+  typing = setTimeout(() => show(true), 400);
 });
 // Files and events are not refreshed, so that they stay in place while somebody reads them.
 setInterval(() => {
