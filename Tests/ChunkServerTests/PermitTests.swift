@@ -32,9 +32,9 @@ extension TestCell {
         cell.tell(secret(5))
         return cell
     }
-    fileprivate mutating func tell(_ secret: PermitSecret) {
+    fileprivate mutating func tell(_ message: some Message) {
         for index in servers.indices {
-            servers[index].inbox.append(.frame(from: .master(Self.leader), secret.frame()))
+            servers[index].inbox.append(.frame(from: .master(Self.leader), message.frame()))
         }
     }
     fileprivate func context(showing permit: Permit) -> ChunkContext {
@@ -83,6 +83,22 @@ extension TestCell {
         let both = [cell.extent(data), cell.extent(data, chunk: 1)]
         let request = cell.write(cell.primary, 90, both, cell.context(showing: permit()))
         #expect(cell.status(of: request) == .unpermitted)
+    }
+
+    @Test("A disk that missed a change of the key list serves no key until it has caught up")
+    func keyChanges() {
+        var cell = TestCell.visited()
+        cell.tell(KeyListUpdate(secret: secret(5, keys: []), base: 0, version: 1, added: [9]))
+        #expect(cell.use(permit()) == refused)
+        let next = secret(6, keys: [])
+        cell.tell(KeyListUpdate(secret: next, base: 1, version: 2, added: [8]))
+        cell.tell(KeyListUpdate(secret: secret(5, keys: []), base: 1, version: 1))
+        #expect(cell.use(permit()) == done)
+        cell.tell(KeyListUpdate(secret: next, base: 3, version: 3))
+        #expect(cell.use(permit()) == [.notServing, .notServing])
+        #expect(cell.keyRequests == cell.servers.map { _ in KeyListRequest(version: 2) })
+        cell.tell(KeyListUpdate(secret: next, base: 2, version: 3, removed: [8]))
+        #expect(cell.use(permit()) == refused)
     }
 
     @Test("Permits outlive their leader and end with their key; only masters say so")

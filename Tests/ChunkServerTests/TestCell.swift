@@ -149,6 +149,7 @@ struct TestCell {
     /// The masters have removed it.
     var removed: Int?
     var alarms: [String] = []
+    var keyRequests: [KeyListRequest?] = []
     /// This server receives nothing from other servers.
     var deaf: ServerID?
     /// Reports to the leader are lost, and the followers refer to it.
@@ -226,6 +227,8 @@ struct TestCell {
             case .disk(let effect):
                 let result = servers[index].disk.perform(effect)
                 servers[index].inbox.append(.disk(effect.operation, result))
+            case .send(.master, let frame) where frame.kind == .keyListRequest:
+                keyRequests.append(try? KeyListRequest(frame))
             case .send(.master(let master), let frame): tell(master, frame, from: index)
             case .send(.server(let other), let frame):
                 if servers[self.index(other)].core != nil, other != deaf {

@@ -117,6 +117,11 @@ extension Samples {
                             id: ArchiveID(restores: number(), started: time()), through: name(),
                             lagSeconds: number(),
                             restoredFrom: HistoryPosition(restores: 1, slot: name()))))),
+            Sample(listed(KeyListUpdate.self)), Sample(listed(KeyListRequest.self)),
+            Sample(MetadataRequest(session: .none, query: .cell(.keys(listed(KeySelection.self))))),
+            Sample(MetadataRequest(session: .none, query: .cell(.keyUse(after: 7)))),
+            Sample(MetadataReply.cell(.keys([listed(ClientKey.self)]))),
+            Sample(MetadataReply.cell(.keyUse([listed(KeyUse.self)]))),
             Sample(KeyReport(fingerprints: [number(), number()])),
         ]
     }

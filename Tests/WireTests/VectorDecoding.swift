@@ -16,6 +16,7 @@ struct VectorCoding {
             "audit": message(AuditRequest.self), "keys": message(KeyReport.self),
             "notice": message(VolumeNotice.self), "receipt": message(VolumeReceipt.self),
             "archive": message(ArchiveReply.self),
+            "keyupdate": message(KeyListUpdate.self), "keyrequest": message(KeyListRequest.self),
             "command": VectorCoding { reader in
                 let command = try Command(from: &reader)
                 var writer = ByteWriter()

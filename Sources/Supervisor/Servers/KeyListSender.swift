@@ -10,8 +10,6 @@ import Wire
 
 struct KeyListSender: Sendable {
     private static let interval = Interval.seconds(1)
-    /// A list of at most this many keys is cheaper than the round trip that could avoid it.
-    private static let shortList = 64
 
     /// The version that each server has if nothing was lost, and when it was last sent.
     private var servers: [ServerID: (version: UInt64, sent: Instant?)] = [:]
@@ -52,7 +50,8 @@ struct KeyListSender: Sendable {
             return secret.frame()
         }
         // After an election or a reconnection, a server most likely has the current list.
-        let base = last?.version ?? (list.ids.count > Self.shortList ? list.version : 0)
+        // A small cell can afford the whole list, which saves a restarted server a round trip.
+        let base = last?.version ?? (context.isSmallCell ? 0 : list.version)
         guard base != 0, let changes = list.changes(since: base) else {
             return KeyListUpdate(
                 secret: secret, base: 0, version: list.version, added: sorted(list)
