@@ -361,6 +361,7 @@ final class MasterGroup {
         disks[index].fault = fault.map { (disks[index].changes + change, $0) }
     }
     /// Whether it happened.
+    func written(by index: Int) -> (checkpoints: Int, log: Int) { disks[index].written }
     func hasHappened(_ index: Int) -> Bool {
         disks[index].fault.map { disks[index].changes >= $0.change } ?? false
     }

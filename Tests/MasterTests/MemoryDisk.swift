@@ -19,6 +19,8 @@ struct MemoryDisk {
     /// At the change of this number, from 1.
     var fault: (change: Int, kind: DiskFault)?
     private(set) var changes = 0
+    /// The bytes written, without the zeros that prepare a segment.
+    private(set) var written = (checkpoints: 0, log: 0)
 
     mutating func flip(_ file: DiskFile, at offset: Int) { files[file]?[offset] ^= 1 }
 
@@ -53,6 +55,9 @@ struct MemoryDisk {
         case .create(_, let file, let size):
             files[file] = [UInt8](repeating: 0, count: size)
         case .write(_, let file, var offset, let pieces, _):
+            let length = pieces.reduce(0) { $0 + $1.count }
+            if case .checkpoint = file { written.checkpoints += length }
+            if case .segment = file, pieces.first?.first != 0 { written.log += length }
             for piece in pieces {
                 let end = offset + piece.count
                 if files[file, default: []].count < end {

@@ -26,8 +26,8 @@ package struct CheckpointSchedule: Sendable {
     package static let memoryBound: UInt64 = 6 << 30
     /// The approximate memory of an entry besides its commands.
     private static let entryOverhead: UInt64 = 192
-    /// Memory is short from this usage on. `MemoryWatch` refuses new files only at a higher one.
-    private static let shortPercent: UInt8 = 60
+    /// Memory is short from this usage on. `MemoryWatch` warns only at a higher one.
+    private static let shortPercent: UInt8 = 50
 
     /// The log that was applied since the last `checkpoint` command, and the least that is needed.
     private var applied: (entries: UInt64, bytes: UInt64) = (0, 0)
