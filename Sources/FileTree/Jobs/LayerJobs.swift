@@ -50,13 +50,23 @@ package struct LayerJobs: Sendable {
 
     /// The bytes of a volume that are not stored at its goal; nil while they are being counted.
     package func movingBytes(in volume: VolumeID, _ volumes: VolumeTable) -> UInt64? {
-        let barrier = volumes.goalBarrier(of: volume)
-        guard barrier <= knownBarrier, !volumes.isWithin(sweeps.unswept, volume) else { return nil }
-        let dropped = [backlog.overflowed, refill?.volumes ?? []].joined()
-        if barrier != .none, dropped.contains(where: { volumes.covers(volume, $0) }) { return nil }
-        return backlog.movingBytes.reduce(0) {
-            $0 + (volumes.covers(volume, $1.key) ? UInt64($1.value) : 0)
+        movingBytes(in: [volume], volumes)[volume]
+    }
+
+    package func movingBytes(in ids: [VolumeID], _ volumes: VolumeTable) -> [VolumeID: UInt64] {
+        let overflowed = backlog.overflowed.union(refill?.volumes ?? [])
+        let incomplete = Set(overflowed.flatMap { volumes.chain($0).map { $0.key } })
+        var totals: [VolumeID: UInt64] = [:]
+        for id in ids where !volumes.isWithin(sweeps.unswept, id) {
+            let barrier = volumes.goalBarrier(of: id)
+            if barrier == .none || barrier <= knownBarrier && !incomplete.contains(id) {
+                totals[id] = 0
+            }
         }
+        for (id, bytes) in backlog.movingBytes {
+            for outer in volumes.chain(id) { totals[outer.key]? += UInt64(bytes) }
+        }
+        return totals
     }
 
     /// Whether a snapshot of the volume would cover a chunk with `Limits.refusedDepth` layers.
