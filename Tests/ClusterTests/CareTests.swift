@@ -135,6 +135,8 @@ import Testing
                 #expect(try page(address, "/api/status", key: wrong).contains(" 401 "))
             }
             #expect(try page(address, "/api/status", key: key).contains("\"schema\": 1"))
+            let tenants = try page(address, "/api/tenants?key,requests,", key: key)
+            #expect(tenants.contains("(cell key)"))
             let listed = try page(address, "/api/list?%2F", key: key)
             #expect(listed.contains("\"name\": \"a b\""))
             #expect(try page(address, "/api/info?%2Fa%20b", key: key).contains("\"directory\""))

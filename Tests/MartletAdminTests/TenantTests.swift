@@ -41,14 +41,15 @@ import Wire
         let lines = table(try TenantSelection(parsing: selection)).lines(width: 80, height: 10)
         let row = lines[1].split(separator: " ").joined(separator: " ")
         #expect(row.hasPrefix(expected))
+        #expect(lines.allSatisfy { $0.count <= 80 && !$0.contains("\u{1B}") })
     }
 
     @Test("The table of 4,096 volumes fits the screen, and its JSON keeps to the limit")
     func bounds() {
-        let table = table(TenantSelection(limit: 50), volumes: 4_096)
+        let table = self.table(TenantSelection(order: .stored, limit: 50), volumes: 4_096)
         let lines = table.lines(width: 80, height: 24)
         #expect(lines.count == 24 && lines.last == "… 4076 more")
-        #expect(lines.allSatisfy { $0.count <= 80 && !$0.contains("\u{1B}") })
+        #expect(lines[1].contains("/v4096 ") && lines[22].contains("/v4075 "))
         let json = table.json.encoded()
         #expect(json.ranges(of: "stored_bytes").count == 50 && json.contains("count\": 4098"))
         #expect(throws: MartletError.self) { try TenantSelection(parsing: "key,size,") }

@@ -122,16 +122,31 @@ package struct TenantTable: JSONConvertible {
             filter.isEmpty || row.volume?.text.contains(filter) == true
                 || row.keys.contains { $0.contains(filter) }
         }
-        let sorted = matching.sorted { left, right in
+        rows = Self.first(selection.limit, of: matching) { left, right in
             let ranks = (left.rank(selection.order), right.rank(selection.order))
             guard ranks.0 == ranks.1 else { return ranks.0 > ranks.1 }
             let paths = (left.volume?.text ?? "", right.volume?.text ?? "")
             return selection.grouping == .key
                 ? (left.name, paths.0) < (right.name, paths.1) : paths.0 < paths.1
         }
-        rows = Array(sorted.prefix(selection.limit))
         count = matching.count
         isTrivial = volumes.isEmpty && keys.allSatisfy { $0.id == 0 }
+    }
+
+    /// The first rows in an order. Most other rows take one comparison.
+    private static func first(_ limit: Int, of rows: [Row], by precedes: (Row, Row) -> Bool)
+        -> [Row]
+    {
+        var kept: [Row] = []
+        var cutoff: Row?
+        for row in rows {
+            if let cutoff, !precedes(row, cutoff) { continue }
+            kept.append(row)
+            guard kept.count / 2 >= limit else { continue }
+            kept = Array(kept.sorted(by: precedes).prefix(limit))
+            cutoff = kept.last
+        }
+        return Array(kept.sorted(by: precedes).prefix(limit))
     }
 
     /// The table in at most `height` lines, or 3 if that is more. Long names lose their start.
