@@ -101,5 +101,7 @@ package struct Command: Hashable, Sendable {
         case archive(ArchiveStep)
         /// Gives up a restore number that an earlier restore has used. -> done or conflict
         case skipRestore(UInt32)
+        /// These sessions hold nothing that the conversion has relabelled (V27). -> done
+        case exemptSessions(conversion: UInt32, [SessionID])
     }
 }

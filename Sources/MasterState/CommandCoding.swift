@@ -64,6 +64,7 @@ extension Command {
         case .extendPlan(let plan): writer.put(tag: 25, plan)
         case .maintainVolumes(let isShort): writer.put(tag: 26, isShort)
         case .maintainScope(let scope, let isShort): writer.put(tag: 40, scope, isShort)
+        case .exemptSessions(let number, let sessions): writer.put(tag: 36, number, sessions)
         case .freeLeases(let version): writer.put(tag: 27, version)
         case .freeLease(let session, let volume): writer.put(tag: 38, session, volume)
         case .freeLocks(let session): writer.put(tag: 39, session)
@@ -136,6 +137,7 @@ extension Command {
         case 28: action = try .scheduledSnapshot(reader.get(), identity: reader.get())
         case 32: action = try .archive(reader.get())
         case 33: action = try .skipRestore(reader.get())
+        case 36: action = try .exemptSessions(conversion: reader.get(), reader.get())
         default: throw .invalid(field: "command", value: UInt64(tag))
         }
     }

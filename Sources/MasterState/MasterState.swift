@@ -116,6 +116,7 @@ package struct MasterState: Sendable {
         case .freeLeases(let version): freeLeases(through: version)
         case .freeLease(let session, let volume): tree.freeLease(of: session, in: volume)
         case .freeLocks(let session): tree.freeLocks(of: session, at: time)
+        case .exemptSessions(let number, let ids): tree.noteRefreshed(Set(ids), after: number)
         case .archive(let step): return apply(step)
         case .skipRestore(let number): return skipRestore(number)
         case .scheduledSnapshot(let volume, let identity):

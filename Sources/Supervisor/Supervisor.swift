@@ -136,7 +136,7 @@ package struct Supervisor: Sendable {
                 "cannot complete the restore: earlier restores have used up the cell's "
                     + "identifiers", isAlarm: true)
         // Completing one of these commands does not trigger a round, even after a failure.
-        case .seed, .event, .volumeStep, .archive, .schedule: return
+        case .seed, .event, .volumeStep, .archive, .schedule, .exemption: return
         case .createSet, .operate, .skipRestore, .tick, .checkpoint, .fence: break
         }
         rounds.request()

@@ -59,6 +59,7 @@ private let samples: [Command.Action] = {
         .changeEpoch(configuration, incarnations: [disk.incarnation, disk.incarnation]),
         .setFull(configuration.set), .confirmDrops([1, 2, 3]), .confirmCuts([cut]),
         .confirmEnds([cut]), .checkpoint, .skipRestore(2),
+        .exemptSessions(conversion: 3, [SessionID(rawValue: 4)]),
         .adoptSet(
             configuration, base: Epoch(rawValue: 5),
             incarnations: [disk.incarnation, disk.incarnation]),

@@ -273,7 +273,7 @@ struct VolumeModel {
 
     mutating func maintain() {
         cell.expect(.done, .maintainVolumes(isShortOfSpace: false))
-        if let conversion = tree.conversion, conversion.phase == .refreshing {
+        for conversion in tree.conversions.awaiting(cell.session) {
             cell.succeeds(.volume(.refreshed(conversion.number)))
         }
         if tree.volumes.conflict != nil { reached.insert("conflict") }

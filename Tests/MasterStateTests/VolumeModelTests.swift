@@ -20,7 +20,7 @@ extension VolumeModel {
         for volume in tree.volumes.all {
             #expect(reloaded.tree.volumes.used(in: volume.id) == tree.volumes.used(in: volume.id))
         }
-        if tree.conversion == nil {
+        if tree.conversions.isEmpty {
             for (path, parent, entry) in walk(.root) {
                 let label = tree.volume(of: entry.inode)
                 let outer = tree.isVolumeRoot(entry.inode) ? tree.volumes[label]?.parent : label

@@ -141,8 +141,9 @@ func conversionWaits() {
         }
     }
     settle()
+    let tree = cell.metadata.tree
     #expect(
-        cell.metadata.tree.conversionObstacle?.inode == inner
+        tree.conversions.running.last.flatMap(tree.obstacle(toWalkOf:))?.inode == inner
             && cell.attributes(file)?.volume == VolumeID.none)
     cell.succeeds(.unlock([.names(of: inner)]))
     settle()

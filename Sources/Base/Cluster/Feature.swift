@@ -20,6 +20,7 @@ package enum Feature: Sendable {
     case sessionGrace, orphanHandover, repeatedRestores, metadataLimits, keyLists, sessionShares
     case leaderLease, keptPages, nameLeases, overlays, snapshotListings, footprints,
         checkpointRequests
+    case concurrentConversions
 
     /// The log format that this release writes.
     package static let newestFormat: UInt16 = 4
@@ -39,6 +40,7 @@ package enum Feature: Sendable {
             4
         case .checkpointRequests: 4
         case .leaderLease, .keptPages, .nameLeases, .overlays, .snapshotListings, .footprints: 4
+        case .concurrentConversions: 4
         }
     }
 

@@ -190,6 +190,10 @@ extension FileSystem {
         }
         if isLocal, options.write { reporter.demandSpace() }
         let (shown, isCounted) = node.change { state -> (Attributes, Bool) in
+            // A reader may have its label from a cached directory that predates the volume (V27).
+            if options.write, !state.isWritable, !state.writes.isWriting {
+                state.relabel(VolumeLabel(volume: attributes.volume, epoch: epoch))
+            }
             state.handles.countWriter(options, by: 1)
             if isLocal {
                 if !isNew { state.adopt(attributes, own: attributes.size) }

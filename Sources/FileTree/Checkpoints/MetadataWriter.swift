@@ -14,6 +14,7 @@ package enum MetadataItem: UInt8, Comparable {
     case inodeRow, nameRow, contentRow, frozenChunk, reference, deletedName
     case volumeSupplement, snapshotOrigin, claim
     case archive, pinnedLayer, discardedSet
+    case concurrentConversion, conversionVisit, linkConflict
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 }

@@ -114,9 +114,10 @@ extension FileTree {
 
     package func addVolumes(to sum: inout DigestSum) {
         var (encoder, writer) = (VolumeItemEncoder(), MetadataWriter(from: .volumeCounters))
-        while hasVolumes, writer.stage != .archive {
+        while hasVolumes, writer.stage != nil {
             encoder.encodeNext(of: self, into: &writer)
-            if writer.count >= 4 << 10 || writer.stage == .archive {
+            if writer.stage == .archive { writer.leave(.discardedSet) }
+            if writer.count >= 4 << 10 || writer.stage == nil {
                 let items = writer.takeBlock(writer.count)
                 sum.add { $0.append(items) }
             }

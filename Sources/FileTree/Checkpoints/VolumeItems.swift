@@ -26,9 +26,15 @@ struct VolumeItemEncoder: Sendable {
             }
             slot += 1
         case .lease: writer.walk(tree.leases.held) { $0.put($1) }
-        case .conversion: writer.writeOnce(tree.conversion) { $0.put($1) }
+        case .conversion: writer.writeOnce(tree.conversions.exclusive) { $0.put($1) }
         case .pendingDirectory:
-            writer.walk(tree.conversion?.pending ?? OrderedTable()) { $0.put($1.key) }
+            guard tree.conversions.exclusive != nil else { return writer.leave(.pendingDirectory) }
+            writer.walk(tree.conversions.visits) { $0.put($1.inode) }
+        case .concurrentConversion:
+            guard tree.conversions.exclusive == nil else { return writer.leave(.conversionVisit) }
+            writer.walk(tree.conversions.running) { $0.put($1) }
+        case .conversionVisit: writer.walk(tree.conversions.visits) { $0.put($1) }
+        case .linkConflict: writer.walk(tree.conversions.conflicts) { $0.put($1) }
         case .volumeSnapshot: writer.walk(tree.snapshots.entries) { $0.put($1) }
         case .inodeRow: writer.walk(tree.history.inodes) { $0.put($1) }
         case .nameRow: writer.walk(tree.history.names) { $0.put($1) }
@@ -81,14 +87,8 @@ extension FileTree {
             inodes[Int(slot)].volume = try reader.get()
             history[Int(slot)] = Stamps(inode: try reader.get(), content: try reader.get())
         case .lease: leases.put(try reader.get(), &volumes)
-        case .conversion:
-            let state: Conversion = try reader.get()
-            conversion = state
-            let parent = volumes[state.volume]?.parent
-            return parent != nil && parent != state.volume
-                && Set([state.from, state.to]) == [state.volume, parent]
-        case .pendingDirectory:
-            return conversion?.pending.append(Conversion.Pending(key: try reader.get())) == true
+        case .conversion, .pendingDirectory, .concurrentConversion, .conversionVisit, .linkConflict:
+            return try readConversion(item, &reader)
         case .volumeSnapshot:
             let entry: SnapshotTable.Entry = try reader.get()
             return entry.key <= counters.barrier && snapshots.append(entry)
@@ -121,6 +121,30 @@ extension FileTree {
             return false
         }
         return true
+    }
+
+    private mutating func readConversion(_ item: MetadataItem, _ reader: inout ByteReader)
+        throws(DecodeError) -> Bool
+    {
+        switch item {
+        case .pendingDirectory:
+            guard let id = conversions.exclusive?.volume else { return false }
+            return conversions.visits.append(ConversionTable.Visit(id, .walking, try reader.get()))
+        case .conversionVisit:
+            let visit: ConversionTable.Visit = try reader.get()
+            return conversions[visit.volume]?.isExclusive == false
+                && conversions.visits.append(visit)
+        case .linkConflict:
+            conversions.add(try reader.get())
+            return true
+        default:
+            var state: Conversion = try reader.get()
+            state.isExclusive = item == .conversion
+            guard let parent = volumes[state.volume]?.parent, parent != state.volume,
+                Set([state.from, state.to]) == [state.volume, parent], conversions.exclusive == nil
+            else { return false }
+            return conversions.running.append(state)
+        }
     }
 
     private mutating func readRow(_ item: MetadataItem, _ reader: inout ByteReader)

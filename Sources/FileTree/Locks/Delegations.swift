@@ -128,7 +128,7 @@ extension FileTree {
     }
     private func isDelegable(_ slot: Int) -> Bool {
         inodes.id(slot) != .root && delegations.isEnabled == true && !hasLocks(in: slot)
-            && inodes.id(slot) != conversion?.nextDirectory
+            && !conversions.isNext(inodes.id(slot))
     }
     /// Whether a file in the directory may be locked. The check visits the entries or the locks,
     /// and gives up if there are too many of both.

@@ -256,7 +256,9 @@ package struct LockTable: Sendable {
         }
     }
 
-    func lockedInodes(of session: SessionID) -> [InodeID] { lockedFiles.inodes(of: session) }
+    package func lockedInodes(of session: SessionID) -> [InodeID] {
+        lockedFiles.inodes(of: session)
+    }
 
     /// Keeps the locks of an expired session in force until the session is fenced.
     mutating func retain(forExpired session: SessionID) {

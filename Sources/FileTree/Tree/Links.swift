@@ -179,7 +179,7 @@ extension FileTree {
         noteChange(slot)
         homes.add(inode, &inodes[slot], to: directory)
         insertName(parent, name, inode)
-        if hasVolumes, inodes[parent].volume == conversion?.to { adopt(slot, into: parent) }
+        if hasVolumes { noteEntry(of: slot, in: parent) }
     }
 
     mutating func unlink(

@@ -195,6 +195,8 @@ extension FileTree {
 
     /// The inodes that a change makes it impossible to serve from a lease.
     package func leasable(touchedBy change: Change) -> [InodeID] {
+        // A new volume changes nothing in the parent of its directory.
+        if case .volume(.create(let directory)) = change { return [directory] }
         guard case .lock(let request, _) = change else { return touched(by: change) }
         return request.flavour == .names || request.isFileDelegation ? [request.inode] : []
     }

@@ -101,7 +101,7 @@ extension FileTree {
     private mutating func setParent(_ inode: InodeID, from source: Int, to target: Int) {
         guard let slot = inodes.find(inode) else { preconditionFailure("a name leads to an inode") }
         noteChange(slot)
-        if hasVolumes, inodes[target].volume == conversion?.to { adopt(slot, into: target) }
+        if hasVolumes { noteEntry(of: slot, in: target) }
         guard inodes[slot].kind == .directory else {
             let (old, new) = (inodes.id(source), inodes.id(target))
             return homes.move(inode, &inodes[slot], from: old, to: new)

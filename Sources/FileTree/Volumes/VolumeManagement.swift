@@ -64,7 +64,7 @@ extension FileTree {
             case .claim(.clone?) where !hasVolumes: throw Refusal(.unknownVolume, 0)
             case .claim(.rewrite(let id, _, let source)?):
                 _ = try active(id)
-                if let conversion, volumes.covers(id, conversion.volume) {
+                if conversions.running.contains(where: { volumes.covers(id, $0.volume) }) {
                     throw Refusal(.conversionOpen, 0)
                 }
                 if source != .none, snapshots[source] == nil { throw Refusal(.unknownSnapshot, 0) }
@@ -200,12 +200,14 @@ extension FileTree {
 
     private mutating func createVolume(at directory: InodeID) throws(Refusal) {
         guard !isVolumeRoot(directory) else { throw Refusal(.isVolume, 0) }
-        guard conversion == nil else { throw Refusal(.conversionOpen, 0) }
-        guard volumes.all.count < Limits.volumes, volumes.entries.count < 2 * Limits.volumes,
+        guard !delaysCreation(at: directory) else { throw Refusal(.conversionOpen, 0) }
+        // From log format 4 on, history rows and leases bound the records of removed volumes.
+        guard volumes.index.liveCount < Limits.volumes,
+            context.hasConcurrentConversions || volumes.entries.count < 2 * Limits.volumes,
             volumes.counters.volume.rawValue < .max
         else { throw Refusal(.tooManyVolumes, 0) }
         let id = VolumeID(rawValue: volumes.counters.volume.rawValue + 1)
-        (volumes.counters.volume, volumes.counters.conflict) = (id, nil)
+        volumes.counters.volume = id
         let volume = Volume(id: id, root: directory, parent: self.volume(of: directory))
         volumes.insert(volume)
         beginConversion(of: volume, isRemoval: false)
@@ -213,11 +215,10 @@ extension FileTree {
 
     private mutating func removeVolume(_ id: VolumeID) throws(Refusal) {
         let volume = try active(id)
-        guard conversion == nil else { throw Refusal(.conversionOpen, 0) }
+        guard !delaysRemoval(of: volume) else { throw Refusal(.conversionOpen, 0) }
         guard snapshots.count(of: id) == 0 else { throw Refusal(.hasSnapshots, 0) }
         guard deleted.usage(in: id).files == 0 else { throw Refusal(.hasDeletedFiles, 0) }
         guard volume.settings.goal == nil else { throw Refusal(.hasOwnGoal, 0) }
-        volumes.counters.conflict = nil
         volumes.update(id) {
             ($0.settings, $0.mirror, $0.supplement) = (VolumeSettings(), nil, Volume.Supplement())
         }
@@ -241,29 +242,33 @@ extension FileTree {
 
     /// Whether a conversion or the removal of a snapshot can make progress.
     package var hasSteps: Bool {
-        !snapshots.removed.isEmpty
-            || conversion?.phase ?? .refreshing != .refreshing && conversionObstacle == nil
+        !snapshots.removed.isEmpty || conversions.running.contains { canAdvance($0) }
     }
     /// Whether deleted files, snapshots or removed volumes are due. Without a scope, this visits
     /// every volume.
     package func hasExpired(
         at time: Timestamp, format: UInt16, isShortOfSpace: Bool, scope: ExpiryScope? = nil
     ) -> Bool {
-        unusedVolume != nil
+        !unusedVolumes(format: format).isEmpty
             || hasExpired(
                 scope, ChangeContext(time: time, format: format), isShortOfSpace: isShortOfSpace)
     }
-    /// A removed volume to which no lease, history row or other volume refers.
-    private var unusedVolume: VolumeID? {
-        volumes.entries.first { entry in
-            let volume = entry.volume
-            return volume.state == .removed && snapshots.removed.isEmpty
-                && snapshots.newest(
-                    covering: volume.id,
-                    before: BarrierNumber(rawValue: volume.barrier.rawValue + 1), volumes) == .none
-                && !leases.all.contains { $0.volume == volume.id }
-                && !volumes.entries.contains { $0.volume.parent == volume.id }
-        }?.key
+    /// Some removed volumes to which no lease, history row or other volume refers (V28).
+    private func unusedVolumes(format: UInt16) -> [VolumeID] {
+        let countsRows = format >= Feature.concurrentConversions.format
+        let unseen = volumes.index.volumes(.removed, in: 0...UInt64.max).filter { id in
+            (countsRows ? history.bytes(in: id) == 0 : !mayHaveRows(id))
+                && !volumes.index.contains(.removed, UInt64(id.rawValue))
+        }
+        guard !unseen.isEmpty else { return [] }
+        let unused = Set(unseen).subtracting(leases.all.map { $0.volume })
+        return Array(unused.sorted().prefix(countsRows ? Self.step.rows : 1))
+    }
+    /// The rule of log format 3: any older snapshot of an enclosing volume may have such rows.
+    private func mayHaveRows(_ id: VolumeID) -> Bool {
+        let end = BarrierNumber(rawValue: (volumes[id]?.barrier.rawValue ?? 0) + 1)
+        return !snapshots.removed.isEmpty
+            || snapshots.newest(covering: id, before: end, volumes) != .none
     }
 
     /// Does a bounded amount of each kind of background work.
@@ -275,7 +280,7 @@ extension FileTree {
         convert(limit: Self.step.inodes, sessions)
         passRows(limit: Self.step.rows)
         expire(scope, isShortOfSpace: isShortOfSpace, limit: Self.step.rows)
-        if let unused = unusedVolume { volumes.forget(unused) }
+        for unused in unusedVolumes(format: format) { volumes.forget(unused) }
     }
     /// Deleted files are kept for their full time after a forward jump of the clock.
     package mutating func noteClockJump(at time: Timestamp) {

@@ -68,7 +68,7 @@ extension FileTree {
         }
         let (one, other) = (inodes[try slot(ends.0)].volume, inodes[try slot(ends.1)].volume)
         if one == other { return true }
-        guard conversion?.joins(one, other) == true else { throw .crossDevice }
+        guard conversions.joins(one, other) else { throw .crossDevice }
         return context.isReplay
     }
 
@@ -150,7 +150,7 @@ extension FileTree {
             if let lease = leases.lease(of: session, in: volume), lease.number <= number {
                 leases.remove(lease, &volumes)
             }
-        case .refreshed(let number): if conversion?.number == number { noteRefreshed(session) }
+        case .refreshed(let number): noteRefreshed([session], after: number)
         case .thaw(let file), .overlay(let file, _, _):
             let slot = try fileSlot(file)
             return .opened(attributes(slot), headLayout(slot))
@@ -189,14 +189,11 @@ extension FileTree {
         guard hasVolumes else { return false }
         let held = leases.leases(of: session)
         for lease in held { leases.expire(session, in: lease.volume, &volumes) }
-        if isLost, let state = conversion, state.awaited.contains(session) {
-            leases.expire(session, in: state.to, &volumes)
-        }
-        noteRefreshed(session)
+        endRefreshes(of: session, isLost: isLost)
         volumes.claims.remove(session)
         for id in snapshots.temporary(of: session) { snapshots.hide(id) }
-        for volume in volumes.all where volume.mirror?.receiver == session {
-            volumes.update(volume.id) { $0.mirror?.receiver = .none }
+        for id in volumes.index.volumes(.receiver, in: session.rawValue...session.rawValue) {
+            volumes.update(id) { $0.mirror?.receiver = .none }
         }
         return !held.isEmpty
     }

@@ -51,6 +51,7 @@ package struct VolumeTable: Sendable {
     }
     private(set) var entries = OrderedTable<Entry>()
     private var roots = OrderedTable<Root>()
+    private(set) var index = VolumeIndex()
     var counters = VolumeCounters()
     var claims = ClaimTable()
     @Indirect var ledger = MetadataLedger()
@@ -60,6 +61,15 @@ package struct VolumeTable: Sendable {
     package subscript(id: VolumeID) -> Volume? { entries[id]?.volume }
     /// All volumes that are not removed, in ascending order.
     package var all: [Volume] { entries.map(\.volume).filter { $0.state != .removed } }
+    /// At most `limit` of those, after an identifier.
+    package func all(after last: VolumeID, limit: Int) -> [Volume] {
+        let rest = entries.elements(from: last).lazy.map { $0.volume }
+        return Array(rest.filter { $0.id > last && $0.state != .removed }.prefix(limit))
+    }
+    /// The volumes with a scheduled snapshot that is due, the most overdue first.
+    package func due(at time: Timestamp) -> [VolumeID] {
+        index.volumes(.snapshot, in: 0...UInt64(clamping: time.nanoseconds))
+    }
     /// The path of the hard link that cancelled the last conversion, if one did.
     package var conflict: [UInt8]? { counters.conflict }
     package func used(in id: VolumeID) -> VolumeUsage { entries[id]?.used ?? .zero }
@@ -144,19 +154,22 @@ package struct VolumeTable: Sendable {
 
     mutating func insert(_ volume: Volume) {
         entries.insert(Entry(volume: volume))
+        index.replace(nil, with: volume)
         if volume.state == .converting || volume.state == .active {
             roots.insert(Root(key: volume.root, volume: volume.id))
         }
     }
     /// `change` must not alter the parent.
     mutating func update(_ id: VolumeID, _ change: (inout Volume) -> Void) {
+        let old = self[id]
         entries.update(id) { change(&$0.volume) }
+        index.replace(old, with: self[id])
     }
     mutating func beginRemoval(of id: VolumeID) {
         if let root = self[id]?.root { roots.remove(root) }
         update(id) { $0.state = .removing }
     }
-    mutating func forget(_ id: VolumeID) { entries.remove(id) }
+    mutating func forget(_ id: VolumeID) { index.replace(entries.remove(id)?.volume, with: nil) }
 
     mutating func setParent(of id: VolumeID, to parent: VolumeID) {
         guard let entry = entries[id] else { return }
@@ -200,7 +213,9 @@ extension FileTree {
         snapshots[number]?.volume ?? volumes.entries.first { $0.volume.barrier == number }?.key
     }
     /// The distinct goals of volumes, in ascending order.
-    package var volumeGoals: [UInt8] { Set(volumes.all.compactMap(\.settings.goal)).sorted() }
+    package var volumeGoals: [UInt8] {
+        (1...Limits.volumeGoal).filter { volumes.index.contains(.goal, UInt64($0)) }
+    }
 
     /// The innermost volume that contains a live inode.
     package func volume(of inode: InodeID) -> VolumeID {

@@ -142,7 +142,8 @@ struct Leader: Sendable {
         -> PaxosTag?
     {
         if context.metadata.tree.hasVolumes {
-            volumes.runTimers(local.resources, supervisor.cluster, &sharing, &context)
+            volumes.advanceConversions(sessions, &sharing, &context)
+            volumes.runTimers(local.resources, supervisor.cluster, &context)
             advanceBarriers(&context)
         }
         if requests.hasParked {

@@ -12,6 +12,8 @@ struct SessionRegistry: Sendable {
     /// Each session's host and support for volumes, if it was opened or renewed under this leader.
     private(set) var hosts: [SessionID: String] = [:]
     private(set) var supportsVolumes: [SessionID: Bool] = [:]
+    /// Whether each session renews the label of a file when it opens the file for writing (V27).
+    private(set) var renewsLabels: [SessionID: Bool] = [:]
     private(set) var reports = ClientReports()
     /// The bytes on each disk that clients cannot reserve for buffered writes (K18).
     private let headroom: UInt64
@@ -32,6 +34,9 @@ struct SessionRegistry: Sendable {
     ) {
         guard context.metadata.sessions.contains(session) else { return }
         supportsVolumes[session] = !context.isOlder(address.peer, than: .volumes)
+        renewsLabels[session] =
+            renewsLabels[session] != false
+            && !context.isOlder(address.peer, than: .concurrentConversions)
         guard case .client(let connection) = address.peer, let host = local.host(of: connection),
             context.metadata.keys.keyID(of: session) == address.key,
             hosts.updateValue(host, forKey: session) == nil,
@@ -65,6 +70,7 @@ struct SessionRegistry: Sendable {
 
     mutating func end(_ session: SessionID) {
         reports.remove(session)
+        renewsLabels[session] = nil
         (hosts[session], supportsVolumes[session]) = (nil, nil)
     }
 

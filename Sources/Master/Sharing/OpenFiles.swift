@@ -77,6 +77,7 @@ struct OpenFiles: Sendable {
         drop(session)
         older.removeAll { $0 == session }
     }
+    func inodes(of session: SessionID) -> Set<InodeID> { files[session] ?? [] }
     func isOpen(_ inode: InodeID) -> Bool { holders[inode] != nil }
     /// Whether any open file satisfies `matches`. Assumes true if more than `count` files are open.
     func mayContain(atMost count: Int, _ matches: (InodeID) -> Bool) -> Bool {

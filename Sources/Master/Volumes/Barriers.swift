@@ -51,8 +51,6 @@ struct Barriers: Sendable {
     private var sent: [SessionID: Instant] = [:]
     /// The sessions with a new recall, whose polls the leader must answer.
     private var unnotified: [SessionID] = []
-    /// The number of the last directory-to-volume conversion whose sessions have been notified.
-    private var conversion: UInt32?
     /// A counter that rises whenever a request parked behind a barrier may be able to resume.
     private(set) var releases: UInt64 = 0
 
@@ -139,12 +137,6 @@ struct Barriers: Sendable {
             }
         }
     }
-    /// Asks the sessions once to look up the volumes of their open files again (V9).
-    mutating func recallLabels(for conversion: Conversion) {
-        guard !conversion.awaited.isEmpty, self.conversion != conversion.number else { return }
-        self.conversion = conversion.number
-        notify(conversion.awaited)
-    }
     mutating func noteRelease(of volume: VolumeID, by session: SessionID) {
         wanted[session]?.remove(volume)
         if wanted[session]?.isEmpty == true { wanted[session] = nil }
@@ -173,7 +165,7 @@ struct Barriers: Sendable {
             }
             return isAwaited ? VolumeRecall(.flush, lease.volume.rawValue) : nil
         }
-        if let conversion = tree.conversion, conversion.awaited.contains(session) {
+        for conversion in tree.conversions.awaiting(session) {
             recalls.append(VolumeRecall(.refresh, conversion.number))
         }
         return recalls

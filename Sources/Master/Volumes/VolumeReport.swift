@@ -77,13 +77,19 @@ struct VolumeReport {
             }
             return .shortfalls(page.files, next: page.next)
         case .volumes(let last), .volumeDetails(let last):
-            let rest = tree.volumes.all.drop { $0.id <= last }
+            let rest = tree.volumes.all(after: last, limit: Self.volumePage + 1)
             let page = statuses(of: Array(rest.prefix(Self.volumePage)))
             let reply =
                 query == .volumes(after: last) ? VolumeReply.volumes : VolumeReply.volumeDetails
             return reply(
                 page, rest.count > page.count ? page.last?.volume.id : nil, tree.hasVolumes,
                 tree.volumes.conflict)
+        case .volumeAt(let directory):
+            return .volumeDetails(
+                statuses(of: tree.volume(at: directory).map { [$0] } ?? []), next: nil,
+                isEnabled: tree.hasVolumes,
+                conflict: context.isEnabled(.concurrentConversions)
+                    ? tree.conversions.conflict(at: directory) : tree.volumes.conflict)
         case .staleMirrors:
             let stale = tree.volumes.all.filter { volume in
                 let limit = UInt64(volume.schedule.maxAgeSeconds)
@@ -154,9 +160,10 @@ struct VolumeReport {
             status.movingBytes = jobs.movingBytes(in: volume.id, tree.volumes)
             status.snapshotBytes = jobs.retained[volume.id] ?? 0
             status.mirrorAgeSeconds = tree.snapshots.age(ofMirror: volume, at: logTime)
-            if let conversion = tree.conversion, conversion.volume == volume.id {
+            if let conversion = tree.conversions[volume.id] {
                 status.converted = conversion.visited
-                status.awaited = conversion.awaited.first ?? tree.conversionObstacle?.holder
+                status.awaited =
+                    conversion.awaited.first ?? tree.obstacle(toWalkOf: conversion)?.holder
             }
             return status
         }

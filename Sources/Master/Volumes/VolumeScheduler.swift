@@ -10,12 +10,13 @@ import Wire
 struct VolumeScheduler: Sendable {
     private var barriers = Barriers()
     private var schedules = ScheduleTimer()
+    private var refreshes = RefreshReview()
     private var steps = StepTimer()
     private var expiries = ExpiryQueue()
     @Indirect private(set) var jobs = LayerJobs()
 
     var wakeTime: Instant {
-        let wake = barriers.wakeTime
+        let wake = min(barriers.wakeTime, schedules.wakeTime)
         return min(wake, steps.wakeTime ?? wake, jobs.wakeTime ?? wake)
     }
     var sessions: [SessionID] { barriers.sessions }
@@ -132,7 +133,7 @@ struct VolumeScheduler: Sendable {
             barriers.notify([session])
         case .snapshot, .configure, .reapplyGoal, .mirror, .create, .schedule, .limitMetadata:
             barriers.finish(.request(session, number))
-            schedules.expedite()
+            schedules.expedite(after: change)
         default: break
         }
     }
@@ -189,8 +190,7 @@ struct VolumeScheduler: Sendable {
 
     /// Starts the scheduled snapshots and background steps that are due.
     mutating func runTimers(
-        _ resources: ResourceWatch, _ cluster: LiveCluster, _ sharing: inout Sharing,
-        _ context: inout MasterContext
+        _ resources: ResourceWatch, _ cluster: LiveCluster, _ context: inout MasterContext
     ) {
         func mustPurge() -> Bool {
             context.metadata.tree.deleted.holdsSpace && cluster.isNearlyFull(context)
@@ -198,11 +198,7 @@ struct VolumeScheduler: Sendable {
         let (hasRoom, isScoped) = (resources.shortage == nil, context.isEnabled(.metadataLimits))
         jobs.advance(&context)
         let isCheckDue = schedules.takeCheck(now: context.now)
-        if isCheckDue, hasRoom { beginSchedules(context) }
-        if let conversion = context.metadata.tree.conversion {
-            sharing.recall(context.metadata.tree.conversionObstacle, context)
-            barriers.recallLabels(for: conversion)
-        }
+        if hasRoom { beginSchedules(context) } else { schedules.cancelRound() }
         expiries.isShortOfMemory = resources.needsMemory
         if isCheckDue, isScoped { expiries.scan(context.metadata.tree, at: context.logTime) }
         if context.metadata.tree.hasSteps || !expiries.isEmpty
@@ -221,6 +217,17 @@ struct VolumeScheduler: Sendable {
         context.submit(step, for: .volumeStep)
     }
 
+    /// Recalls the delegations and the labels that conversions wait for (V9).
+    mutating func advanceConversions(
+        _ sessions: SessionRegistry, _ sharing: inout Sharing, _ context: inout MasterContext
+    ) {
+        guard !context.metadata.tree.conversions.isEmpty else { return }
+        for conversion in context.metadata.tree.conversions.running {
+            sharing.recall(context.metadata.tree.obstacle(toWalkOf: conversion), context)
+        }
+        barriers.notify(refreshes.advance(sessions, &sharing, &context))
+    }
+
     /// Schedules the next background step if work remains. Purges for lack of space run only once a
     /// second, because disks report freed space late.
     mutating func finishStep(_ context: MasterContext) {
@@ -234,13 +241,17 @@ struct VolumeScheduler: Sendable {
     }
 
     private mutating func beginSchedules(_ context: MasterContext) {
-        for volume in context.metadata.tree.volumes.all
-        where volume.dueSnapshot(at: context.logTime) != nil {
-            guard barriers.schedules.count < ScheduleTimer.concurrency else { break }
-            guard !jobs.isTooDeep(volume.id, context.metadata.tree.volumes) else { continue }
-            guard schedules.mayTry(volume.id, now: context.now) else { continue }
-            barriers.begin(
-                .schedule(volume.id), in: volume.id, context.metadata.tree, now: context.now)
+        guard schedules.isBatchDue(now: context.now) else { return }
+        let (tree, time) = (context.metadata.tree, context.logTime)
+        let waiting = Set(barriers.schedules)
+        let batch = schedules.takeBatch(
+            now: context.now, due: { tree.volumes.due(at: time) },
+            where: { [jobs] id in
+                !waiting.contains(id) && tree.volumes[id]?.dueSnapshot(at: time) != nil
+                    && !jobs.isTooDeep(id, tree.volumes)
+            })
+        for volume in batch {
+            barriers.begin(.schedule(volume), in: volume, tree, now: context.now)
         }
     }
 
@@ -249,7 +260,6 @@ struct VolumeScheduler: Sendable {
         of volume: VolumeID, _ outcome: Outcome, _ context: inout MasterContext
     ) {
         barriers.finish(.schedule(volume))
-        schedules.expedite()
         guard case .refused(let refusal) = outcome else {
             schedules.succeed(volume)
             return

@@ -2,28 +2,70 @@
 
 package import Base
 
-/// Decides when snapshot schedules are checked, and when a failed snapshot is retried.
-struct ScheduleTimer: Sendable {
-    /// The most scheduled barriers that run at once.
-    static let concurrency = 4
+/// Decides when scheduled snapshots begin, and when a failed one is retried. A *round* gives each
+/// due volume one attempt. Only the rate of attempts is limited, so one that waits delays no other.
+package struct ScheduleTimer: Sendable {
+    /// This rate serves all four kinds of every possible volume before health reports a delay.
+    package static let batch = (size: 8, interval: Interval.milliseconds(125))
     private static let checkInterval = Interval.seconds(1)
     /// After this many failures a snapshot counts as missed, and is tried less often.
     private static let attempts = 3
 
     private var nextCheck = Instant.zero
+    /// The end of the present interval, and the attempts that may still begin in it.
+    private var allowance = (until: Instant.zero, attempts: 0)
+    /// A volume may have become due since the last batch.
+    private var hasNews = false
+    /// The rest of the round. The last volume is next.
+    private var round: [VolumeID] = []
     private var failures: [VolumeID: (count: Int, retry: Instant)] = [:]
 
+    package init() {}
+
+    var wakeTime: Instant { round.isEmpty ? Instant(nanoseconds: .max) : allowance.until }
+
+    /// Returns true when it is time to look for expired files and snapshots.
     mutating func takeCheck(now: Instant) -> Bool {
         guard now >= nextCheck else { return false }
         nextCheck = now + Self.checkInterval
         return true
     }
-    mutating func expedite() { nextCheck = .zero }
-    func mayTry(_ volume: VolumeID, now: Instant) -> Bool {
-        failures[volume]?.retry ?? .zero <= now
+    /// Lets new settings take effect at once. A new schedule does not wait for the running round.
+    package mutating func expedite(after change: VolumeChange) {
+        switch change {
+        case .configure(let volume, _), .schedule(let volume, _), .mirror(let volume, nil),
+            .limitMetadata(let volume, _):
+            (nextCheck, hasNews) = (.zero, true)
+            if !round.isEmpty { round = round.filter { $0 != volume } + [volume] }
+        default: break
+        }
+    }
+    mutating func cancelRound() { round = [] }
+
+    package func isBatchDue(now: Instant) -> Bool {
+        now >= allowance.until || hasNews && allowance.attempts > 0
+    }
+    /// The volumes whose attempts begin now. `due` lists those of a new round.
+    package mutating func takeBatch(
+        now: Instant, due: () -> [VolumeID], where isReady: (VolumeID) -> Bool
+    ) -> [VolumeID] {
+        if now >= allowance.until { allowance = (now + Self.batch.interval, Self.batch.size) }
+        hasNews = false
+        if round.isEmpty {
+            round = due().reversed()
+            let members = Set(round)
+            failures = failures.filter { members.contains($0.key) }
+        }
+        var batch: [VolumeID] = []
+        while batch.count < allowance.attempts, let volume = round.popLast() {
+            if failures[volume]?.retry ?? .zero <= now, isReady(volume) { batch.append(volume) }
+        }
+        allowance.attempts -= batch.count
+        return batch
     }
 
-    mutating func succeed(_ volume: VolumeID) { failures[volume] = nil }
+    /// A snapshot of another kind may be due next.
+    mutating func succeed(_ volume: VolumeID) { (failures[volume], hasNews) = (nil, true) }
     /// Records a failed attempt. Returns true once, when the snapshot starts to count as missed.
     mutating func fail(_ volume: VolumeID, now: Instant) -> Bool {
         let count = (failures[volume]?.count ?? 0) + 1

@@ -78,7 +78,8 @@ package struct CheckpointDecoder: Sendable {
         case .inode, .directory, .name, .target, .attributes, .place, .cuts, .holding, .released,
             .drop, .lock, .reservation, .settings, .volumeCounters, .volume, .label, .lease,
             .conversion, .pendingDirectory, .volumeSnapshot, .inodeRow, .nameRow, .contentRow,
-            .frozenChunk, .reference, .deletedName, .volumeSupplement, .snapshotOrigin, .claim:
+            .frozenChunk, .reference, .deletedName, .volumeSupplement, .snapshotOrigin, .claim,
+            .concurrentConversion, .conversionVisit, .linkConflict:
             try tree.read(item, &reader)
         case .session:
             session = try state.sessions.readSession(&reader)

@@ -72,7 +72,8 @@ package struct CheckpointEncoder: Sendable {
         case .inode, .directory, .name, .target, .attributes, .place, .cuts, .holding, .released,
             .drop, .lock, .reservation, .settings, .volumeCounters, .volume, .label, .lease,
             .conversion, .pendingDirectory, .volumeSnapshot, .inodeRow, .nameRow, .contentRow,
-            .frozenChunk, .reference, .deletedName, .volumeSupplement, .snapshotOrigin, .claim:
+            .frozenChunk, .reference, .deletedName, .volumeSupplement, .snapshotOrigin, .claim,
+            .concurrentConversion, .conversionVisit, .linkConflict:
             tree.encodeNext(into: &writer)
         case .session, .reply: encodeSession()
         case .server: writer.walk(state.cluster.servers) { $1.encode(into: &$0) }

@@ -49,12 +49,16 @@ package enum VolumeQuery: Hashable, Coded {
     case snapshotDetails(VolumeID)
     /// The first mirrors that are older than their schedules allow. -> volumeDetails
     case staleMirrors
+    /// The volume of a directory, if any, and the link that cancelled its creation. ->
+    /// volumeDetails
+    case volumeAt(InodeID)
 
     /// The protocol version that introduced the query.
     package var version: UInt16 {
         switch self {
         case .volumeDetails, .snapshotDetails, .staleMirrors: Feature.retention.version
         case .deletedFiles: Feature.deletedOrigins.version
+        case .volumeAt: Feature.concurrentConversions.version
         case .spaceWait: Feature.spaceReserve.version
         case .listings: Feature.snapshotListings.version
         case .shortfalls: Feature.goalChecks.version
@@ -95,6 +99,7 @@ package enum VolumeQuery: Hashable, Coded {
         case .volumeDetails(let last): writer.put(tag: 24, last)
         case .snapshotDetails(let volume): writer.put(tag: 25, volume)
         case .staleMirrors: writer.write(26 as UInt8)
+        case .volumeAt(let directory): writer.put(tag: 28, directory)
         case .listings(let directories, let cookie, let isWalk):
             writer.put(tag: 32, directories, cookie, isWalk)
         }
@@ -121,6 +126,7 @@ package enum VolumeQuery: Hashable, Coded {
         case 24: self = try .volumeDetails(after: reader.get())
         case 25: self = try .snapshotDetails(reader.get())
         case 26: self = .staleMirrors
+        case 28: self = try .volumeAt(reader.get())
         case 32: self = try .listings(reader.get(), after: reader.get(), isWalk: reader.get())
         case let tag: throw .invalid(field: "volume query", value: UInt64(tag))
         }
