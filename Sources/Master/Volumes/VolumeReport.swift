@@ -146,6 +146,7 @@ struct VolumeReport {
 
     private func statuses(of volumes: [Volume]) -> [VolumeStatus] {
         let tree = metadata.tree
+        let moving = jobs.movingBytes(in: volumes.map(\.id), tree.volumes)
         return zip(volumes, paths(of: volumes)).map { volume, path in
             var status = VolumeStatus(volume, path: path)
             (status.used, status.deleted) = (
@@ -157,7 +158,7 @@ struct VolumeReport {
             status.goal = UInt8(context.goal.overridden(by: own).members)
             status.keepDeletedSeconds = tree.volumes.keepDeletedSeconds(in: volume.id)
             status.snapshotDirectory = tree.volumes.snapshotDirectory(in: volume.id)
-            status.movingBytes = jobs.movingBytes(in: volume.id, tree.volumes)
+            status.movingBytes = moving[volume.id]
             status.snapshotBytes = jobs.retained[volume.id] ?? 0
             status.mirrorAgeSeconds = tree.snapshots.age(ofMirror: volume, at: logTime)
             if let conversion = tree.conversions[volume.id] {
