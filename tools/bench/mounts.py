@@ -32,7 +32,8 @@ class AddedMount:
             self._process = subprocess.Popen(
                 [*command, self.point], stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
-        daemons.record(self._pid_file, self._process.pid)
+        self.pid = self._process.pid
+        daemons.record(self._pid_file, self.pid)
 
     def wait_until_ready(self) -> None:
         """Wait for the mount. The workload's time limit bounds the wait."""
