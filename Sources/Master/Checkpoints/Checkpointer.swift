@@ -57,6 +57,8 @@ struct Checkpointer: Sendable {
     @Indirect private var fetch: CheckpointFetch?
     private var peers = PeerCheckpoints()
     private var pages = PageServer()
+    /// The size of all checkpoints that this process has completed.
+    private(set) var writtenBytes: UInt64 = 0
 
     init(_ configuration: MasterConfiguration) {
         schedule = CheckpointSchedule(
@@ -155,6 +157,7 @@ struct Checkpointer: Sendable {
                 "the checkpoint in \(file) is damaged; falling back to the other "
                     + "checkpoint or the log; check this master's disk", isAlarm: true)
         case .written(let manifest):
+            for block in manifest.plan.blocks { writtenBytes += UInt64(block.length) }
             measured = nil
             if let fetched = fetch.take() {
                 schedule.restart()

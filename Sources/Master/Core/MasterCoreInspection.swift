@@ -5,6 +5,7 @@ package import Consensus
 import FileTree
 import MasterState
 package import Node
+import Store
 package import Supervisor
 import Wire
 
@@ -48,6 +49,8 @@ extension MasterCore {
             Measure(.chosenSlot, (paxos?.chosen ?? .none).rawValue),
             Measure(.appliedSlot, applied.rawValue),
             Measure(.masterFree, local.resources.freeBytes),
+            Measure(.logBytes, local.log.segments.writtenGroupBytes),
+            Measure(.checkpointBytes, local.checkpoints.writtenBytes),
             Measure(.unpermitted, work.deniedRequests),
         ]
         return own + (report?.measures(scope) ?? [])

@@ -97,6 +97,8 @@ package struct SegmentLog: Sendable {
     package internal(set) var durable = LogNumber.none
     /// The number that the next record gets.
     package internal(set) var nextNumber = LogNumber(rawValue: 1)
+    /// The bytes of all groups that this process has written, with their padding.
+    package internal(set) var writtenGroupBytes: UInt64 = 0
     var phase = Phase.new
     var capacity: UInt64 = 0
     var operations: [DiskOperation: Purpose] = [:]

@@ -117,6 +117,7 @@ extension SegmentLog {
             group.last = record.number
         }
         let whole = segment.offset - offset + length
+        writtenGroupBytes += UInt64(length)
         writer.appendZeros(whole - writer.count - outsideBytes)
         let bytes = writer.bytes
         group.copies = headers.map { bytes[$0] }

@@ -22,6 +22,8 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
     case chosenSlot = "martlet_log_chosen_slot"
     case appliedSlot = "martlet_log_applied_slot"
     case masterFree = "martlet_master_disk_free_bytes"
+    case logBytes = "martlet_master_log_bytes_total"
+    case checkpointBytes = "martlet_master_checkpoint_bytes_total"
     case health = "martlet_health"
     // The one that leads
     case masterUp = "martlet_master_up"
@@ -108,6 +110,8 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
         case .chosenSlot: "The last slot of the log that is known to be chosen."
         case .appliedSlot: "The last slot of the log that was applied."
         case .masterFree: "Bytes that are free for the log of this master."
+        case .logBytes: "Bytes that this master has written to its log."
+        case .checkpointBytes: "Bytes of the checkpoints that this master has completed."
         case .health:
             "Findings of `martlet health` by code: 0 none or muted, 1 warning, 2 critical."
         case .masterUp: "1 if the leader is in contact with the master."
