@@ -21,10 +21,14 @@ package struct VolumeService: Sendable {
     private static let barrierAttempts = 3
 
     package let fileSystem: FileSystem
+    let spill: SpillSpace
     private let cancellation: Cancellation?
 
     /// `cancellation` interrupts queries. Changes always run to their end.
-    package init(_ fileSystem: FileSystem, _ cancellation: Cancellation? = nil) {
+    package init(
+        _ fileSystem: FileSystem, _ cancellation: Cancellation? = nil, spill: SpillSpace = .standard
+    ) {
+        self.spill = spill
         self.fileSystem = fileSystem
         self.cancellation = cancellation
     }

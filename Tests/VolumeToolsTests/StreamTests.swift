@@ -47,15 +47,28 @@ private func encode(_ records: [StreamRecord]) -> [UInt8] {
     return encoder.take()
 }
 
-/// Reads a stream with all checks of a receiver.
+/// Reads a stream with all checks of a receiver. A catalog that spills must give the same result.
 @discardableResult private func accept(_ bytes: [UInt8]) throws -> [StreamRecord] {
+    func outcome(_ space: SpillSpace) throws -> Result<[StreamRecord], StreamError> {
+        do {
+            return .success(try accept(bytes, space))
+        } catch let error as StreamError {
+            return .failure(error)
+        }
+    }
+    let result = try outcome(.standard)
+    #expect(try outcome(SpillSpace(memory: 0)) == result)
+    return try result.get()
+}
+
+private func accept(_ bytes: [UInt8], _ space: SpillSpace) throws -> [StreamRecord] {
     var rest = bytes[...]
     var decoder = StreamDecoder { count in
         #expect(count <= StreamFormat.largestRecord)
         defer { rest = rest.dropFirst(count) }
         return Array(rest.prefix(count))
     }
-    var catalog = try StreamCatalog(try decoder.next())
+    let catalog = try StreamCatalog(try decoder.next(), space)
     var records = [StreamRecord.header(catalog.header)]
     var record = try decoder.next()
     while let next = record, try catalog.add(next) {
@@ -164,7 +177,7 @@ func fuzzStreams(seed: UInt64) throws {
 @Test("Format 2 carries a valid time and kind")
 func streamWithTimes() throws {
     func roundTrip(_ kind: VolumeSnapshot.Kind, _ time: Int64) throws {
-        var header = try StreamCatalog(sample[0]).header
+        var header = try StreamCatalog(sample[0], .standard).header
         header.origin = VolumeSnapshot.Origin(kind, time: Timestamp(nanoseconds: time))
         let records = [.header(header)] + sample.dropFirst()
         var encoder = StreamEncoder(withTimes: true)
@@ -189,7 +202,7 @@ func longName() {
 @Test("The fingerprint follows the sender's inode numbers, but not the order of records")
 func fingerprints() throws {
     func fingerprint(_ names: StreamRecord...) throws -> [UInt8] {
-        var catalog = try StreamCatalog(metadata[0])
+        let catalog = try StreamCatalog(metadata[0], .standard)
         for record in names { _ = try catalog.add(record) }
         return catalog.fingerprint
     }

@@ -35,6 +35,13 @@ package indirect enum JSON: Sendable {
         return output
     }
 
+    /// Indented lines for an element of a list that is printed in parts.
+    package func encoded(indentedBy indent: Int) -> String {
+        var output = String(repeating: " ", count: indent)
+        write(to: &output, indent: indent)
+        return output
+    }
+
     private func write(to output: inout String, indent: Int?) {
         switch self {
         case .object(let fields):

@@ -86,7 +86,7 @@ package struct Mirror {
         try save { $0.position = .start }
         if state.base != .none, base == nil {
             try rewind()
-            try service.fileSystem.removeStaging(
+            try service.removeStaging(
                 NamePlace(parent: volume.volume.root, name: StreamCatalog.stagingName))
         } else {
             try TreeRestore(volume, service, progress).reset(to: base?.id)

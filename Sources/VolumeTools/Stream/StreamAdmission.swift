@@ -100,14 +100,16 @@ extension TreeDifference {
         _ progress: ToolProgress
     ) throws -> TreeDifference {
         progress.begin("locating objects")
-        var known = [catalog.header.root: try fileSystem.attributes(root)]
-        var taken: Set = [root]
+        let space = catalog.names.space
+        let (known, taken) = (SpillTable<Attributes>(space), SpillTable<Bool>(space))
+        try known.set(catalog.header.root, try fileSystem.attributes(root))
+        try taken.set(root, true)
         func mismatch(_ place: NamePlace) -> StreamError {
             .invalid("the name '\(place.name.name)' does not match the volume")
         }
         func find(_ places: [NamePlace]) throws -> [Attributes?] {
             let work = try places.map { place in
-                guard let parent = known[place.parent], parent.kind == .directory else {
+                guard let parent = try known[place.parent], parent.kind == .directory else {
                     throw mismatch(place)
                 }
                 return NamePlace(parent: parent.inode, name: place.name)
@@ -118,41 +120,52 @@ extension TreeDifference {
                 return try fileSystem.find(place.name, in: place.parent)
             }
         }
-        for level in catalog.locations.ordered.grouped(by: \.value.depth) {
-            for ((id, location), found) in zip(level, try find(level.map(\.value.place))) {
-                guard let found, taken.insert(found.inode).inserted,
-                    catalog.images[id].map({ $0.attributes.kind == found.kind }) ?? true
-                else { throw mismatch(location.place) }
-                known[id] = found
+        let levels = SpillList<AtDepth<InodeValue<NamePlace>>>(space)
+        try catalog.locations.scan { row in
+            let location = row.value
+            try levels.append(AtDepth(location.depth, InodeValue(row.id, location.value)))
+        }
+        try levels.scanLevels { (level: [InodeValue<NamePlace>]) in
+            for (location, found) in zip(level, try find(level.map { $0.value })) {
+                guard let found, try taken.insert(found.inode, true),
+                    try catalog.images[location.id]?.kind ?? found.kind == found.kind
+                else { throw mismatch(location.value) }
+                try known.set(location.id, found)
             }
         }
-        let unchecked = catalog.names.filter { name in
-            catalog.header.base != 0 && catalog.isOld(name.place.parent)
-                && name.old.flatMap { catalog.locations[$0]?.place } != name.place
+        let difference = TreeDifference(root: catalog.header.root, names: catalog.names)
+        try catalog.images.scan { row in
+            var entry = row.value
+            entry.old = try known[row.id]
+            try difference.entries.set(row.id, entry)
         }
-        for (name, found) in zip(unchecked, try find(unchecked.map(\.place)))
-        where found?.inode != name.old.flatMap({ known[$0]?.inode }) {
-            throw mismatch(name.place)
-        }
-        var difference = TreeDifference(root: catalog.header.root, names: catalog.names)
-        for id in catalog.names.flatMap({ [$0.place.parent, $0.old] })
-            + catalog.images.keys.map({ $0 })
-        {
-            guard let id else { continue }
-            difference.entries[id] = TreeDifference.Entry(
-                old: known[id], new: catalog.images[id],
-                hasNewContent: catalog.rewritten.contains(id))
+        // A full stream has no old names, and an image of every directory.
+        guard catalog.header.base != 0 else { return difference }
+        try catalog.names.scanBatches { names in
+            let unchecked = try names.filter { name in
+                let located = try name.old.flatMap { try catalog.locations[$0]?.value }
+                return try located != name.place && catalog.isOld(name.place.parent)
+            }
+            for (name, found) in zip(unchecked, try find(unchecked.map(\.place))) {
+                let expected = try name.old.flatMap { try known[$0]?.inode }
+                guard found?.inode == expected else { throw mismatch(name.place) }
+            }
+            for id in names.map(\.place.parent) + names.compactMap(\.old)
+            where try !difference.entries.contains(id) {
+                try difference.entries.set(id, Entry(old: try known[id]))
+            }
         }
         return difference
     }
 
     /// The usage of the new state, given that of the old one.
-    func usage(after old: VolumeUsage) -> VolumeUsage {
-        let detached = Set(names.compactMap(\.old))
+    func usage(after old: VolumeUsage) throws -> VolumeUsage {
+        let detached = try places(of: \.old)
         var (added, removed) = (VolumeUsage.zero, VolumeUsage.zero)
-        for (id, entry) in entries where entry.new != nil || detached.contains(id) {
-            added = added + (entry.new?.attributes.usage ?? .zero)
-            removed = removed + (entry.old?.usage ?? .zero)
+        try entries.scan { row in
+            guard try row.value.new != nil || detached.contains(row.id) else { return }
+            added = added + (row.value.new?.attributes.usage ?? .zero)
+            removed = removed + (row.value.old?.usage ?? .zero)
         }
         return old - removed + added
     }

@@ -1,4 +1,4 @@
-// The metadata of a stream, and the checks of all its records. This file does no I/O.
+// The metadata of a stream, and the checks of all its records.
 //
 // Invariants of a sealed catalog (V13):
 //  1. Every name is a single component, and its parent is a directory below the volume's root.
@@ -7,22 +7,24 @@
 
 package import Base
 
-package struct StreamCatalog {
+package final class StreamCatalog {
     /// The directory in a mirror's root in which a stream is assembled.
     package static let stagingName = Array(".martlet-receive".utf8)
 
     package let header: StreamHeader
     /// The names in the base, with the number of directories above each.
-    package private(set) var locations: [InodeID: (place: NamePlace, depth: Int)] = [:]
-    package private(set) var images: [InodeID: InodeImage] = [:]
-    /// The files of the base that get new content.
-    package private(set) var rewritten = Set<InodeID>()
-    package private(set) var names: [NameChange] = []
+    let locations: SpillTable<AtDepth<NamePlace>>
+    /// The new state of each object. No entry has an old state.
+    let images: SpillTable<TreeDifference.Entry>
+    let names: SpillList<NameChange>
+    /// Identifies the snapshots and the sender's inode numbers. Staged objects and positions are
+    /// valid only for streams with the same fingerprint.
+    package private(set) var fingerprint = [UInt8](repeating: 0, count: 32)
     /// The end of the last data or hole.
     private var cursor: (inode: InodeID, offset: UInt64) = (InodeID(rawValue: 0), 0)
 
     /// Takes the first record of a stream.
-    package init(_ record: StreamRecord?) throws(StreamError) {
+    package init(_ record: StreamRecord?, _ space: SpillSpace) throws(StreamError) {
         guard case .header(let header)? = record else { throw .invalid("it has no header") }
         guard header.identity != 0, header.identity != header.base,
             VolumeSnapshot.isName(header.name), Array(header.name.utf8) != Self.stagingName
@@ -31,30 +33,37 @@ package struct StreamCatalog {
             throw .invalid("its snapshot has no valid kind or time")
         }
         self.header = header
+        (locations, images, names) = (SpillTable(space), SpillTable(space), SpillList(space))
+        addToFingerprint { $0.put(tag: 1, header.identity, header.base, header.root) }
     }
 
     /// Whether the object exists in the base.
-    package func isOld(_ id: InodeID) -> Bool { id == header.root || locations[id] != nil }
+    func isOld(_ id: InodeID) throws -> Bool { try id == header.root || locations.contains(id) }
 
     /// Adds a record of metadata. Returns false for data and holes, which follow `seal`.
-    package mutating func add(_ record: StreamRecord) throws(StreamError) -> Bool {
+    package func add(_ record: StreamRecord) throws -> Bool {
         switch record {
-        case .header: throw .invalid("it has a second header")
+        case .header: throw invalid("it has a second header")
         case .location(let id, let place):
             try check(place)
-            guard header.base != 0, !isOld(id), isOld(place.parent), images.isEmpty else {
-                throw .invalid("the location of inode \(id) is out of order")
+            guard header.base != 0, try !isOld(id), try isOld(place.parent), images.count == 0
+            else {
+                throw invalid("the location of inode \(id) is out of order")
             }
-            locations[id] = (place, locations[place.parent].map { $0.depth + 1 } ?? 0)
+            let depth = try locations[place.parent].map { $0.depth + 1 } ?? 0
+            try locations.set(id, AtDepth(depth, place))
+            addToFingerprint { $0.put(tag: 2, id, place) }
         case .inode(let image, let hasNewContent):
-            let id = image.attributes.inode
-            guard image.isValid, images.updateValue(image, forKey: id) == nil,
-                !hasNewContent || isOld(id) && image.attributes.kind == .file
-            else { throw .invalid("the attributes of inode \(id) are out of range or repeated") }
-            if hasNewContent { rewritten.insert(id) }
+            let (id, new) = (image.attributes.inode, image.attributes)
+            guard image.isValid, try !hasNewContent || isOld(id) && new.kind == .file,
+                try images.insert(
+                    id, TreeDifference.Entry(new: image, hasNewContent: hasNewContent))
+            else { throw invalid("the attributes of inode \(id) are out of range or repeated") }
+            addToFingerprint { $0.put(tag: 3, id, new.size, new.changed, hasNewContent) }
         case .name(let change):
             try check(change.place)
-            names.append(change)
+            try names.append(change)
+            addToFingerprint { $0.put(tag: 4, change) }
         case .data, .hole: return false
         }
         return true
@@ -76,90 +85,89 @@ package struct StreamCatalog {
     }
 
     /// Checks that the metadata describes a tree.
-    package func seal() throws(StreamError) {
-        guard images[header.root]?.attributes.kind == .directory else {
-            throw .invalid("it does not describe the volume's root")
+    package func seal() throws {
+        guard try images[header.root]?.kind == .directory else {
+            throw invalid("it does not describe the volume's root")
         }
-        var places = Set<NamePlace>()
-        var newParents: [InodeID: InodeID] = [:]
-        var detached = Set<InodeID>()
-        for name in names {
-            var isValid = name.old != name.new && places.insert(name.place).inserted
-            if let old = name.old {
-                isValid = isValid && locations[old] != nil && isOld(name.place.parent)
-                detached.insert(old)
+        let (newParents, detached) = try checkNames()
+        // For each directory, the one whose walk to the root has passed it first.
+        let walks = SpillTable<InodeID>(names.space)
+        try images.scan { row in
+            let (id, isDirectory) = (row.id, row.value.kind == .directory)
+            let isNamed = try newParents.contains(id)
+            guard try isOld(id) ? !isDirectory || isNamed == detached.contains(id) : isNamed else {
+                throw invalid("inode \(id) has too few or too many names")
             }
-            if let new = name.new {
-                let kind = images[new]?.attributes.kind
-                let isFirst = newParents.updateValue(name.place.parent, forKey: new) == nil
-                isValid =
-                    isValid && new != header.root && kind != nil && (isFirst || kind != .directory)
-                    && images[name.place.parent]?.attributes.kind == .directory
-            }
-            guard isValid else {
-                throw .invalid("the name '\(String(name: name.place.name))' has no place in it")
-            }
-        }
-        var rooted: Set = [header.root]
-        for (id, image) in images {
-            let (isNamed, isDirectory) = (
-                newParents[id] != nil, image.attributes.kind == .directory
-            )
-            guard isOld(id) ? !isDirectory || isNamed == detached.contains(id) : isNamed else {
-                throw .invalid("inode \(id) has too few or too many names")
-            }
-            guard isDirectory else { continue }
-            var way = Set<InodeID>()
             var current = id
-            while !rooted.contains(current) {
-                let kept = detached.contains(current) ? nil : locations[current]?.place.parent
-                guard way.insert(current).inserted, let parent = newParents[current] ?? kept else {
-                    throw .invalid("directory \(id) is not below the volume's root")
-                }
+            while isDirectory, current != header.root, try walks[current] ?? id == id {
+                let kept = try detached.contains(current) ? nil : locations[current]?.value.parent
+                guard try walks.insert(current, id), let parent = try newParents[current] ?? kept
+                else { throw invalid("directory \(id) is not below the volume's root") }
                 current = parent
             }
-            rooted.formUnion(way)
         }
     }
 
-    /// Identifies the snapshots and the sender's inode numbers. Staged objects and positions are
-    /// valid only for streams with the same fingerprint.
-    package var fingerprint: [UInt8] {
-        var sum = [UInt8](repeating: 0, count: 32)
-        // The order of the records does not matter.
-        func add(_ write: (inout ByteWriter) -> Void) {
-            var writer = ByteWriter()
-            write(&writer)
-            sum = zip(sum, Digest(sha256: writer.bytes).bytes).map { $0 ^ $1 }
+    /// Returns a directory of each object that gains a name, and the objects that lose one.
+    private func checkNames() throws -> (SpillTable<InodeID>, SpillTable<Bool>) {
+        func misplaced(_ name: NameChange) -> StreamError {
+            .invalid("the name '\(String(name: name.place.name))' has no place in it")
         }
-        add { $0.put(tag: 1, header.identity, header.base, header.root) }
-        for (id, location) in locations { add { $0.put(tag: 2, id, location.place) } }
-        for (id, image) in images {
-            let (size, changed) = (image.attributes.size, image.attributes.changed)
-            add { $0.put(tag: 3, id, size, changed, rewritten.contains(id)) }
+        var last: NamePlace?
+        try names.sorted { $0.place.precedes($1.place) }.scan { name in
+            guard name.place != last, name.old != name.new else { throw misplaced(name) }
+            last = name.place
         }
-        for name in names { add { $0.put(tag: 4, name) } }
-        return sum
+        let newParents = SpillTable<InodeID>(names.space)
+        let detached = SpillTable<Bool>(names.space)
+        try names.scan { name in
+            let parent = name.place.parent
+            if let old = name.old {
+                guard try locations.contains(old), try isOld(parent) else { throw misplaced(name) }
+                try detached.insert(old, true)
+            }
+            guard let new = name.new else { return }
+            guard new != header.root, let kind = try images[new]?.kind,
+                try newParents.insert(new, parent) || kind != .directory,
+                try images[parent]?.kind == .directory
+            else { throw misplaced(name) }
+        }
+        return (newParents, detached)
+    }
+
+    /// The order of the records does not matter.
+    private func addToFingerprint(_ write: (inout ByteWriter) -> Void) {
+        var writer = ByteWriter()
+        write(&writer)
+        fingerprint = zip(fingerprint, Digest(sha256: writer.bytes).bytes).map { $0 ^ $1 }
     }
 
     /// Checks a record that follows the metadata, and returns its position.
-    package mutating func position(of record: StreamRecord) throws(StreamError) -> StreamPosition {
+    package func position(of record: StreamRecord) throws -> StreamPosition {
         let (id, offset, length): (InodeID, UInt64, UInt64)
         switch record {
         case .data(let inode, let start, let bytes):
             (id, offset, length) = (inode, start, UInt64(bytes.count))
         case .hole(let inode, let start, let count):
             (id, offset, length) = (inode, start, UInt64(count))
-        default: throw .invalid("metadata follows the data")
+        default: throw invalid("metadata follows the data")
         }
         let position = StreamPosition(id, offset: offset)
-        guard let file = images[id]?.attributes, file.kind == .file,
-            !isOld(id) || rewritten.contains(id), length > 0, offset < file.size,
+        guard let entry = try images[id], let file = entry.new?.attributes, file.kind == .file,
+            try entry.hasNewContent || !isOld(id), length > 0, offset < file.size,
             length <= file.size - offset, (id, offset) >= cursor, position >= header.start,
             position == StreamPosition(id, offset: offset + length - 1)
-        else { throw .invalid("data of inode \(id) at offset \(offset) is out of place") }
+        else { throw invalid("data of inode \(id) at offset \(offset) is out of place") }
         cursor = (id, offset + length)
         return position
+    }
+}
+
+private func invalid(_ reason: String) -> StreamError { .invalid(reason) }
+
+extension NamePlace {
+    fileprivate func precedes(_ other: NamePlace) -> Bool {
+        parent != other.parent ? parent < other.parent : name.lexicographicallyPrecedes(other.name)
     }
 }
 

@@ -67,19 +67,21 @@ package struct StreamReceiver {
         }
     }
 
-    mutating func readHeader() throws -> StreamCatalog { try StreamCatalog(try source.next()) }
+    mutating func readHeader() throws -> StreamCatalog {
+        try StreamCatalog(try source.next(), service.spill)
+    }
 
     /// Receives the rest of the stream.
-    mutating func receive(_ start: StreamCatalog, _ claim: HeldClaim) throws -> Result {
+    mutating func receive(_ catalog: StreamCatalog, _ claim: HeldClaim) throws -> Result {
         progress.begin("reading metadata")
-        let (header, root) = (start.header, mirror.volume.volume.root)
+        let (header, root) = (catalog.header, mirror.volume.volume.root)
         if let finished = try mirror.takeOver(), finished.identity == header.identity {
             // A sender fails if its stream is not read to the end.
             while try source.next() != nil {}
             return Result(snapshot: finished, objects: 0, safety: nil)
         }
         _ = try admit(header, isContinued: mirror.state.incoming == header.identity)
-        var (catalog, record) = (start, try source.next())
+        var record = try source.next()
         while let next = record, try catalog.add(next) {
             progress.add(objects: 1)
             record = try source.next()
@@ -94,11 +96,11 @@ package struct StreamReceiver {
         var safety: VolumeSnapshot?
         if isContinued { try mirror.rewind() } else { safety = try begin(header) }
         isStarted = true
-        var staging = try StreamStaging(in: root, fingerprint: fingerprint, service, progress)
+        let staging = try StreamStaging(in: root, fingerprint: fingerprint, service, progress)
         // An object that was created again would lack the data before the position.
-        if isContinued, !staging.isPopulated(difference) { try abandonStaging("is incomplete") }
+        if isContinued, try !staging.isPopulated(difference) { try abandonStaging("is incomplete") }
         try staging.populate(difference)
-        try receiveData(from: record, &catalog, staging)
+        try receiveData(from: record, catalog, staging)
         try staging.setSizes(difference)
         let snapshot = try commit(catalog, on: base?.id, staging)
         // The mirror's schedule may now expire the old base.
@@ -121,10 +123,10 @@ package struct StreamReceiver {
         let (fileSystem, live) = (service.fileSystem, mirror.volume.volume.root)
         let root = base.map { live.inSnapshot($0.id) } ?? live
         let difference = try TreeDifference.matching(catalog, below: root, fileSystem, progress)
-        let bound = difference.usage(after: base?.usage ?? VolumeUsage(files: 1))
+        let bound = try difference.usage(after: base?.usage ?? VolumeUsage(files: 1))
         try claim.reserve(atMost: bound, in: mirror.volume, reading: base?.id ?? .none) {
             guard base != nil else { return bound }
-            return difference.usage(after: try fileSystem.usage(ofTree: root, progress))
+            return try difference.usage(after: try service.usage(ofTree: root, progress))
         }
         return difference
     }
@@ -164,7 +166,7 @@ package struct StreamReceiver {
     /// intact records, so that the stream can be resumed behind them. Data that an earlier attempt
     /// has staged is compared with the stream.
     private mutating func receiveData(
-        from first: StreamRecord?, _ catalog: inout StreamCatalog, _ staging: StreamStaging
+        from first: StreamRecord?, _ catalog: StreamCatalog, _ staging: StreamStaging
     ) throws {
         progress.begin("receiving")
         let durable = mirror.state.position
@@ -244,27 +246,35 @@ package struct StreamReceiver {
     private func apply(
         _ difference: TreeDifference, _ staging: StreamStaging, _ staged: BarrierNumber
     ) throws {
-        let (fileSystem, progress, volume) = (service.fileSystem, progress, mirror.volume.volume)
-        var editor = TreeEditor(difference, service, progress)
-        var contents: [CloneItem] = []
-        for (id, inode) in staging.objects.ordered {
-            guard let entry = difference.entries[id] else { continue }
+        let volume = mirror.volume.volume
+        let editor = TreeEditor(difference, service, progress)
+        let contents = SpillList<CloneItem>(service.spill)
+        try staging.objects.scan { row in
+            let (id, inode) = (row.id, row.value)
+            guard let entry = try difference.entries[id] else { return }
             if let old = entry.old {
-                contents.append(CloneItem(inode.inSnapshot(staged), .copyContent, old.inode))
+                try contents.append(CloneItem(inode.inSnapshot(staged), .copyContent, old.inode))
             } else {
-                editor.adopt(
-                    TreeEditor.Object(inode: inode, volume: volume.id), as: id,
-                    at: NamePlace(parent: staging.directory, name: StreamStaging.name(of: id)))
+                let place = NamePlace(parent: staging.directory, name: StreamStaging.name(of: id))
+                try editor.adopt(
+                    TreeEditor.Object(inode: inode, volume: volume.id, staged: place), as: id)
             }
         }
         try editor.detach { _ in staging.directory }
         try editor.attach(cloningFrom: nil)
         progress.begin("setting content and attributes")
-        try service.clone(contents, progress)
-        try fileSystem.removeStaging(
+        try contents.scanBatches { try service.clone($0, progress) }
+        try service.removeStaging(
             NamePlace(parent: volume.root, name: StreamCatalog.stagingName))
-        let images = try difference.entries.ordered.compactMap { id, entry in
-            try entry.new.map { ($0, try editor.object(id).inode, entry.old == nil) }
+        try difference.entries.scanBatches { try setAttributes(of: $0, editor) }
+    }
+
+    private func setAttributes(of rows: [InodeValue<TreeDifference.Entry>], _ editor: TreeEditor)
+        throws
+    {
+        let (fileSystem, progress) = (service.fileSystem, progress)
+        let images = try rows.compactMap { row in
+            try row.value.new.map { ($0, try editor.object(row.id).inode, row.value.old == nil) }
         }
         try concurrently(images, threads: 32) { image, inode, isFresh in
             let found = try fileSystem.apply(image, to: inode, isFresh: isFresh)

@@ -1,33 +1,20 @@
 // Writes a snapshot as a stream, whole or as its difference from a base (V13).
-//
-// A block is sent if another layer supplies it than in the base, or if another part of it is
-// visible. Layers are immutable, so all other blocks are equal without being read.
 
 package import Base
 import Client
 package import MartletKit
 package import Wire
 
-package struct StreamSender: RecordSource, Sendable {
+package struct StreamSender: RecordSource {
     package typealias Output = ([UInt8]) throws(MartletError) -> Void
 
-    private struct File: Sendable {
-        var id: InodeID
-        var size: UInt64
-        /// Nil for a new file.
-        var oldSize: UInt64?
-    }
-    /// A range within one chunk.
-    private struct Piece: Sendable {
-        var file: File
-        var range: Range<UInt64>
-        var isHole = false
-    }
-    /// The largest single read. A new file of this size is read without a look at its layers.
-    private static let pieceSize: UInt64 = 4 << 20
+    private typealias File = ChangedData.File
+
     /// The data that is read in parallel and held in memory.
     private static let windowSize = 32 << 20
     private static let batch = 256
+    /// The total size of the files whose lists of chunks are held in memory together.
+    private static let listedBytes: UInt64 = 1 << 40
 
     private let service: VolumeService
     private let volume: VolumeStatus
@@ -39,10 +26,12 @@ package struct StreamSender: RecordSource, Sendable {
     /// The number of objects in the stream; nil before the first record.
     private var objects: Int?
     private var start = StreamPosition.start
-    /// The work that is left. Each of these queues is filled from the previous one.
-    private var files: ArraySlice<File> = []
+    /// The readers of the locations, the inodes and the names that are left.
+    private var metadata: [() throws -> StreamRecord?] = []
+    /// The data that is left. Each of these queues is filled from the previous one.
+    private var nextFile: () throws -> File? = { nil }
     private var chunks: ArraySlice<(file: File, index: UInt32)> = []
-    private var unread: ArraySlice<Piece> = []
+    private var unread: ArraySlice<ChangedData.Piece> = []
     private var ready: ArraySlice<StreamRecord> = []
 
     package init(
@@ -52,7 +41,7 @@ package struct StreamSender: RecordSource, Sendable {
         self.withTimes = withTimes
         (self.snapshot, self.base, self.volume, self.service) = (snapshot, base, volume, service)
         reader = DifferenceReader(
-            fileSystem: service.fileSystem, root: volume.volume.root,
+            service: service, root: volume.volume.root,
             pair: SnapshotPair(old: base?.id, new: snapshot.id), progress: progress)
     }
 
@@ -86,16 +75,19 @@ package struct StreamSender: RecordSource, Sendable {
 
     mutating func skip(to position: StreamPosition) {
         start = position
-        files = files.drop { $0.id < position.inode }
         chunks = chunks.drop { StreamPosition(inode: $0.file.id, chunk: $0.index) < position }
         unread = unread.drop { StreamPosition($0.file.id, offset: $0.range.lowerBound) < position }
     }
 
     mutating func next() throws -> StreamRecord? {
         if objects == nil { try begin() }
+        let data = ChangedData(reader: reader)
         while ready.isEmpty {
             try progress.check()
-            if !unread.isEmpty {
+            if let next = metadata.first {
+                if let record = try next() { return record }
+                metadata.removeFirst(1)
+            } else if !unread.isEmpty {
                 var bytes = 0
                 let window = unread.prefix { piece in
                     let fits = bytes < Self.windowSize
@@ -104,15 +96,14 @@ package struct StreamSender: RecordSource, Sendable {
                 }
                 let batch = unread.take(window.count)
                 ready = ArraySlice(
-                    try concurrently(batch) { [self] in try records(of: $0) }.joined())
+                    try concurrently(batch) { try data.records(of: $0) }.joined())
             } else if !chunks.isEmpty {
                 let batch = chunks.take(Self.batch)
-                let found = try concurrently(batch) { [self] in try pieces(of: $0.file, $0.index) }
+                let found = try concurrently(batch) { try data.pieces(of: $0.file, $0.index) }
                 unread = ArraySlice(found.joined())
-            } else if !files.isEmpty {
-                let batch = files.take(Self.batch)
-                let found = try concurrently(batch) { [self] file in
-                    try changedChunks(of: file).map { (file: file, index: $0) }
+            } else if case let batch = try nextFiles(), !batch.isEmpty {
+                let found = try concurrently(batch) { file in
+                    try data.changedChunks(of: file).map { (file: file, index: $0) }
                 }
                 chunks = ArraySlice(found.joined())
                 skip(to: start)
@@ -124,6 +115,16 @@ package struct StreamSender: RecordSource, Sendable {
         return ready.popFirst()
     }
 
+    private func nextFiles() throws -> [File] {
+        var (files, bytes) = ([File](), UInt64(0))
+        while files.count < Self.batch, bytes < Self.listedBytes, let file = try nextFile() {
+            guard file.id >= start.inode else { continue }
+            files.append(file)
+            bytes += file.size
+        }
+        return files
+    }
+
     /// Compares the snapshots, and queues the metadata and the changed files.
     private mutating func begin() throws {
         let difference = try reader.difference()
@@ -133,111 +134,36 @@ package struct StreamSender: RecordSource, Sendable {
             root: difference.root, start: start)
         if withTimes { header.origin = VolumeSnapshot.Origin(snapshot.kind, time: snapshot.taken) }
         ready = [.header(header)]
-        if let base {
-            let places = try reader.places(
-                of: difference.entries.filter { $0.value.old != nil }.keys, in: base.id,
-                known: difference.names.places(of: \.old))
-            let ordered = places.map { (depth: places.way(to: $1).count, id: $0, place: $1) }
-                .sorted { ($0.depth, $0.id) < ($1.depth, $1.id) }
-            for item in ordered { ready.append(.location(item.id, item.place)) }
-        }
-        for id in difference.entries.keys.sorted() {
-            guard let entry = difference.entries[id], var image = entry.new else { continue }
+        if let base { metadata.append(try locations(of: difference, in: base.id)) }
+        let inodes = difference.entries.reader { row -> StreamRecord? in
+            guard var image = row.value.new else { return nil }
             image.attributes.volume = .none
             image.attributes.flags.formIntersection(.settable)
-            ready.append(.inode(image, hasNewContent: entry.hasNewContent))
+            return .inode(image, hasNewContent: row.value.hasNewContent)
         }
-        ready += difference.names.map { .name($0) }
+        metadata += [inodes, difference.names.reader { StreamRecord.name($0) }]
         progress.begin("sending")
-        let changed = difference.entries.compactMap { id, entry -> File? in
+        nextFile = difference.entries.reader { row -> File? in
+            let entry = row.value
             guard let new = entry.new?.attributes, new.kind == .file, new.size > 0,
-                entry.old == nil || entry.hasNewContent, id >= start.inode
+                entry.old == nil || entry.hasNewContent
             else { return nil }
-            return File(id: id, size: new.size, oldSize: entry.old?.size)
-        }.sorted { $0.id < $1.id }
-        files = changed[...]
+            return File(id: row.id, size: new.size, oldSize: entry.old?.size)
+        }
     }
 
-    private func isReadWhole(_ file: File) -> Bool {
-        file.oldSize == nil && file.size <= Self.pieceSize
-    }
-
-    private func changedChunks(of file: File) throws -> [UInt32] {
-        if isReadWhole(file) { return [0] }
-        return try reader.changedChunks(file.id, isNew: file.oldSize == nil)
-            .filter { UInt64($0) * UInt64(Limits.chunk) < file.size }
-    }
-
-    /// For each block of a chunk, its layer and the number of its bytes that are visible.
-    private func sources(of id: InodeID, _ index: UInt32, size: UInt64, in snapshot: BarrierNumber?)
-        throws -> [(chunk: ChunkID, bytes: Int)?]
+    /// A reader of the names of the old objects, by depth and then by inode number.
+    private func locations(of difference: TreeDifference, in base: BarrierNumber) throws
+        -> () throws -> StreamRecord?
     {
-        let start = UInt64(index) * UInt64(Limits.chunk)
-        guard let snapshot, start < size else {
-            return Array(repeating: nil, count: Limits.blocksPerChunk)
+        let olds = SpillTable<Bool>(service.spill)
+        try difference.entries.scan { if $0.value.old != nil { try olds.set($0.id, true) } }
+        var ancestry = try reader.ancestry(of: olds, in: base, known: difference.places(of: \.old))
+        let (places, all) = (ancestry.places, SpillList<AtDepth<InodeValue<NamePlace>>>(olds.space))
+        try places.scan { try all.append(AtDepth(ancestry.depth(of: $0.value), $0)) }
+        return try all.sorted { $0.depth < $1.depth }.reader {
+            StreamRecord.location($0.value.id, $0.value.value)
         }
-        let layers = try service.fileSystem.blockSources(of: id.inSnapshot(snapshot), index: index)
-        return layers.enumerated().map { block, layer in
-            let room = Int(size - start) - block * Limits.block
-            guard let layer, room > 0 else { return nil }
-            return (layer.chunk, min(room, layer.visibleBytes(of: block)))
-        }
-    }
-
-    /// The ranges of a chunk that differ from the base.
-    private func pieces(of file: File, _ index: UInt32) throws -> [Piece] {
-        if isReadWhole(file) { return [Piece(file: file, range: 0..<file.size)] }
-        let olds = try sources(of: file.id, index, size: file.oldSize ?? 0, in: base?.id)
-        let news = try sources(of: file.id, index, size: file.size, in: snapshot.id)
-        var pieces: [Piece] = []
-        for (block, (old, new)) in zip(olds, news).enumerated() {
-            let start = UInt64(index) * UInt64(Limits.chunk) + UInt64(block * Limits.block)
-            guard start < file.size, old?.chunk != new?.chunk || old?.bytes != new?.bytes else {
-                continue
-            }
-            let end = min(file.size, start + UInt64(Limits.block))
-            if let last = pieces.last, last.range.upperBound == start, last.isHole == (new == nil),
-                last.isHole || last.range.count < Self.pieceSize
-            {
-                pieces[pieces.count - 1].range = last.range.lowerBound..<end
-            } else {
-                pieces.append(Piece(file: file, range: start..<end, isHole: new == nil))
-            }
-        }
-        return pieces
-    }
-
-    /// Blocks of zeros become holes. Beyond the end of the base's file, holes need no record.
-    private func records(of piece: Piece) throws -> [StreamRecord] {
-        let (id, start) = (piece.file.id, piece.range.lowerBound)
-        if piece.isHole { return [.hole(id, offset: start, length: UInt32(piece.range.count))] }
-        let bytes = try read(piece)
-        var runs: [(range: Range<Int>, isZero: Bool)] = []
-        for first in stride(from: 0, to: bytes.count, by: Limits.block) {
-            let end = min(bytes.count, first + Limits.block)
-            let isZero = bytes[first..<end].allSatisfy { $0 == 0 }
-            if let last = runs.last, last.isZero == isZero,
-                last.range.count < StreamFormat.largestData
-            {
-                runs[runs.count - 1].range = last.range.lowerBound..<end
-            } else {
-                runs.append((first..<end, isZero))
-            }
-        }
-        return runs.compactMap { range, isZero in
-            let offset = start + UInt64(range.lowerBound)
-            guard isZero else { return .data(id, offset: offset, Array(bytes[range])) }
-            return offset < piece.file.oldSize ?? 0
-                ? .hole(id, offset: offset, length: UInt32(range.count)) : nil
-        }
-    }
-
-    private func read(_ piece: Piece) throws -> [UInt8] {
-        let fileSystem = service.fileSystem
-        let (file, _) = try fileSystem.open(
-            piece.file.id.inSnapshot(snapshot.id), options: OpenOptions(read: true))
-        defer { fileSystem.release(file) }
-        return try fileSystem.read(piece.range, of: file)
     }
 }
 
@@ -246,24 +172,5 @@ extension ArraySlice {
     fileprivate mutating func take(_ count: Int) -> [Element] {
         defer { self = dropFirst(count) }
         return Array(prefix(count))
-    }
-}
-
-extension FileSystem {
-    /// Reads a range within a file from the chunk servers.
-    func read(_ range: Range<UInt64>, of file: OpenFile) throws -> [UInt8] {
-        var bytes = [UInt8](repeating: 0, count: range.count)
-        try bytes.withUnsafeMutableBytes { buffer in
-            var done = 0
-            while done < buffer.count {
-                let rest = buffer[done...].prefix(StreamFormat.largestData)
-                let count = try read(
-                    file, at: range.lowerBound + UInt64(done),
-                    into: UnsafeMutableRawBufferPointer(rebasing: rest), isDirect: true)
-                guard count > 0 else { throw FileError.io }
-                done += count
-            }
-        }
-        return bytes
     }
 }

@@ -11,7 +11,7 @@ struct StreamStaging {
     private let progress: ToolProgress
     let directory: InodeID
     /// The staged objects by the sender's inode numbers.
-    private(set) var objects: [InodeID: InodeID] = [:]
+    let objects: SpillTable<InodeID>
 
     static func name(of id: InodeID) -> [UInt8] { Array("\(id)".utf8) }
 
@@ -33,6 +33,7 @@ struct StreamStaging {
         throws
     {
         (self.service, self.progress) = (service, progress)
+        objects = SpillTable(service.spill)
         let (fileSystem, name) = (service.fileSystem, StreamCatalog.stagingName)
         try fileSystem.clearFlags(of: try fileSystem.attributes(root))
         directory =
@@ -46,30 +47,48 @@ struct StreamStaging {
         try fileSystem.apply(
             InodeImage(attributes: plain, extended: [mark], target: []), to: directory,
             isFresh: false)
-        try forEachStaged { id, attributes in objects[id] = attributes.inode }
+        try scanStaged { page in
+            for (id, attributes) in page { try objects.set(id, attributes.inode) }
+        }
     }
 
-    private func forEachStaged(_ body: (InodeID, Attributes) -> Void) throws {
-        try service.fileSystem.forEachEntry(of: directory) { entry in
-            guard let id = UInt64(entry.name.text), let attributes = entry.attributes else {
-                return
+    /// Lists the directory page by page.
+    private func scanStaged(_ body: ([(InodeID, Attributes)]) throws -> Void) throws {
+        let fileSystem = service.fileSystem
+        var next: UInt64? = 0
+        while let cookie = next {
+            let page = try fileSystem.readDirectory(
+                directory, after: cookie, limit: Limits.directoryPage, withAttributes: true)
+            let staged = try page.entries.compactMap { entry -> (InodeID, Attributes)? in
+                guard let id = UInt64(entry.name.text) else { return nil }
+                let attributes = try entry.attributes ?? fileSystem.attributes(entry.inode)
+                return (InodeID(rawValue: id), attributes)
             }
-            body(InodeID(rawValue: id), attributes)
+            try body(staged)
+            next = page.atEnd ? nil : page.entries.last?.cookie
         }
     }
 
     /// Whether every new or rewritten object is staged.
-    func isPopulated(_ difference: TreeDifference) -> Bool {
-        difference.entries.allSatisfy { id, entry in
-            objects[id] != nil || entry.old != nil && !entry.hasNewContent
+    func isPopulated(_ difference: TreeDifference) throws -> Bool {
+        let next = difference.entries.reader()
+        while let row = try next() {
+            let isNeeded = row.value.old == nil || row.value.hasNewContent
+            if isNeeded, try !objects.contains(row.id) { return false }
         }
+        return true
     }
 
     /// Creates the objects that are missing. The old objects of `difference` are in a snapshot.
-    mutating func populate(_ difference: TreeDifference) throws {
+    func populate(_ difference: TreeDifference) throws {
         progress.begin("creating objects")
+        try difference.entries.scanBatches { rows in
+            try create(rows.filter { try !objects.contains($0.id) })
+        }
+    }
+
+    private func create(_ missing: [InodeValue<TreeDifference.Entry>]) throws {
         let (fileSystem, directory, progress) = (service.fileSystem, directory, progress)
-        let missing = difference.entries.ordered.filter { objects[$0.key] == nil }
         let images = missing.filter { $0.value.old == nil }.compactMap(\.value.new)
         let made = try concurrently(images, threads: 32) { image in
             try progress.check()
@@ -85,22 +104,23 @@ struct StreamStaging {
                 group: new.group, device: new.device
             ).inode
         }
-        for (image, inode) in zip(images, made) { objects[image.attributes.inode] = inode }
-        let rewritten = missing.compactMap { id, entry in
-            entry.old.flatMap { entry.hasNewContent ? (id: id, inode: $0.inode) : nil }
+        for (image, inode) in zip(images, made) { try objects.set(image.attributes.inode, inode) }
+        let rewritten = missing.compactMap { row in
+            row.value.old.flatMap { row.value.hasNewContent ? (id: row.id, inode: $0.inode) : nil }
         }
         let items = rewritten.map {
             CloneItem($0.inode, .create, directory, name: Self.name(of: $0.id))
         }
         let clones = try service.clone(items, progress)
-        for (file, inode) in zip(rewritten, clones) { objects[file.id] = inode }
+        for (file, inode) in zip(rewritten, clones) { try objects.set(file.id, inode) }
     }
 
     /// Writes data and holes durably. The records of a file must be adjacent.
     func write(_ records: [(id: InodeID, record: StreamRecord)]) throws {
-        let (fileSystem, objects, progress) = (service.fileSystem, objects, progress)
-        try concurrently(records.grouped(by: \.id), threads: 32) { group in
-            guard let inode = objects[group[0].id] else { throw FileError.stale }
+        let (fileSystem, progress) = (service.fileSystem, progress)
+        let files = try records.grouped(by: \.id).map { (try objects[$0[0].id], $0) }
+        try concurrently(files, threads: 32) { inode, group in
+            guard let inode else { throw FileError.stale }
             let (file, _) = try fileSystem.open(inode, options: OpenOptions(write: true))
             defer { fileSystem.release(file) }
             for (_, record) in group {
@@ -121,10 +141,11 @@ struct StreamStaging {
 
     /// Whether the staged files already have the data of these records.
     func contains(_ records: [(id: InodeID, record: StreamRecord)]) throws -> Bool {
-        let (fileSystem, objects) = (service.fileSystem, objects)
-        return try concurrently(records) { id, record in
+        let fileSystem = service.fileSystem
+        let staged = try records.map { (try objects[$0.id], $0.record) }
+        return try concurrently(staged) { inode, record in
             guard case .data(_, let offset, let bytes) = record else { return true }
-            guard let inode = objects[id] else { return false }
+            guard let inode else { return false }
             let (file, attributes) = try fileSystem.open(inode, options: OpenOptions(read: true))
             defer { fileSystem.release(file) }
             let end = offset + UInt64(bytes.count)
@@ -134,15 +155,15 @@ struct StreamStaging {
 
     /// Gives each file its size, where the data has not done so.
     func setSizes(_ difference: TreeDifference) throws {
-        var wrong: [(inode: InodeID, size: UInt64)] = []
-        try forEachStaged { id, found in
-            guard found.kind == .file, let size = difference.entries[id]?.new?.attributes.size,
-                size != found.size
-            else { return }
-            wrong.append((found.inode, size))
-        }
-        try concurrently(wrong) { [service] inode, size in
-            _ = try service.fileSystem.setAttributes(inode, AttributeChanges(), size: size)
+        try scanStaged { page in
+            var wrong: [(inode: InodeID, size: UInt64)] = []
+            for (id, found) in page where found.kind == .file {
+                let size = try difference.entries[id]?.new?.attributes.size
+                if let size, size != found.size { wrong.append((found.inode, size)) }
+            }
+            try concurrently(wrong) { [service] inode, size in
+                _ = try service.fileSystem.setAttributes(inode, AttributeChanges(), size: size)
+            }
         }
     }
 }

@@ -2,11 +2,13 @@
 
 package import Base
 import Client
+import Glibc
 package import MartletKit
 package import Wire
 
-package struct PathChange: Sendable {
-    package enum Action: Sendable { case removed, renamed, added, modified }
+package struct PathChange: Equatable, Sendable {
+    /// In the order in which the changes of one path are listed.
+    package enum Action: UInt8, Sendable { case removed, renamed, added, modified }
 
     package let action: Action
     package let kind: FileKind
@@ -19,55 +21,140 @@ package struct PathChange: Sendable {
     package static func all(
         in volume: VolumeStatus, from old: BarrierNumber, to new: BarrierNumber?,
         _ service: VolumeService, _ progress: ToolProgress
-    ) throws(MartletError) -> [PathChange] {
-        func changes(_ new: BarrierNumber) throws -> [PathChange] {
+    ) throws(MartletError) -> SpillList<PathChange> {
+        func changes(_ new: BarrierNumber) throws -> SpillList<PathChange> {
             let reader = DifferenceReader(
-                fileSystem: service.fileSystem, root: volume.volume.root,
+                service: service, root: volume.volume.root,
                 pair: SnapshotPair(old: old, new: new), progress: progress)
-            return try all(reader, from: old, below: volume.path)
+            return try PathResolver(reader, from: old, below: volume.path).resolve()
         }
         return try describing(volume.path.name) {
-            try new.map(changes) ?? service.withTemporarySnapshot(of: volume, changes)
+            let all = try new.map(changes) ?? service.withTemporarySnapshot(of: volume, changes)
+            progress.begin("sorting")
+            progress.add(objects: all.count)
+            return try all.sorted { $0.precedes($1) }
         }
     }
 
-    private static func all(
-        _ reader: DifferenceReader, from old: BarrierNumber, below top: [UInt8]
-    ) throws -> [PathChange] {
-        let difference = try reader.difference()
-        let (names, entries) = (difference.names, difference.entries)
-        let modified = entries.filter { $0.value.isModified }.map(\.key)
-        let olds = try reader.places(
-            of: names.filter { $0.old != nil }.map(\.place.parent), in: old,
-            known: names.places(of: \.old))
-        let news = try reader.places(
-            of: names.filter { $0.new != nil }.map(\.place.parent) + modified,
-            in: reader.pair.new, known: names.places(of: \.new))
-        func path(_ place: NamePlace?, _ places: [InodeID: NamePlace]) -> [UInt8] {
-            (place.map(places.way) ?? []).reduce(top) { $0.appending($1) }
+    private func precedes(_ other: PathChange) -> Bool {
+        let order = memcmp(path, other.path, min(path.count, other.path.count))
+        guard order == 0 else { return order < 0 }
+        return (path.count, action.rawValue) < (other.path.count, other.action.rawValue)
+    }
+}
+
+extension PathChange: Spillable {
+    package var heapBytes: Int { path.heapBytes + (oldPath?.heapBytes ?? 0) }
+
+    package func encode(into writer: inout ByteWriter) {
+        writer.write(action.rawValue)
+        writer.write(kind.rawValue)
+        writer.writeBytes(path)
+        writer.writeBytes(oldPath ?? [])
+    }
+
+    package init(from reader: inout ByteReader) throws(DecodeError) {
+        action = try reader.readCase("action")
+        kind = try FileKind(from: &reader)
+        path = Array(try reader.readBytes(bound: reader.remaining))
+        let former = try reader.readBytes(bound: reader.remaining)
+        oldPath = former.isEmpty ? nil : Array(former)
+    }
+}
+
+/// Turns the changes of names and objects into unsorted changes of paths.
+private final class PathResolver {
+    private let difference: TreeDifference
+    private let progress: ToolProgress
+    private let top: [UInt8]
+    /// The objects that lose a name, and those that gain one.
+    private let detached: SpillTable<NamePlace>
+    private let attached: SpillTable<NamePlace>
+    private let modified: SpillList<InodeID>
+    private var olds: Ancestry
+    private var news: Ancestry
+    private let changes: SpillList<PathChange>
+
+    init(_ reader: DifferenceReader, from old: BarrierNumber, below top: [UInt8]) throws {
+        let (difference, space) = (try reader.difference(), reader.service.spill)
+        reader.progress.begin("resolving paths")
+        let (inOld, inNew) = (SpillTable<Bool>(space), SpillTable<Bool>(space))
+        let modified = SpillList<InodeID>(space)
+        try difference.names.scan { name in
+            if name.old != nil { try inOld.insert(name.place.parent, true) }
+            if name.new != nil { try inNew.insert(name.place.parent, true) }
         }
-        var changes: [PathChange] = []
-        func add(_ action: Action, _ inode: InodeID, _ path: [UInt8], from old: [UInt8]? = nil) {
-            let kind = entries[inode]?.kind ?? .file
-            changes.append(PathChange(action: action, kind: kind, path: path, oldPath: old))
+        try difference.entries.scan { row in
+            guard row.value.isModified else { return }
+            try modified.append(row.id)
+            try inNew.insert(row.id, true)
         }
-        var removed: [InodeID: [[UInt8]]] = [:]
-        for name in names {
-            if let inode = name.old { removed[inode, default: []].append(path(name.place, olds)) }
+        (self.difference, self.top, self.modified) = (difference, top, modified)
+        (progress, changes) = (reader.progress, SpillList(space))
+        detached = try difference.places(of: \.old)
+        attached = try difference.places(of: \.new)
+        olds = try reader.ancestry(of: inOld, in: old, known: detached)
+        news = try reader.ancestry(of: inNew, in: reader.pair.new, known: attached)
+    }
+
+    func resolve() throws -> SpillList<PathChange> {
+        let sources = SpillList<InodeValue<NamePlace>>(difference.space)
+        let targets = SpillList<InodeValue<NamePlace>>(difference.space)
+        try difference.names.scan { name in
+            if let id = name.old, try attached.contains(id) {
+                try sources.append(InodeValue(id, name.place))
+            } else if let id = name.old {
+                try add(.removed, id, path(name.place, &olds))
+            }
+            if let id = name.new, try detached.contains(id) {
+                try targets.append(InodeValue(id, name.place))
+            } else if let id = name.new {
+                try add(.added, id, path(name.place, &news))
+            }
         }
-        for name in names {
-            guard let inode = name.new else { continue }
-            let former = removed[inode]?.popLast()
-            add(former == nil ? .added : .renamed, inode, path(name.place, news), from: former)
+        try addRenames(from: sources, to: targets)
+        try modified.scan { id in
+            let place = try news.places[id]
+            try add(.modified, id, place.map { try path($0, &news) } ?? top)
         }
-        for (inode, paths) in removed { for path in paths { add(.removed, inode, path) } }
-        for inode in modified { add(.modified, inode, path(news[inode], news)) }
-        let order: [Action] = [.removed, .renamed, .added, .modified]
-        return changes.sorted {
-            $0.path != $1.path
-                ? $0.path.lexicographicallyPrecedes($1.path)
-                : order.firstIndex(of: $0.action) ?? 0 < order.firstIndex(of: $1.action) ?? 0
+        return changes
+    }
+
+    /// Pairs the first new name of each object with its last old one, and so on. Both lists have
+    /// the same objects.
+    private func addRenames(
+        from sources: SpillList<InodeValue<NamePlace>>, to targets: SpillList<InodeValue<NamePlace>>
+    ) throws {
+        let nextSource = try sources.sorted { $0.id < $1.id }.reader()
+        let nextTarget = try targets.sorted { $0.id < $1.id }.reader()
+        var (source, target) = (try nextSource(), try nextTarget())
+        while let id = source?.id {
+            var places: [NamePlace] = []
+            while let name = source, name.id == id {
+                places.append(name.value)
+                source = try nextSource()
+            }
+            while let name = target, name.id == id {
+                let former = try places.popLast().map { try path($0, &olds) }
+                try add(
+                    former == nil ? .added : .renamed, id, path(name.value, &news), from: former)
+                target = try nextTarget()
+            }
+            for place in places { try add(.removed, id, path(place, &olds)) }
         }
+    }
+
+    private func path(_ place: NamePlace, _ side: inout Ancestry) throws -> [UInt8] {
+        try side.way(to: place.parent).reduce(top) { $0.appending($1) }.appending(place.name)
+    }
+
+    private func add(
+        _ action: PathChange.Action, _ id: InodeID, _ path: [UInt8], from old: [UInt8]? = nil
+    ) throws {
+        try progress.check()
+        progress.add(objects: 1)
+        let kind = try difference.entries[id]?.kind ?? .file
+        try changes.append(PathChange(action: action, kind: kind, path: path, oldPath: old))
     }
 }
 

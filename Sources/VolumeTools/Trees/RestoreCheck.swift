@@ -8,21 +8,33 @@ struct RestoreCheck {
     private let difference: TreeDifference
     private let top: VolumeID
     private let volumes: [VolumeID: VolumeStatus]
-    private let newPlaces: [InodeID: NamePlace]
+    private let newPlaces: SpillTable<NamePlace>
+    /// The volumes of the new directories that were looked up.
+    private let known: SpillTable<VolumeID>
 
-    init(_ difference: TreeDifference, in top: VolumeID, _ volumes: [VolumeID: VolumeStatus]) {
+    init(_ difference: TreeDifference, in top: VolumeID, _ volumes: [VolumeID: VolumeStatus]) throws
+    {
         (self.difference, self.top, self.volumes) = (difference, top, volumes)
-        newPlaces = difference.names.places(of: \.new)
+        newPlaces = try difference.places(of: \.new)
+        known = SpillTable(difference.space)
     }
 
     /// The volume that contains an object, or that will contain a new one.
-    private func volume(of id: InodeID) -> VolumeID {
-        sequence(first: id) { newPlaces[$0]?.parent }.lazy
-            .compactMap { difference.entries[$0]?.old?.volume }.first { _ in true } ?? top
+    private func volume(of id: InodeID) throws -> VolumeID {
+        var (current, passed) = (id, [InodeID]())
+        while true {
+            if let volume = try known[current] ?? difference.entries[current]?.old?.volume {
+                for directory in passed.dropFirst() { try known.set(directory, volume) }
+                return volume
+            }
+            guard let parent = try newPlaces[current]?.parent else { return top }
+            passed.append(current)
+            current = parent
+        }
     }
 
     /// A volume that is newer than the snapshot can forbid a removal, a rename or a link.
-    func checkBoundaries() throws(MartletError) {
+    func checkBoundaries() throws {
         func refuse(_ id: VolumeID, _ reason: String) -> MartletError {
             MartletError(
                 .refusedAsUnsafe,
@@ -32,14 +44,14 @@ struct RestoreCheck {
         var enclosing: [InodeID: VolumeID] = [:]
         for nested in volumes.ordered.map(\.value.volume) {
             enclosing[nested.root] = nested.parent
-            if let entry = difference.entries[nested.root], entry.new == nil {
+            if let entry = try difference.entries[nested.root], entry.new == nil {
                 throw refuse(nested.id, "is not in the snapshot")
             }
         }
-        for name in difference.names {
-            guard let id = name.new else { continue }
-            let (from, to) = (enclosing[id] ?? volume(of: id), volume(of: name.place.parent))
-            guard from != to else { continue }
+        try difference.names.scan { name in
+            guard let id = name.new else { return }
+            let (from, to) = try (enclosing[id] ?? volume(of: id), volume(of: name.place.parent))
+            guard from != to else { return }
             throw refuse(
                 from == top ? to : from,
                 "would have to exchange '\(name.place.name.name)' with another volume")
@@ -50,8 +62,9 @@ struct RestoreCheck {
     /// directory in the snapshot; the present usage may include removed files that are open.
     func checkVolumes(measure: (InodeID) throws -> VolumeUsage) throws {
         var changes: [VolumeID: (added: VolumeUsage, removed: VolumeUsage)] = [:]
-        for (id, entry) in difference.entries {
-            for status in volumes.chain(volume(of: id)).prefix(while: { $0.volume.id != top }) {
+        try difference.entries.scan { row in
+            let (entry, chain) = (row.value, volumes.chain(try volume(of: row.id)))
+            for status in chain.prefix(while: { $0.volume.id != top }) {
                 let sum = changes[status.volume.id] ?? (.zero, .zero)
                 changes[status.volume.id] = (
                     sum.added + (entry.new?.attributes.usage ?? .zero),

@@ -3,7 +3,6 @@
 // A tree is built under a temporary name and then renamed, so the target is complete or absent.
 // That name depends only on the target, so a repetition removes what a killed command has left.
 // The top directory has a marker until it gets its attributes, in one change after the rename.
-// The memory is proportional to the number of directories and of files with hard links.
 
 import Base
 import Client
@@ -22,12 +21,13 @@ package struct TreeClone {
     private let progress: ToolProgress
     private var summary = Summary()
     /// The directories, and the objects that are immutable or append-only.
-    private var unfinished: [CloneItem] = []
+    private let unfinished: SpillList<CloneItem>
     /// The clones of directories and of files with several names.
-    private var clones: [InodeID: InodeID] = [:]
+    private let clones: SpillTable<InodeID>
 
     private init(of original: Attributes, _ service: VolumeService, _ progress: ToolProgress) {
         (self.original, self.service, self.progress) = (original, service, progress)
+        (unfinished, clones) = (SpillList(service.spill), SpillTable(service.spill))
     }
 
     /// A live source is cloned from a temporary snapshot of its volume.
@@ -65,7 +65,7 @@ package struct TreeClone {
             guard found.kind == .directory else {
                 try withSource { top in
                     try clone.create([(top, place)])
-                    try service.clone(clone.unfinished, progress)
+                    try clone.finish(progress)
                 }
                 return
             }
@@ -136,7 +136,7 @@ package struct TreeClone {
                 "the temporary name \(staging.name.name) beside the target is in use; rename or "
                     + "remove that entry")
         }
-        try fileSystem.removeStaging(staging)
+        try service.removeStaging(staging)
     }
 
     private func checkSquash(_ source: Attributes) throws {
@@ -153,7 +153,7 @@ package struct TreeClone {
         let fileSystem = service.fileSystem
         let isSquashed = fileSystem.ownKey?.squashesRoot == true
         guard try isSquashed || fileSystem.attributes(place.parent).volume != .none else { return }
-        let need = try fileSystem.usage(ofTree: top.inode, progress, check: checkSquash)
+        let need = try service.usage(ofTree: top.inode, progress, check: checkSquash)
         guard try claim.fits(.clone(place, need: need)) else {
             throw MartletError(noRoomFor: need, in: "the target's volume")
         }
@@ -163,7 +163,7 @@ package struct TreeClone {
         progress.begin("cloning")
         let (fileSystem, staging) = (service.fileSystem, Self.staging(for: place))
         try create([(top, staging)])
-        let tree = unfinished.removeFirst().target
+        let tree = try unfinished.takeLast(1)[0].target
         do {
             // The source's extended attributes may leave no room for the marker.
             for name in try fileSystem.extendedAttributes(tree)
@@ -171,18 +171,18 @@ package struct TreeClone {
                 try fileSystem.removeExtendedAttribute(tree, name)
             }
             try fileSystem.setExtendedAttribute(tree, marker, markerValue(of: tree), flags: [])
-            var walk = TreeWalk(below: top.inode, fileSystem)
+            let walk = try TreeWalk(below: top.inode, service)
             while let entries = try walk.next() {
                 try progress.check()
                 try add(entries)
             }
-            try service.clone(unfinished, ToolProgress())
+            try finish(ToolProgress())
             try fileSystem.rename(
                 place.parent, staging.name, place.parent, place.name, flags: .noReplace)
         } catch {
             progress.begin("removing the unfinished clone")
             do {
-                try fileSystem.removeStaging(staging)
+                try service.removeStaging(staging)
             } catch {
                 Warnings.report("the unfinished clone remains as \(staging.name.name): \(error)")
             }
@@ -191,16 +191,20 @@ package struct TreeClone {
         return tree
     }
 
+    private func finish(_ progress: ToolProgress) throws {
+        try unfinished.scanBatches { try service.clone($0, progress) }
+    }
+
     private mutating func add(_ entries: [TreeWalk.Entry]) throws {
         var objects: [(source: Attributes, place: NamePlace)] = []
         var links: [(source: InodeID, place: NamePlace)] = []
         var fresh = Set<InodeID>()
         for entry in entries {
-            guard let parent = clones[entry.place.parent] else { throw FileError.stale }
+            guard let parent = try clones[entry.place.parent] else { throw FileError.stale }
             let source = entry.attributes
             let place = NamePlace(parent: parent, name: entry.place.name)
             if source.hasHardLinks,
-                clones[source.inode] != nil || !fresh.insert(source.inode).inserted
+                try clones.contains(source.inode) || !fresh.insert(source.inode).inserted
             {
                 links.append((source.inode, place))
             } else {
@@ -208,8 +212,9 @@ package struct TreeClone {
             }
         }
         try create(objects)
-        try concurrently(links) { [clones, service] source, place in
-            guard let inode = clones[source] else { throw FileError.stale }
+        let targets = try links.map { (try clones[$0.source], $0.place) }
+        try concurrently(targets) { [service] inode, place in
+            guard let inode else { throw FileError.stale }
             _ = try service.fileSystem.link(inode, place.parent, place.name)
         }
     }
@@ -222,9 +227,9 @@ package struct TreeClone {
             let isDirectory = source.kind == .directory
             // A new clone lacks its flags, and a directory's mtime changes with its entries.
             if isDirectory || source.isFlagged {
-                unfinished.append(CloneItem(source.inode, .copyAttributes, inode))
+                try unfinished.append(CloneItem(source.inode, .copyAttributes, inode))
             }
-            if isDirectory || source.hasHardLinks { clones[source.inode] = inode }
+            if isDirectory || source.hasHardLinks { try clones.set(source.inode, inode) }
             if isDirectory { summary.directories += 1 } else { summary.files += 1 }
             summary.bytes += source.usage.bytes
         }

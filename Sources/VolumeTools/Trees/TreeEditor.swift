@@ -12,63 +12,85 @@ struct TreeEditor {
     struct Object: Sendable {
         var inode: InodeID
         var volume: VolumeID
+        /// Its name in a staging directory, while it waits there.
+        var staged: NamePlace?
     }
 
     private let service: VolumeService
     private let difference: TreeDifference
     private let progress: ToolProgress
-    /// The live object for each entry of the difference, once it has one.
-    private(set) var live: [InodeID: Object]
-    /// The objects in a staging directory, with their places there.
-    private var staged: [InodeID: NamePlace] = [:]
+    /// The objects that are new or have been staged. The difference describes all others.
+    private let objects: SpillTable<Object>
 
     init(_ difference: TreeDifference, _ service: VolumeService, _ progress: ToolProgress) {
         (self.difference, self.service, self.progress) = (difference, service, progress)
-        live = difference.entries.compactMapValues { entry in
-            entry.old.map { Object(inode: $0.inode, volume: $0.volume) }
-        }
+        objects = SpillTable(service.spill)
     }
 
     /// Registers a new object that the caller has made in a staging directory.
-    mutating func adopt(_ object: Object, as id: InodeID, at place: NamePlace) {
-        live[id] = object
-        staged[id] = place
+    func adopt(_ object: Object, as id: InodeID) throws { try objects.set(id, object) }
+
+    private func find(_ id: InodeID) throws -> Object? {
+        if let object = try objects[id] { return object }
+        guard let old = try difference.entries[id]?.old else { return nil }
+        return Object(inode: old.inode, volume: old.volume)
     }
 
-    func object(_ id: InodeID) throws(FileError) -> Object {
-        guard let object = live[id] else { throw .stale }
+    func object(_ id: InodeID) throws -> Object {
+        guard let object = try find(id) else { throw FileError.stale }
         return object
     }
 
-    private func livePlace(_ place: NamePlace) throws(FileError) -> NamePlace {
+    private func livePlace(_ place: NamePlace) throws -> NamePlace {
         NamePlace(parent: try object(place.parent).inode, name: place.name)
     }
 
     /// Removes the old names, after clearing the flags that would forbid it. `staging` returns the
     /// staging directory of a volume, since no name can move between volumes.
-    mutating func detach(staging: (VolumeID) throws -> InodeID) throws {
+    func detach(staging: (VolumeID) throws -> InodeID) throws {
         progress.begin("removing names")
         let (fileSystem, progress) = (service.fileSystem, progress)
-        try concurrently(difference.entries.values.compactMap(\.old).filter(\.isFlagged)) {
-            try fileSystem.clearFlags(of: $0)
-        }
-        let renamed = Set(difference.names.compactMap(\.new))
-        var moves: [(from: NamePlace, to: NamePlace?)] = []
-        var directories: [(place: NamePlace, depth: Int)] = []
-        let oldPlaces = difference.names.places(of: \.old)
-        for name in difference.names {
-            guard let id = name.old else { continue }
-            let place = try livePlace(name.place)
-            if renamed.contains(id), staged[id] == nil {
-                let parent = try staging(try object(name.place.parent).volume)
-                staged[id] = NamePlace(parent: parent, name: Array("moved-\(id)".utf8))
-                moves.append((place, staged[id]))
-            } else if difference.entries[id]?.kind == .directory {
-                directories.append((place, oldPlaces.way(to: name.place).count))
-            } else {
-                moves.append((place, nil))
+        let renamed = try difference.places(of: \.new)
+        try difference.entries.scanBatches { rows in
+            try concurrently(rows.compactMap { $0.value.old }.filter(\.isFlagged)) {
+                try fileSystem.clearFlags(of: $0)
             }
         }
+        let directories = SpillTable<NamePlace>(service.spill)
+        try difference.names.scanBatches { names in
+            var moves: [(from: NamePlace, to: NamePlace?)] = []
+            for name in names {
+                guard let id = name.old else { continue }
+                if try renamed.contains(id), try !objects.contains(id) {
+                    let parent = try staging(try object(name.place.parent).volume)
+                    var moved = try object(id)
+                    moved.staged = NamePlace(parent: parent, name: Array("moved-\(id)".utf8))
+                    try objects.set(id, moved)
+                    moves.append((try livePlace(name.place), moved.staged))
+                } else if try difference.entries[id]?.kind == .directory {
+                    try directories.set(id, name.place)
+                } else {
+                    moves.append((try livePlace(name.place), nil))
+                }
+            }
+            try move(moves)
+        }
+        let levels = SpillList<AtDepth<NamePlace>>(service.spill)
+        var ancestry = Ancestry(directories)
+        try directories.scan {
+            try levels.append(AtDepth(ancestry.depth(of: $0.value), livePlace($0.value)))
+        }
+        try levels.scanLevels(deepestFirst: true) { (level: [NamePlace]) in
+            try concurrently(level) { place in
+                try fileSystem.removeDirectory(place.parent, place.name)
+                progress.add(objects: 1)
+            }
+        }
+    }
+
+    /// Renames each name, or unlinks it if it has no target.
+    private func move(_ moves: [(from: NamePlace, to: NamePlace?)]) throws {
+        let (fileSystem, progress) = (service.fileSystem, progress)
         try concurrently(moves) { from, to in
             if let to {
                 try fileSystem.rename(from.parent, from.name, to.parent, to.name, flags: .noReplace)
@@ -77,59 +99,73 @@ struct TreeEditor {
             }
             progress.add(objects: 1)
         }
-        for level in directories.grouped(by: \.depth).reversed() {
-            try concurrently(level) { place, _ in
-                try fileSystem.removeDirectory(place.parent, place.name)
-                progress.add(objects: 1)
-            }
-        }
     }
 
     /// Adds the new names. New objects that were not adopted are cloned from `source`.
-    mutating func attach(cloningFrom source: BarrierNumber?) throws {
+    func attach(cloningFrom source: BarrierNumber?) throws {
         progress.begin("adding names")
-        var children = Dictionary(grouping: difference.names.filter { $0.new != nil }) {
-            $0.place.parent
+        // A directory that has yet to be cloned must precede its entries.
+        let missing = SpillTable<NamePlace>(service.spill)
+        if source != nil {
+            try difference.names.scan { name in
+                guard let id = name.new, let entry = try difference.entries[id] else { return }
+                if entry.old == nil, entry.kind == .directory { try missing.set(id, name.place) }
+            }
         }
-        var parents = children.keys.filter { live[$0] != nil }.sorted()
+        guard missing.count > 0 else {
+            return try difference.names.scanBatches { try attach($0, source) }
+        }
+        let levels = SpillList<AtDepth<NameChange>>(service.spill)
+        var ancestry = Ancestry(missing)
+        try difference.names.scan {
+            if $0.new != nil { try levels.append(AtDepth(ancestry.depth(of: $0.place), $0)) }
+        }
+        try levels.scanLevels { (level: [NameChange]) in try attach(level, source) }
+    }
+
+    /// Adds names whose directories exist.
+    private func attach(_ names: [NameChange], _ source: BarrierNumber?) throws {
+        var moves: [(from: NamePlace, to: NamePlace?)] = []
+        var clones: [(id: InodeID, place: NamePlace, volume: VolumeID)] = []
         var links: [(id: InodeID, place: NamePlace)] = []
-        while !parents.isEmpty {
-            var moves: [(from: NamePlace, to: NamePlace)] = []
-            var clones: [(id: InodeID, place: NamePlace, volume: VolumeID)] = []
-            var cloned = Set<InodeID>()
-            for name in parents.flatMap({ children.removeValue(forKey: $0) ?? [] }) {
-                guard let id = name.new else { continue }
-                let place = try livePlace(name.place)
-                if let from = staged.removeValue(forKey: id) {
-                    moves.append((from, place))
-                } else if live[id] == nil, cloned.insert(id).inserted {
-                    clones.append((id, place, try object(name.place.parent).volume))
-                } else {
-                    links.append((id, place))
-                }
+        var cloned = Set<InodeID>()
+        for name in names {
+            guard let id = name.new else { continue }
+            let (parent, found) = (try object(name.place.parent), try find(id))
+            let place = NamePlace(parent: parent.inode, name: name.place.name)
+            if let found, let from = found.staged {
+                try objects.set(id, Object(inode: found.inode, volume: found.volume))
+                moves.append((from, place))
+            } else if found == nil, cloned.insert(id).inserted {
+                clones.append((id, place, parent.volume))
+            } else {
+                links.append((id, place))
             }
-            try concurrently(moves) { [service, progress] from, to in
-                try service.fileSystem.rename(
-                    from.parent, from.name, to.parent, to.name, flags: .noReplace)
-                progress.add(objects: 1)
-            }
-            for group in clones.grouped(by: \.volume) {
-                guard let source else { throw FileError.stale }
-                let items = group.map {
-                    CloneItem(
-                        $0.id.inSnapshot(source), .create, $0.place.parent, name: $0.place.name)
-                }
-                for (clone, inode) in zip(group, try service.clone(items, progress)) {
-                    live[clone.id] = Object(inode: inode, volume: clone.volume)
-                }
-            }
-            parents = clones.map(\.id).filter { children[$0] != nil }
         }
-        guard children.isEmpty else { throw FileError.stale }
+        try move(moves)
+        for group in clones.grouped(by: \.volume) {
+            guard let source else { throw FileError.stale }
+            let items = group.map {
+                CloneItem($0.id.inSnapshot(source), .create, $0.place.parent, name: $0.place.name)
+            }
+            for (clone, inode) in zip(group, try service.clone(items, progress)) {
+                try objects.set(clone.id, Object(inode: inode, volume: clone.volume))
+            }
+        }
         try concurrently(try links.map { (try object($0.id).inode, $0.place) }) {
             [service, progress] inode, place in
             _ = try service.fileSystem.link(inode, place.parent, place.name)
             progress.add(objects: 1)
         }
+    }
+}
+
+extension TreeEditor.Object: Spillable {
+    var heapBytes: Int { staged?.heapBytes ?? 0 }
+    func encode(into writer: inout ByteWriter) { writer.put(inode, volume, staged) }
+    init(from reader: inout ByteReader) throws(DecodeError) {
+        try self.init(
+            inode: reader.get(), volume: reader.get(),
+            staged: reader.readOptional(NamePlace.init(from:)))
     }
 }

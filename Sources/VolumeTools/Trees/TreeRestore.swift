@@ -56,7 +56,7 @@ package struct TreeRestore {
             throw MartletError(.refusedAsUnsafe, "\(Refusal(.tooManySnapshots, 0))")
         }
         func measure(_ directory: InodeID) throws -> VolumeUsage {
-            try service.fileSystem.usage(ofTree: directory.inSnapshot(target.id), progress)
+            try service.usage(ofTree: directory.inSnapshot(target.id), progress)
         }
         let present = try service.takeTemporarySnapshot(of: volume)
         do {
@@ -64,7 +64,7 @@ package struct TreeRestore {
             for enclosing in volumes.chain(id) { try enclosing.checkWritable() }
             var plan = try plan(from: present.id, to: target.id)
             plan.roots = volumes.mapValues(\.volume.root)
-            let check = RestoreCheck(plan.difference, in: id, volumes)
+            let check = try RestoreCheck(plan.difference, in: id, volumes)
             try check.checkBoundaries()
             try check.checkVolumes(measure: measure)
             try claim.reserve(atMost: target.usage, in: volumes[id] ?? volume, reading: target.id) {
@@ -85,7 +85,7 @@ package struct TreeRestore {
     func reset(to target: BarrierNumber?, sparing staging: InodeID? = nil) throws {
         try service.withTemporarySnapshot(of: volume) { present in
             var plan = try plan(from: present, to: target)
-            if let staging { plan.difference.spare(staging) }
+            if let staging { plan.difference = try plan.difference.sparing(staging) }
             let volumes = Dictionary(try service.list())
             plan.roots = volumes.mapValues(\.volume.root)
             try RestoreCheck(plan.difference, in: volume.volume.id, volumes).checkBoundaries()
@@ -103,16 +103,16 @@ package struct TreeRestore {
     private func plan(from present: BarrierNumber, to target: BarrierNumber?) throws -> Plan {
         let pair = SnapshotPair(old: target == nil ? nil : present, new: target ?? present)
         let found = try DifferenceReader(
-            fileSystem: service.fileSystem, root: volume.volume.root, pair: pair, progress: progress
+            service: service, root: volume.volume.root, pair: pair, progress: progress
         ).difference()
         return Plan(
-            difference: target == nil ? found.emptying : found, target: target,
+            difference: try target == nil ? found.emptying() : found, target: target,
             stagingName: Array(".martlet-restore-\(present)".utf8))
     }
 
     private func apply(_ plan: Plan) throws {
         let fileSystem = service.fileSystem
-        var editor = TreeEditor(plan.difference, service, progress)
+        let editor = TreeEditor(plan.difference, service, progress)
         var stagings: [VolumeID: (root: InodeID, inode: InodeID)] = [:]
         try editor.detach { volume in
             if let made = stagings[volume] { return made.inode }
@@ -129,19 +129,25 @@ package struct TreeRestore {
         }
         guard let target = plan.target else { return }
         progress.begin("restoring content and attributes")
-        var items: [(volume: VolumeID, item: CloneItem)] = []
-        for (id, entry) in plan.difference.entries.ordered {
-            // A fresh clone lacks only its flags, and a directory's mtime has changed since.
-            guard let new = entry.new?.attributes,
-                entry.old != nil || new.kind == .directory || new.isFlagged
-            else { continue }
-            let object = try editor.object(id)
-            let action: CloneItem.Action = entry.hasNewContent ? .copyContent : .copyAttributes
-            items.append((object.volume, CloneItem(id.inSnapshot(target), action, object.inode)))
+        try plan.difference.entries.scanBatches { rows in
+            var items: [(volume: VolumeID, item: CloneItem)] = []
+            for row in rows {
+                let (id, entry) = (row.id, row.value)
+                // A fresh clone lacks only its flags, and a directory's mtime has changed since.
+                guard let new = entry.new?.attributes,
+                    entry.old != nil || new.kind == .directory || new.isFlagged
+                else { continue }
+                let object = try editor.object(id)
+                let action: CloneItem.Action = entry.hasNewContent ? .copyContent : .copyAttributes
+                items.append(
+                    (object.volume, CloneItem(id.inSnapshot(target), action, object.inode)))
+            }
+            for group in items.grouped(by: \.volume) {
+                try service.clone(group.map(\.item), progress)
+            }
         }
-        for (volume, (root, _)) in stagings where plan.difference.entries[root] == nil {
-            items.append((volume, CloneItem(root.inSnapshot(target), .copyAttributes, root)))
+        for (_, (root, _)) in stagings.ordered where try !plan.difference.entries.contains(root) {
+            try service.clone([CloneItem(root.inSnapshot(target), .copyAttributes, root)], progress)
         }
-        for group in items.grouped(by: \.volume) { try service.clone(group.map(\.item), progress) }
     }
 }

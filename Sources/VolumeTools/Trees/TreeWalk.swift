@@ -14,17 +14,17 @@ struct TreeWalk {
 
     private let fileSystem: FileSystem
     /// The directories whose entries after the cookie are unread.
-    private var waiting: [(directory: InodeID, cookie: UInt64)]
+    private let waiting: SpillList<InodeValue<UInt64>>
 
-    init(below top: InodeID, _ fileSystem: FileSystem) {
-        (self.fileSystem, waiting) = (fileSystem, [(top, 0)])
+    init(below top: InodeID, _ service: VolumeService) throws {
+        (fileSystem, waiting) = (service.fileSystem, SpillList(service.spill))
+        try waiting.append(InodeValue(top, 0))
     }
 
     /// The next entries, or nil at the end. A directory comes in an earlier round than its entries.
-    mutating func next() throws -> [Entry]? {
-        let cursors = Array(waiting.suffix(Self.width))
+    func next() throws -> [Entry]? {
+        let cursors = try waiting.takeLast(Self.width).map { ($0.id, $0.value) }
         guard !cursors.isEmpty else { return nil }
-        waiting.removeLast(cursors.count)
         let pages = try concurrently(cursors, threads: 8) { [fileSystem] directory, cookie in
             try fileSystem.readDirectory(
                 directory, after: cookie, limit: Limits.directoryPage, withAttributes: true)
@@ -32,32 +32,33 @@ struct TreeWalk {
         var entries: [Entry] = []
         for ((directory, _), page) in zip(cursors, pages) {
             if !page.atEnd, let last = page.entries.last {
-                waiting.append((directory, last.cookie))
+                try waiting.append(InodeValue(directory, last.cookie))
             }
             for entry in page.entries {
                 let place = NamePlace(parent: directory, name: entry.name)
                 let attributes = try entry.attributes ?? fileSystem.attributes(entry.inode)
                 entries.append(Entry(place: place, attributes: attributes))
-                if entry.kind == .directory { waiting.append((entry.inode, 0)) }
+                if entry.kind == .directory { try waiting.append(InodeValue(entry.inode, 0)) }
             }
         }
         return entries
     }
 }
 
-extension FileSystem {
+extension VolumeService {
     /// What a directory and its content count against a quota. `check` sees every entry.
     func usage(
         ofTree top: InodeID, _ progress: ToolProgress,
         check: (Attributes) throws -> Void = { _ in }
     ) throws -> VolumeUsage {
         progress.begin("measuring")
-        var walk = TreeWalk(below: top, self)
-        var (sum, linked) = (VolumeUsage(files: 1), Set<InodeID>())
+        let walk = try TreeWalk(below: top, self)
+        let linked = SpillTable<Bool>(spill)
+        var sum = VolumeUsage(files: 1)
         while let entries = try walk.next() {
             try progress.check()
             for object in entries.map(\.attributes)
-            where !object.hasHardLinks || linked.insert(object.inode).inserted {
+            where try !object.hasHardLinks || linked.insert(object.inode, true) {
                 try check(object)
                 sum = sum + object.usage
             }
@@ -68,18 +69,24 @@ extension FileSystem {
 
     /// Removes a staging directory with its content, if it exists.
     func removeStaging(_ place: NamePlace) throws {
-        guard let top = try find(place.name, in: place.parent) else { return }
-        var (walk, rounds) = (TreeWalk(below: top.inode, self), [[place]])
+        guard let top = try fileSystem.find(place.name, in: place.parent) else { return }
+        let walk = try TreeWalk(below: top.inode, self)
+        let directories = SpillList<AtDepth<NamePlace>>(spill)
+        var round = 0
+        try directories.append(AtDepth(round, place))
         while let entries = try walk.next() {
             try concurrently(entries) { entry in
-                try self.clearFlags(of: entry.attributes)
+                try fileSystem.clearFlags(of: entry.attributes)
                 guard entry.attributes.kind != .directory else { return }
-                try self.unlink(entry.place.parent, entry.place.name)
+                try fileSystem.unlink(entry.place.parent, entry.place.name)
             }
-            rounds.append(entries.filter { $0.attributes.kind == .directory }.map(\.place))
+            round += 1
+            for entry in entries where entry.attributes.kind == .directory {
+                try directories.append(AtDepth(round, entry.place))
+            }
         }
-        for directories in rounds.reversed() {
-            try concurrently(directories) { try self.removeDirectory($0.parent, $0.name) }
+        try directories.scanLevels(deepestFirst: true) { (level: [NamePlace]) in
+            try concurrently(level) { try fileSystem.removeDirectory($0.parent, $0.name) }
         }
     }
 }

@@ -63,13 +63,18 @@ struct SnapshotDiff: ParsableCommand {
 
     mutating func run() throws {
         let path = try PathArgument(path)
-        let changes = try cell.runTool("snapshot diff") { service, progress in
+        let (report, progress) = try cell.runTool("snapshot diff") { service, progress in
             let volume = try service.volume(at: path.resolve(service))
-            return try PathChange.all(
+            let changes = try PathChange.all(
                 in: volume, from: try service.snapshot(old, of: volume).id,
                 to: try new.map { try service.snapshot($0, of: volume).id }, service, progress)
+            return (DifferenceReport(changes), progress)
         }
-        if json || !changes.isEmpty { print(DifferenceReport(changes), asJSON: json) }
+        func output(_ lines: String) throws {
+            try progress.check()
+            print(lines)
+        }
+        try json ? report.writeJSON(to: output) : report.writeText(\.shown, to: output)
     }
 }
 

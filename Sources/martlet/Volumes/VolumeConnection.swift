@@ -4,6 +4,7 @@ import Base
 import Client
 import MartletAdmin
 import MartletKit
+import Platform
 import VolumeTools
 
 extension CellOptions {
@@ -29,6 +30,7 @@ extension CellOptions {
 
 /// Runs `body` with a progress line. A signal interrupts it at its next safe point.
 func withProgress<Value>(_ body: (ToolProgress) throws -> Value) throws -> Value {
+    Memory.limitArenas()
     let (progress, line) = (ToolProgress(), ProgressLine())
     onInterruption { progress.interrupt() }
     line.show(from: ()) { _ in

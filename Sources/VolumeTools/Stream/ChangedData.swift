@@ -1,0 +1,128 @@
+// Finds and reads the file data that a stream must contain (V13).
+//
+// A block is sent if another layer supplies it than in the base, or if another part of it is
+// visible. Layers are immutable, so all other blocks are equal without being read.
+
+import Base
+import Client
+import Wire
+
+struct ChangedData: Sendable {
+    struct File: Sendable {
+        var id: InodeID
+        var size: UInt64
+        /// Nil for a new file.
+        var oldSize: UInt64?
+    }
+    /// A range within one chunk.
+    struct Piece: Sendable {
+        var file: File
+        var range: Range<UInt64>
+        var isHole = false
+    }
+    /// The largest single read. A new file of this size is read without a look at its layers.
+    private static let pieceSize: UInt64 = 4 << 20
+
+    let reader: DifferenceReader
+    private var fileSystem: FileSystem { reader.service.fileSystem }
+
+    private func isReadWhole(_ file: File) -> Bool {
+        file.oldSize == nil && file.size <= Self.pieceSize
+    }
+
+    func changedChunks(of file: File) throws -> [UInt32] {
+        if isReadWhole(file) { return [0] }
+        return try reader.changedChunks(file.id, isNew: file.oldSize == nil)
+            .filter { UInt64($0) * UInt64(Limits.chunk) < file.size }
+    }
+
+    /// For each block of a chunk, its layer and the number of its bytes that are visible.
+    private func sources(of id: InodeID, _ index: UInt32, size: UInt64, in snapshot: BarrierNumber?)
+        throws -> [(chunk: ChunkID, bytes: Int)?]
+    {
+        let start = UInt64(index) * UInt64(Limits.chunk)
+        guard let snapshot, start < size else {
+            return Array(repeating: nil, count: Limits.blocksPerChunk)
+        }
+        let layers = try fileSystem.blockSources(of: id.inSnapshot(snapshot), index: index)
+        return layers.enumerated().map { block, layer in
+            let room = Int(size - start) - block * Limits.block
+            guard let layer, room > 0 else { return nil }
+            return (layer.chunk, min(room, layer.visibleBytes(of: block)))
+        }
+    }
+
+    /// The ranges of a chunk that differ from the base.
+    func pieces(of file: File, _ index: UInt32) throws -> [Piece] {
+        if isReadWhole(file) { return [Piece(file: file, range: 0..<file.size)] }
+        let olds = try sources(of: file.id, index, size: file.oldSize ?? 0, in: reader.pair.old)
+        let news = try sources(of: file.id, index, size: file.size, in: reader.pair.new)
+        var pieces: [Piece] = []
+        for (block, (old, new)) in zip(olds, news).enumerated() {
+            let start = UInt64(index) * UInt64(Limits.chunk) + UInt64(block * Limits.block)
+            guard start < file.size, old?.chunk != new?.chunk || old?.bytes != new?.bytes else {
+                continue
+            }
+            let end = min(file.size, start + UInt64(Limits.block))
+            if let last = pieces.last, last.range.upperBound == start, last.isHole == (new == nil),
+                last.isHole || last.range.count < Self.pieceSize
+            {
+                pieces[pieces.count - 1].range = last.range.lowerBound..<end
+            } else {
+                pieces.append(Piece(file: file, range: start..<end, isHole: new == nil))
+            }
+        }
+        return pieces
+    }
+
+    /// Blocks of zeros become holes. Beyond the end of the base's file, holes need no record.
+    func records(of piece: Piece) throws -> [StreamRecord] {
+        let (id, start) = (piece.file.id, piece.range.lowerBound)
+        if piece.isHole { return [.hole(id, offset: start, length: UInt32(piece.range.count))] }
+        let bytes = try read(piece)
+        var runs: [(range: Range<Int>, isZero: Bool)] = []
+        for first in stride(from: 0, to: bytes.count, by: Limits.block) {
+            let end = min(bytes.count, first + Limits.block)
+            let isZero = bytes[first..<end].allSatisfy { $0 == 0 }
+            if let last = runs.last, last.isZero == isZero,
+                last.range.count < StreamFormat.largestData
+            {
+                runs[runs.count - 1].range = last.range.lowerBound..<end
+            } else {
+                runs.append((first..<end, isZero))
+            }
+        }
+        return runs.compactMap { range, isZero in
+            let offset = start + UInt64(range.lowerBound)
+            guard isZero else { return .data(id, offset: offset, Array(bytes[range])) }
+            return offset < piece.file.oldSize ?? 0
+                ? .hole(id, offset: offset, length: UInt32(range.count)) : nil
+        }
+    }
+
+    private func read(_ piece: Piece) throws -> [UInt8] {
+        let (file, _) = try fileSystem.open(
+            piece.file.id.inSnapshot(reader.pair.new), options: OpenOptions(read: true))
+        defer { fileSystem.release(file) }
+        return try fileSystem.read(piece.range, of: file)
+    }
+}
+
+extension FileSystem {
+    /// Reads a range within a file from the chunk servers.
+    func read(_ range: Range<UInt64>, of file: OpenFile) throws -> [UInt8] {
+        var bytes = [UInt8](repeating: 0, count: range.count)
+        try bytes.withUnsafeMutableBytes { buffer in
+            var done = 0
+            while done < buffer.count {
+                let rest = buffer[done...].prefix(StreamFormat.largestData)
+                let count = try read(
+                    file, at: range.lowerBound + UInt64(done),
+                    into: UnsafeMutableRawBufferPointer(rebasing: rest), isDirect: true)
+                guard count > 0 else { throw FileError.io }
+                done += count
+            }
+        }
+        return bytes
+    }
+}

@@ -1,0 +1,205 @@
+// Computes the difference between two snapshots of a volume. The number of requests is proportional
+// to the number of changed objects. The order of the result does not depend on the memory budget.
+
+import Base
+import Client
+import Synchronization
+import Wire
+
+struct DifferenceReader: Sendable {
+    /// The changed names of a directory that were read, and the cookie for the rest.
+    private typealias Names = (changes: [NameChange], next: UInt64?)
+    private final class ByteCount: Sendable {
+        let value = Atomic(0)
+    }
+    private static let batch = 4 * VolumeQuery.page
+
+    let service: VolumeService
+    let root: InodeID
+    let pair: SnapshotPair
+    let progress: ToolProgress
+
+    private var fileSystem: FileSystem { service.fileSystem }
+
+    func difference() throws -> TreeDifference {
+        progress.begin("comparing")
+        let result = TreeDifference(root: root, names: SpillList(service.spill))
+        // The value tells whether the masters have reported the inode as changed.
+        let seen = try changedInodes()
+        try seen.insert(root, false)
+        let waiting = SpillList<InodeID>(service.spill)
+        try seen.scan { try waiting.append($0.id) }
+        while waiting.count > 0 {
+            try progress.check()
+            let inodes = try waiting.takeLast(Self.batch)
+            let directories = try compare(inodes, into: result) { try seen[$0] == true }
+            try scanChangedNames(of: directories) { name in
+                try result.names.append(name)
+                for case let inode? in [name.old, name.new] where try seen.insert(inode, false) {
+                    try waiting.append(inode)
+                }
+            }
+            progress.add(objects: inodes.count)
+        }
+        return result
+    }
+
+    /// Adds the entries of the inodes. Returns the directories whose names may differ.
+    private func compare(
+        _ inodes: [InodeID], into result: TreeDifference, isChanged: (InodeID) throws -> Bool
+    ) throws -> [InodeID] {
+        let (nextOld, nextNew) = (images(inodes, in: pair.old), images(inodes, in: pair.new))
+        var (directories, files) = ([InodeID](), [InodeID]())
+        for inode in inodes {
+            let (old, new) = (try nextOld(), try nextNew())
+            guard old != nil || new != nil else { continue }
+            var entry = TreeDifference.Entry(
+                old: old?.attributes, new: new,
+                hasNewExtendedAttributes: Set(old?.extended ?? []) != Set(new?.extended ?? []))
+            let isInBoth = old != nil && new != nil
+            if entry.kind == .directory, try !isInBoth || isChanged(inode) {
+                directories.append(inode)
+            } else if entry.kind == .file, isInBoth, try isChanged(inode) {
+                entry.hasNewContent = old?.attributes.size != new?.attributes.size
+                if !entry.hasNewContent { files.append(inode) }
+            }
+            try result.entries.set(inode, entry)
+        }
+        let differs = try concurrently(files) { try !changedChunks($0).isEmpty }
+        for (file, differs) in zip(files, differs) where differs {
+            guard var entry = try result.entries[file] else { continue }
+            entry.hasNewContent = true
+            try result.entries.set(file, entry)
+        }
+        return directories
+    }
+
+    private func changedInodes() throws -> SpillTable<Bool> {
+        let all = SpillTable<Bool>(service.spill)
+        guard pair.old != nil, pair.old != pair.new else { return all }
+        var cursor: HistoryCursor?
+        repeat {
+            try progress.check()
+            guard
+                case .inodes(let page, let next) = try fileSystem.ask(
+                    .changedInodes(pair, from: cursor))
+            else { throw FileError.io }
+            for inode in page { try all.set(inode, true) }
+            cursor = next
+        } while cursor != nil
+        return all
+    }
+
+    /// Passes the names in the order of the directories. Each round reads in parallel until the
+    /// memory budget is used, and then finishes the directories that it has begun.
+    private func scanChangedNames(of directories: [InodeID], _ body: (NameChange) throws -> Void)
+        throws
+    {
+        var rest = directories[...]
+        while let first = rest.first {
+            let held = ByteCount()
+            let round = try concurrently(Array(rest)) { directory -> Names in
+                var names: Names = ([], 0)
+                while let cookie = names.next,
+                    held.value.load(ordering: .relaxed) <= service.spill.memory
+                {
+                    let page = try changedNames(directory, after: cookie)
+                    held.value.add(page.changes.reduce(0) { $0 + $1.footprint }, ordering: .relaxed)
+                    names.changes += page.changes
+                    names.next = page.next
+                }
+                return names
+            }
+            for (directory, var names) in zip(rest, round) {
+                if names.next == 0, directory != first { break }
+                for name in names.changes { try body(name) }
+                while let cookie = names.next {
+                    names = try changedNames(directory, after: cookie)
+                    for name in names.changes { try body(name) }
+                }
+                rest = rest.dropFirst()
+            }
+        }
+    }
+
+    private func changedNames(_ directory: InodeID, after cookie: UInt64) throws -> Names {
+        try progress.check()
+        guard
+            case .names(let page, let next) = try fileSystem.ask(
+                .changedNames(pair, directory, after: cookie))
+        else { throw FileError.io }
+        return (page, next)
+    }
+
+    /// The indexes of the chunks whose content may differ; all chunks of a file that `isNew`.
+    func changedChunks(_ file: InodeID, isNew: Bool = false) throws -> [UInt32] {
+        let pair = isNew ? SnapshotPair(old: nil, new: pair.new) : pair
+        var all: [UInt32] = []
+        var cursor: UInt32? = 0
+        while let first = cursor {
+            guard
+                case .chunks(let page, let next) = try fileSystem.ask(
+                    .changedChunks(pair, file, from: first))
+            else { throw FileError.io }
+            all += page
+            cursor = next
+        }
+        return all
+    }
+
+    /// A function that returns the image of each inode in turn, and holds one reply at a time. An
+    /// object without a name is not part of a snapshot's tree, and has none.
+    private func images(_ inodes: [InodeID], in snapshot: BarrierNumber?)
+        -> () throws -> InodeImage?
+    {
+        guard let snapshot else { return { nil } }
+        var (rest, fetched) = (inodes[...], ArraySlice<InodeImage?>())
+        return {
+            if fetched.isEmpty {
+                let wanted = Array(rest.prefix(VolumeQuery.page))
+                guard case .images(let page) = try fileSystem.ask(.images(snapshot, wanted)),
+                    (1...wanted.count).contains(page.count)
+                else { throw FileError.io }
+                fetched = page[...]
+            }
+            let inode = rest.removeFirst()
+            var image = fetched.removeFirst()
+            image?.attributes.inode = inode
+            return image?.attributes.links == 0 ? nil : image
+        }
+    }
+
+    /// One name in a snapshot for each of the inodes and for the directories above them, up to the
+    /// volume's root. `known` has names that need no request.
+    func ancestry(
+        of inodes: SpillTable<Bool>, in snapshot: BarrierNumber, known: SpillTable<NamePlace>
+    ) throws -> Ancestry {
+        let found = SpillTable<NamePlace>(service.spill)
+        var level = inodes
+        while level.count > 0 {
+            let parents = SpillTable<Bool>(service.spill)
+            var wanted: [InodeID] = []
+            func add(_ inode: InodeID, _ place: NamePlace) throws {
+                try found.set(inode, place)
+                try parents.insert(place.parent, true)
+            }
+            func ask() throws {
+                guard case .places(let page) = try fileSystem.ask(.places(snapshot, wanted)),
+                    (1...wanted.count).contains(page.count), !page.contains(nil)
+                else { throw FileError.io }
+                for case (let inode, let place?) in zip(wanted, page) { try add(inode, place) }
+                wanted.removeFirst(page.count)
+            }
+            try level.scan { row in
+                try progress.check()
+                guard row.id != root, try !found.contains(row.id) else { return }
+                if let place = try known[row.id] { return try add(row.id, place) }
+                wanted.append(row.id)
+                if wanted.count == VolumeQuery.page { try ask() }
+            }
+            while !wanted.isEmpty { try ask() }
+            level = parents
+        }
+        return Ancestry(found)
+    }
+}
