@@ -23,10 +23,9 @@ package struct SnapshotComparison: Sendable {
         guard let old else { return ([new.root], nil) }
         let (first, end) = (min(old.id, new.id), max(old.id, new.id))
         let history = new.tree.history
-        let owners = new.tree.snapshots.entries.elements(from: first).lazy.map { $0.key }
-            .prefix { $0 < end && $0 <= cursor?.snapshot ?? end }
+        let owners = owners(in: first..<end).filter { $0 <= cursor?.snapshot ?? end }
         var (found, visited) = ([InodeID](), 0)
-        for owner in Array(owners).reversed() {
+        for owner in owners.sorted(by: >) {
             let start = owner == cursor?.snapshot ? cursor?.inode.rawValue ?? 0 : 0
             var last: InodeID?
             for listing in history.listings(of: owner, from: start) {
@@ -43,6 +42,24 @@ package struct SnapshotComparison: Sendable {
             }
         }
         return (found, nil)
+    }
+
+    /// The snapshots that can list rows of the volume: its own, and those of enclosing and nested
+    /// volumes. A volume that is no longer active may have been one of these.
+    private func owners(in range: Range<BarrierNumber>) -> [BarrierNumber] {
+        let (volumes, snapshots) = (new.tree.volumes, new.tree.snapshots)
+        let enclosing = Set(volumes.chain(new.volume).map { $0.key })
+        func mayOverlap(_ other: Volume) -> Bool {
+            other.state != .active || enclosing.contains(other.id) || new.covers(other.parent)
+        }
+        var found = snapshots.removed.filter { id in
+            guard range.contains(id), let hidden = snapshots.entries[id] else { return false }
+            return volumes[hidden.snapshot.volume].map(mayOverlap) ?? true
+        }
+        for entry in volumes.entries where mayOverlap(entry.volume) {
+            found += snapshots.ids(of: entry.key).filter { range.contains($0) }
+        }
+        return found
     }
 
     /// A clone or a merge thaws a file, which saves a row although nothing has changed.

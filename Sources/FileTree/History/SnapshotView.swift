@@ -6,7 +6,7 @@ package import Base
 package struct SnapshotView: Sendable {
     let tree: FileTree
     let id: BarrierNumber
-    private let volume: VolumeID
+    let volume: VolumeID
     let root: InodeID
 
     /// Throws stale if the snapshot was removed.
@@ -129,14 +129,20 @@ package struct SnapshotView: Sendable {
         var places: [InodeID: NamePlace] = [:]
         for (parent, wanted) in children {
             guard let directory = version(parent) else { continue }
-            let rows = tree.history.names.elements(from: RowKey(parent, 0, .none)).lazy
-                .prefix { $0.key.subject == parent }.filter { wanted.contains($0.inode) }
-            let live = liveNames(of: directory)?.entries.entries(of: wanted) ?? []
-            for found in live + rows.map({ $0.entry })
-            where places[found.inode] == nil
-                && entry(found.name, in: directory)?.inode == found.inode
-            {
+            var missing = wanted
+            func consider(_ found: Dentry) {
+                guard missing.contains(found.inode),
+                    entry(found.name, in: directory)?.inode == found.inode
+                else { return }
+                missing.remove(found.inode)
                 places[found.inode] = NamePlace(parent: parent, name: found.name)
+            }
+            for found in liveNames(of: directory)?.entries.entries(of: wanted) ?? [] {
+                consider(found)
+            }
+            for row in tree.history.names.elements(from: RowKey(parent, 0, .none)) {
+                guard row.key.subject == parent, !missing.isEmpty else { break }
+                consider(row.entry)
             }
         }
         return inodes.map { places[$0] }

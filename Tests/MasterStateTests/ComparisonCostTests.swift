@@ -1,0 +1,38 @@
+// The work of a comparison of two snapshots does not depend on the changes in other volumes.
+
+import Base
+import FileTree
+import MasterState
+import Testing
+
+@Test("A comparison visits the history of nested volumes, but not that of unrelated ones")
+func comparisonSkipsOtherVolumes() throws {
+    var volume = VolumeCell()
+    let (other, nested) = (VolumeID(rawValue: 2), VolumeID(rawValue: 3))
+    let roots = [InodeID.root, volume.root].map { volume.cell.create("w", in: $0, .directory) }
+    for root in roots {
+        volume.cell.succeeds(.volume(.create(root)))
+        volume.settle()
+    }
+    // Their rows would fill more than a page.
+    let files = (0..<1_100).map { volume.cell.create("f\($0)", in: roots[0]) }
+    let own = volume.cell.create("f", in: roots[1])
+    volume.snapshot("a")
+    for id in [other, nested] {
+        volume.cell.succeeds(.volume(.snapshot(id, name: "a", .manual, identity: 8)))
+    }
+    for file in files + [own] { volume.cell.succeeds(.truncate(file, size: 1)) }
+    volume.snapshot("b")
+    let ids = volume.tree.snapshots.all(of: volume.id).map(\.id)
+    func check() throws {
+        let pair = SnapshotPair(old: ids[0], new: ids[1])
+        let page = try SnapshotComparison(pair, of: volume.tree).inodes(from: nil)
+        #expect(page.inodes == [own])
+        #expect(page.next == nil)
+    }
+    try check()
+    for id in [other, nested] {
+        volume.cell.succeeds(.volume(.removeSnapshot(volume.tree.snapshots.all(of: id)[0].id)))
+    }
+    try check()
+}
