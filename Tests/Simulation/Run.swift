@@ -42,6 +42,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case costs
     /// Snapshots, clones, quotas and goals of a volume with writers.
     case volumes
+    /// The volume commands on random trees. The seed selects their memory budget.
+    case trees
     /// The first small writes and reads after a snapshot. The seed selects a story.
     case overlays
     /// One tenant is in trouble for good, and must not delay another.
@@ -115,6 +117,7 @@ package func simulate(
         case .costs: CostsScenario(random: &random)
         case .pages: PagesScenario(seed: seed, random: &random)
         case .volumes: VolumesScenario(random: &random)
+        case .trees: TreesScenario(seed: seed, random: &random)
         case .overlays: OverlaysScenario(seed: seed, random: &random)
         case .tenants: TenantsScenario(seed: seed, random: &random)
         case .archive: ArchiveScenario(seed: seed, random: &random)

@@ -33,7 +33,10 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
     private var admin: Program!
     private var worker: Program!
     private let key: UInt64?
-    private var service: VolumeService { VolumeService(admin.files) }
+    /// In half of the runs, the commands keep everything in temporary files.
+    private var service: VolumeService {
+        VolumeService(admin.files, spill: masters == 1 ? .standard : SpillSpace(memory: 0))
+    }
 
     init(random: inout SeededRandom) {
         key = random.chance(1, of: 3) ? 1 : nil

@@ -220,6 +220,13 @@ private func expectNoFailure(
             ])
     }
 
+    @Test("Diffs, streams, clones and restores are right under every memory budget (V13)")
+    func trees() async throws {
+        try await expectNoFailure(
+            "trees", from: 0, count: 64, batch: 4,
+            probes: ["added", "modified", "removed", "renamed", "repeated"])
+    }
+
     @Test("The kernel keeps the pages of an unchanged file, and never stale ones (K11)")
     func pages() async throws {
         try await expectNoFailure(

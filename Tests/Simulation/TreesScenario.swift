@@ -1,0 +1,201 @@
+// Scenario "trees": the volume commands work on random trees with renames and hard links, under
+// memory budgets so small that their lists and tables spill to temporary files.
+//
+//  check     what holds
+//  budget    a diff and a stream are the same under every budget
+//  diff      a diff is sorted, and lists exactly the names that came and went
+//  copy      a received, cloned or restored tree equals its source (V13)
+
+import Base
+import Client
+import MartletKit
+import VolumeTools
+import Wire
+
+final class TreesScenario: StoryScenario, Scenario, @unchecked Sendable {
+    private struct Name {
+        let path: String
+        let place: NamePlace
+        let attributes: Attributes
+    }
+    private struct State {
+        let snapshot: VolumeSnapshot
+        let names: [Name]
+        let content: [String]
+    }
+    private let memory: Int
+    private var admin: Program!
+    private var files: FileSystem { admin.files }
+    private var service: VolumeService { VolumeService(files, spill: SpillSpace(memory: memory)) }
+
+    init(seed: UInt64, random: inout SeededRandom) {
+        memory = [0, 1 << 10, 4 << 10, 16 << 20][Int(seed % 4)]
+        super.init(title: "trees", masters: 1, clients: 3, random: &random)
+        admin = Self.program(2, in: world, masters: masters, usesJournal: false, &self.random)
+    }
+
+    func run() {
+        defer {
+            end()
+            admin.process.end()
+        }
+        start(admin) { $0.connect() }
+        begin()
+        finish(admin)
+        perform(admin) { [self] _ in try story() }
+    }
+
+    private func story() throws {
+        let (source, mirror) = (try createVolume(0), try createVolume(1))
+        let root = source.volume.root
+        var states: [State] = []
+        for round in 0..<4 {
+            for _ in 0..<(round == 0 ? 60 : 25) { try change(below: root) }
+            let snapshot = try service.takeSnapshot("s\(round)", of: source)
+            let state = try State(
+                snapshot: snapshot, names: names(below: root), content: content(below: root))
+            // The last stream makes the mirror return to an older base, or start again.
+            let base = round < 3 ? states.last : admin.random.chance(1, of: 2) ? states[0] : nil
+            try send(state, from: base, of: source, isForced: round == 3)
+            try expectCopy(of: state, below: mirror.volume.root, "the mirror")
+            states.append(state)
+        }
+        try checkDiff(from: states[0], to: states[2], of: source)
+        try checkDiff(from: states[3], to: states[2], of: source)
+        _ = try TreeClone.clone(
+            RemotePath("/file-0"), to: RemotePath("/file-2"), service, ToolProgress())
+        let clone = try files.lookup(.root, Program.name(2)).inode
+        try expectCopy(of: states[3], below: clone, "the clone")
+        for state in [states[0], states[2]] {
+            _ = try TreeRestore(source, service, ToolProgress()).restore(state.snapshot)
+            try expectCopy(of: state, below: root, "the restored volume")
+        }
+    }
+
+    private func createVolume(_ number: Int) throws -> VolumeStatus {
+        let path = try RemotePath("/file-\(number)")
+        try service.perform(.create(admin.makeDirectory(number, in: .root)), path.text)
+        while try service.volume(at: path).volume.state != .active { admin.pause(20_000) }
+        return try service.volume(at: path)
+    }
+
+    // MARK: Trees
+
+    private func names(below directory: InodeID, at path: String = "/file-0") throws -> [Name] {
+        try admin.list(directory).flatMap { entry -> [Name] in
+            let name = Name(
+                path: "\(path)/\(entry.name.text)",
+                place: NamePlace(parent: directory, name: entry.name),
+                attributes: try entry.attributes ?? files.attributes(entry.inode))
+            guard entry.kind == .directory else { return [name] }
+            return try [name] + names(below: entry.inode, at: name.path)
+        }
+    }
+
+    /// A line for each name, with everything that a copy must preserve.
+    private func content(below root: InodeID) throws -> [String] {
+        let all = try names(below: root).sorted { $0.path < $1.path }
+        return try all.map { name in
+            let found = name.attributes
+            let links = all.filter { $0.attributes.inode == found.inode }.map(\.path)
+            let line = "\(name.path) \(found.kind) \(found.mode) \(found.modified) \(links)"
+            guard found.kind == .file else { return line }
+            let file = try files.open(found.inode, options: OpenOptions(read: true)).0
+            defer { files.release(file) }
+            return "\(line) \(try admin.read(file))"
+        }
+    }
+
+    /// Makes one random change.
+    private func change(below root: InodeID) throws {
+        let all = try names(below: root)
+        let directories =
+            [root] + all.map(\.attributes).filter { $0.kind == .directory }.map(\.inode)
+        let parent = directories[admin.random.below(directories.count)]
+        let number = admin.random.below(6)
+        let old = all.randomElement(using: &admin.random)
+        do {
+            switch (admin.random.below(12), old) {
+            case (0...2, let old?):
+                try files.rename(
+                    old.place.parent, old.place.name, parent, Program.name(number), flags: [])
+            case (3...5, let old?) where old.attributes.kind == .file:
+                _ = try files.link(old.attributes.inode, parent, Program.name(number))
+            case (6, let old?) where old.attributes.kind == .file:
+                try files.unlink(old.place.parent, old.place.name)
+            case (6, let old?):
+                try admin.removeContent(of: old.attributes.inode)
+                try files.removeDirectory(old.place.parent, old.place.name)
+            case (7...8, _): _ = try admin.makeDirectory(number, in: parent)
+            default:
+                let length = 4 * admin.random.below(3)
+                let bytes = Program.content(admin.random.below(1_000), length: length)
+                try admin.put(number, bytes, in: parent)
+            }
+        } catch FileError.exists, FileError.isDirectory, FileError.notDirectory, FileError.notEmpty,
+            FileError.invalid
+        {
+            reached.insert("name-conflict")
+        }
+    }
+
+    // MARK: Checks
+
+    private func expectCopy(of state: State, below root: InodeID, _ what: String) throws {
+        let wrong = Set(try content(below: root)).symmetricDifference(state.content).sorted()
+        expect(wrong.isEmpty, "copy", "\(what) differs from \(state.snapshot.name): \(wrong)")
+    }
+
+    private func send(_ state: State, from base: State?, of volume: VolumeStatus, isForced: Bool)
+        throws
+    {
+        func stream(_ service: VolumeService) throws -> ArraySlice<UInt8> {
+            var bytes = ArraySlice<UInt8>()
+            _ = try StreamSender(
+                state.snapshot, from: base?.snapshot, of: volume, service, ToolProgress()
+            ).send(from: .start, holding: nil) { bytes += $0 }
+            return bytes
+        }
+        func receive(_ bytes: ArraySlice<UInt8>) throws {
+            var rest = bytes
+            var receiver = try StreamReceiver(
+                at: RemotePath("/file-1"), isForced: isForced, service, ToolProgress()
+            ) { count in
+                defer { rest = rest.dropFirst(count) }
+                return Array(rest.prefix(count))
+            }
+            _ = try receiver.receive()
+        }
+        let bytes = try stream(service)
+        expect(try bytes == stream(VolumeService(files)), "budget", "the streams differ")
+        if admin.random.chance(1, of: 3) {
+            expect((try? receive(bytes.dropLast())) == nil, "copy", "a cut stream was accepted")
+            reached.insert("repeated")
+        }
+        try receive(bytes)
+    }
+
+    private func checkDiff(from old: State, to new: State, of volume: VolumeStatus) throws {
+        func changes(_ service: VolumeService) throws -> [PathChange] {
+            var all: [PathChange] = []
+            try PathChange.all(
+                in: volume, from: old.snapshot.id, to: new.snapshot.id, service, ToolProgress()
+            ).scan { all.append($0) }
+            return all
+        }
+        func paths(in state: State, butNotIn other: State) -> [String] {
+            state.names.filter { name in
+                !other.names.contains {
+                    $0.place == name.place && $0.attributes.inode == name.attributes.inode
+                }
+            }.map(\.path).sorted()
+        }
+        let all = try changes(service)
+        expect(try all == changes(VolumeService(files)), "budget", "the diffs differ")
+        let came = all.filter { $0.action == .added || $0.action == .renamed }.map(\.path.text)
+        let went = all.compactMap { $0.action == .removed ? $0.path : $0.oldPath }.map(\.text)
+        expect(came == paths(in: new, butNotIn: old), "diff", "the new names are \(came)")
+        expect(went.sorted() == paths(in: old, butNotIn: new), "diff", "the old names are \(went)")
+        for change in all { reached.insert("\(change.action)") }
+    }
+}
