@@ -19,6 +19,8 @@ package struct VolumeService: Sendable {
         package var conflict: [UInt8]?
     }
     private static let barrierAttempts = 3
+    /// Long enough for the session of a stopped client to expire.
+    private static let conversionWait = Limits.sessionTerm * 2
 
     package let fileSystem: FileSystem
     let spill: SpillSpace
@@ -73,6 +75,17 @@ package struct VolumeService: Sendable {
 
     package func list() throws(MartletError) -> Listing { try list(from: 1, isOnePage: false) }
 
+    /// The listing for one directory: its volume, and the link that cancelled its creation.
+    package func list(at root: InodeID) throws(MartletError) -> Listing {
+        let reply = try ask(.volumeAt(root), or: .volumes(after: .none), "volume list")
+        if case .volumeDetails(let found, _, let isEnabled, let conflict) = reply {
+            return Listing(volumes: found, isEnabled: isEnabled, conflict: conflict)
+        }
+        var listing = try list()
+        listing.volumes.removeAll { $0.volume.root != root }
+        return listing
+    }
+
     package func status(of id: VolumeID) throws(MartletError) -> VolumeStatus? {
         guard id != .none else { return nil }
         return try list(from: id.rawValue, isOnePage: true).volumes.first { $0.volume.id == id }
@@ -89,12 +102,8 @@ package struct VolumeService: Sendable {
     /// The volume whose directory is `path`.
     package func volume(at path: RemotePath) throws(MartletError) -> VolumeStatus {
         let found = try resolve(path)
+        if let own = try list(at: found.inode).volumes.first { return own }
         let enclosing = try status(of: found.volume)
-        if let enclosing, enclosing.volume.root == found.inode { return enclosing }
-        // During a conversion, the directory may have the label of another volume.
-        if let own = try list().volumes.first(where: { $0.volume.root == found.inode }) {
-            return own
-        }
         throw MartletError(
             .notFound,
             "\(path.text) is not a volume"
@@ -134,14 +143,36 @@ package struct VolumeService: Sendable {
         while let refusal = try refusal(of: change, what) {
             let isBarrier = refusal.cause == .leaseHeld || refusal.cause == .truncationPending
             guard isBarrier, attempts < Self.barrierAttempts else {
-                let isUnknown = refusal.cause == .unknownVolume || refusal.cause == .unknownSnapshot
-                throw MartletError(isUnknown ? .notFound : .refusedAsUnsafe, "\(what): \(refusal)")
+                throw Self.error(refusal, what)
             }
             Warnings.report(
                 "\(what): \(refusal). Trying again in \(Limits.barrierRetry.wholeSeconds) s")
             BootClock.sleep(Limits.barrierRetry)
             attempts += 1
         }
+    }
+
+    /// Begins the creation or removal of a volume. Waits for a conversion around or within it.
+    package func beginConversion(_ change: VolumeChange, _ what: String) throws(MartletError) {
+        let start = BootClock.now()
+        var isReported = false
+        while let refusal = try refusal(of: change, what) {
+            let waited = BootClock.now() - start
+            guard refusal.cause == .conversionOpen, waited < Self.conversionWait,
+                cancellation?.isCancelled != true
+            else { throw Self.error(refusal, what) }
+            if waited > .seconds(1), !exchange(&isReported, with: true) {
+                Warnings.report(
+                    "\(what): waiting for the creation or removal of a volume (martlet volume list)"
+                )
+            }
+            BootClock.sleep(min(waited + .milliseconds(10), .milliseconds(500)))
+        }
+    }
+
+    private static func error(_ refusal: Refusal, _ what: String) -> MartletError {
+        let isUnknown = refusal.cause == .unknownVolume || refusal.cause == .unknownSnapshot
+        return MartletError(isUnknown ? .notFound : .refusedAsUnsafe, "\(what): \(refusal)")
     }
 
     private func refusal(of change: VolumeChange, _ what: String) throws(MartletError) -> Refusal? {

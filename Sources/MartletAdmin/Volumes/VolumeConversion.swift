@@ -39,7 +39,7 @@ package struct VolumeConversion {
         root = directory.inode
         if try status()?.volume.state == .converting { return }
         do throws(MartletError) {
-            try service.perform(.create(root), path.text)
+            try service.beginConversion(.create(root), path.text)
         } catch {
             // The removal fails if another client has already added entries.
             if let madeIn { try? service.fileSystem.removeDirectory(madeIn, path.name) }
@@ -52,16 +52,16 @@ package struct VolumeConversion {
         (self.service, self.path, isRemoval) = (service, path, true)
         root = try service.resolve(path).inode
         let volume = try service.volume(at: path).volume
-        if volume.state != .removing { try service.perform(.remove(volume.id), path.text) }
+        if volume.state != .removing { try service.beginConversion(.remove(volume.id), path.text) }
     }
 
     package func status() throws(MartletError) -> VolumeStatus? {
-        try service.list().volumes.first { $0.volume.root == root }
+        try service.list(at: root).volumes.first
     }
 
     package func progress() throws(MartletError) -> TaskProgress {
-        let listing = try service.list()
-        let found = listing.volumes.first { $0.volume.root == root }
+        let listing = try service.list(at: root)
+        let found = listing.volumes.first
         if !isRemoval, found == nil || found?.volume.state == .removing,
             let conflict = listing.conflict
         {
@@ -73,7 +73,7 @@ package struct VolumeConversion {
         guard isRemoval || found != nil else {
             throw MartletError(.failed, "\(path.text): the volume has been removed meanwhile")
         }
-        let isDone = isRemoval ? found == nil : found?.volume.state == .active
+        let isDone = isRemoval ? found?.volume.state != .removing : found?.volume.state == .active
         return TaskProgress(
             done: isDone ? 1 : 0, mark: found?.converted ?? 0, total: 1,
             unit: "volumes" + (isDone ? "" : " (\(found?.converted ?? 0) inodes visited)"),

@@ -120,7 +120,7 @@ extension VolumeService {
                 throw MartletError(.partlyDone, "all settings but --metadata were set: \(error)")
             }
         }
-        let changed = try status(of: volume.volume.id) ?? volume
+        let changed = try list(at: volume.volume.root).volumes.first ?? volume
         if changed.metadata.isAtLimit { Warnings.report("\(Refusal(.metadataLimit, 0))") }
         if changed.goal != volume.goal, changed.snapshots > 0 {
             Warnings.report(
@@ -170,7 +170,7 @@ struct VolumeCreate: ParsableCommand {
         }
         try cell.withVolumes("volume create") { service in
             let path = try path.resolve(service, .creating)
-            if !yes, try !service.list().isEnabled {
+            if !yes, try !service.list(at: .root).isEnabled {
                 try confirm(
                     "after its first volume, the cell refuses older releases of Martlet for good")
             }
