@@ -37,6 +37,16 @@ extension TestCell {
             servers[index].inbox.append(.frame(from: .master(Self.leader), message.frame()))
         }
     }
+    /// The times are in seconds.
+    mutating func voidPermits(of sessions: [SessionID], after previous: Int64, through last: Int64)
+    {
+        let notice = PermitNotice(
+            previous: .zero + .seconds(previous), lastBarrier: .zero + .seconds(last),
+            sessions: sessions, wantsReceipt: true)
+        for index in servers.indices {
+            servers[index].inbox.append(.frame(from: .master(Self.leader), notice.frame()))
+        }
+    }
     fileprivate func context(showing permit: Permit) -> ChunkContext {
         var context = context()
         context.permits = [permit]
@@ -129,6 +139,21 @@ extension TestCell {
         cutting.permits = [permit(seconds: seconds + 2)]
         #expect(cell.use(cutting) == refused)
         #expect(cell.use(permit(seconds: seconds + 3)) == done)
+    }
+
+    @Test("A notice voids the permits of its sessions, and all permits after a gap (V24)")
+    func sessions() {
+        var cell = TestCell.visited()
+        let seconds = Int64(Limits.permitTime.wholeSeconds)
+        cell.voidPermits(of: [SessionID(rawValue: 4)], after: 0, through: 2)
+        cell.voidPermits(of: [], after: 2, through: 2)
+        #expect(cell.use(permit(seconds: seconds + 1)) == done)
+        cell.voidPermits(of: [holder.session], after: 2, through: 3)
+        #expect(cell.use(permit(seconds: seconds + 3)) == [.unpermitted, .done])
+        #expect(cell.use(permit(seconds: seconds + 4)) == done)
+        cell.voidPermits(of: [], after: 5, through: 6)
+        #expect(cell.use(permit(seconds: seconds + 5)) == [.unpermitted, .done])
+        #expect(cell.use(permit(seconds: seconds + 6)) == done)
     }
 
     @Test("Who may read cuts nothing, and a copy takes permits for both files")

@@ -130,6 +130,7 @@ struct TestCell {
         /// The list of expired sessions that it says it keeps to.
         var fences: UInt64 = 0
         var receipt = VolumeReceipt()
+        var partialReceipt: PartialReceipt?
         var set: SetReport?
     }
     var servers: [Server]
@@ -266,6 +267,10 @@ extension TestCell {
     }
 
     private mutating func tell(_ master: MasterID, _ frame: Frame, from index: Int) {
+        if let receipt = try? PartialReceipt(frame) {
+            servers[index].partialReceipt = receipt
+            return
+        }
         if let receipt = try? VolumeReceipt(frame) {
             servers[index].receipt = receipt
             return

@@ -100,14 +100,7 @@ package struct LayerModel: Explorable {
     package func start() -> State { State(world: LayerWorld(depth: scope.depth), left: scope) }
     func holds(_ rule: LayerRule) -> Bool { scope.broken != rule }
 
-    package func digest(of state: State) -> UInt128 {
-        var low = Hasher()
-        low.combine(state)
-        var high = low
-        high.combine(1)
-        return UInt128(UInt(bitPattern: high.finalize())) << 64
-            | UInt128(UInt(bitPattern: low.finalize()))
-    }
+    package func digest(of state: State) -> UInt128 { hashDigest(of: state) }
 
     package func fault(of state: State) -> String? {
         let world = state.world

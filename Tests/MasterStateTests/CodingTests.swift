@@ -59,6 +59,8 @@ private let samples: [Command.Action] = {
         .changeEpoch(configuration, incarnations: [disk.incarnation, disk.incarnation]),
         .setFull(configuration.set), .confirmDrops([1, 2, 3]), .confirmCuts([cut]),
         .confirmEnds([cut]), .checkpoint, .skipRestore(2),
+        .freeLease(SessionID(rawValue: 3), VolumeID(rawValue: 4)),
+        .freeLocks(SessionID(rawValue: 3)),
         .exemptSessions(conversion: 3, [SessionID(rawValue: 4)]),
         .adoptSet(
             configuration, base: Epoch(rawValue: 5),

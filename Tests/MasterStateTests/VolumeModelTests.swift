@@ -19,6 +19,8 @@ extension VolumeModel {
         #expect(reloaded.digest() == cell.metadata.digest())
         for volume in tree.volumes.all {
             #expect(reloaded.tree.volumes.used(in: volume.id) == tree.volumes.used(in: volume.id))
+            let recounted = Array(reloaded.tree.chunks.footprints.sets(of: volume.id))
+            #expect(recounted == Array(tree.chunks.footprints.sets(of: volume.id)))
         }
         if tree.conversions.isEmpty {
             for (path, parent, entry) in walk(.root) {

@@ -10,6 +10,7 @@ import Wire
     @Test("The lease of an ended session blocks snapshots until the servers' receipts (V1)")
     func endedSession() throws {
         let cell = try VolumeGroup(hasReceipts: true)
+        _ = try cell.create("f", in: cell.directory)
         let holder = try cell.lease()
         cell.setReceipts(false)
         #expect(cell.group.change(holder, 2, .closeSession) == .done)
@@ -27,9 +28,16 @@ import Wire
             let reply = cell.group.ask(MetadataRequest(session: cell.session, query: query), of: 0)
             return reply != .outcome(.retry)
         }
-        #expect(cell.change(.operate(.allow(ClientKey(id: 5, name: "guest")))) == .done)
+        #expect(
+            cell.change(.operate(.allow(ClientKey(id: 5, name: "guest", squashesRoot: false))))
+                == .done)
         #expect(cell.snapshot("old") == .done)
         cell.group.run(milliseconds: 500)
+        let written = try cell.create("g", in: cell.directory).attributes.inode
+        cell.group.keyID = 5
+        let guest = try #require(cell.group.openSession(2))
+        _ = cell.group.query(.permits([ChunkID(inode: written, index: 0, version: 0)]), guest)
+        cell.group.keyID = 0
         cell.setReceipts(false)
         #expect(cell.snapshot("new") == .done)
         cell.group.run(milliseconds: 500)

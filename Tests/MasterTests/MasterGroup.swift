@@ -35,6 +35,8 @@ struct FakeServer {
     /// The list of expired sessions that it keeps to.
     var fences = FenceList()
     var sendsReceipts = true
+    /// The sets that its receipts except.
+    var stalled: [SetID] = []
     var used: UInt64 = 1 << 30
     var flushTime: UInt32 = 0
 
@@ -131,6 +133,7 @@ final class MasterGroup {
     var reportPause = Interval.milliseconds(50)
     /// Sees all orders, also those to servers that are down.
     var observeOrders: (ServerID, ServerOrders) -> Void = { _, _ in }
+    var observeNotices: (ServerID, PermitNotice) -> Void = { _, _ in }
     /// The number of the key with which clients come.
     var keyID: UInt64 = 0
     private var lastRequest: UInt64 = 0
@@ -311,12 +314,11 @@ final class MasterGroup {
             }
         case .send(.client, let frame): replies[frame.request] = try? MetadataReply(frame)
         case .send(.server(let server), let frame):
-            if let notice = try? VolumeNotice(frame), notice.wantsReceipt,
-                let own = servers.first(where: { $0.id == server && $0.isUp && $0.sendsReceipts })
-            {
-                let receipt = VolumeReceipt(
-                    lastBarrier: notice.lastBarrier, fences: own.fences.version)
-                post(from: .server(server), to: index, receipt.frame())
+            if let notice = try? VolumeNotice(frame), notice.wantsReceipt {
+                confirm(notice.lastBarrier, by: server, to: index)
+            } else if let notice = try? PermitNotice(frame) {
+                observeNotices(server, notice)
+                if notice.wantsReceipt { confirm(notice.lastBarrier, by: server, to: index) }
             }
             guard let orders = try? ServerOrders(frame) else { return }
             observeOrders(server, orders)
@@ -336,6 +338,15 @@ final class MasterGroup {
             if isAlarm { alarms.append(text) }
         case .address, .measured: break
         }
+    }
+
+    private func confirm(_ barrier: Timestamp, by server: ServerID, to index: Int) {
+        guard let own = servers.first(where: { $0.id == server && $0.isUp && $0.sendsReceipts })
+        else { return }
+        let full = VolumeReceipt(lastBarrier: barrier, fences: own.fences.version)
+        let partial = PartialReceipt(
+            lastBarrier: barrier, fences: full.fences, excepted: own.stalled)
+        post(from: .server(server), to: index, own.stalled.isEmpty ? full.frame() : partial.frame())
     }
 
     /// The learner has all of it at once.

@@ -15,7 +15,8 @@ final class VolumeGroup {
     private var number: UInt64 = 0
 
     /// With `hasReceipts` the leader also probes links, which the scripted servers ignore.
-    init(goal: UInt8? = nil, hasReceipts: Bool = false) throws {
+    init(goal: UInt8? = nil, hasReceipts: Bool = false, reportPause: Interval? = nil) throws {
+        if let reportPause { group.reportPause = reportPause }
         for server in group.servers where hasReceipts {
             group.deliver(.connected(.server(server.id), version: Feature.volumes.version), to: 0)
         }
