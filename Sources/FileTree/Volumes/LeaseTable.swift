@@ -47,6 +47,7 @@ package struct LeaseTable: Sendable {
     private static let largestExtra = VolumeUsage(bytes: 1 << 30, files: 16_384)
 
     private(set) var held = OrderedTable<HeldLease>()
+    private var holders: [VolumeID: Set<SessionID>] = [:]
     package private(set) var expiredCount = 0
     /// Removals since this process started. Waiters retry when the number changes.
     package private(set) var releases: UInt64 = 0
@@ -59,15 +60,28 @@ package struct LeaseTable: Sendable {
         held.elements(from: HeldLease.Key(session: session, volume: .none))
             .prefix { $0.session == session }
     }
+    /// The leases in these volumes, in the order of `all`.
+    func leases(in volumes: [VolumeID]) -> [HeldLease] {
+        let found = volumes.flatMap { volume -> [HeldLease] in
+            holders[volume, default: []].compactMap { lease(of: $0, in: volume) }
+        }
+        return found.sorted { $0.key < $1.key }
+    }
 
     mutating func put(_ lease: HeldLease, _ volumes: inout VolumeTable) {
-        if let old = held[lease.key] { unreserve(old, &volumes) }
+        if let old = held[lease.key] {
+            unreserve(old, &volumes)
+        } else {
+            holders[lease.volume, default: []].insert(lease.session)
+        }
         held.insert(lease)
         volumes.count(reserved: lease.reserved, in: lease.volume, &+)
         if lease.isExpired { expiredCount += 1 }
     }
     mutating func remove(_ lease: HeldLease, _ volumes: inout VolumeTable) {
         guard let old = held.remove(lease.key) else { return }
+        holders[old.volume]?.remove(old.session)
+        if holders[old.volume]?.isEmpty == true { holders[old.volume] = nil }
         unreserve(old, &volumes)
         releases += 1
     }

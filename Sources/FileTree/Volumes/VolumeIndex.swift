@@ -9,6 +9,8 @@ struct VolumeIndex: Sendable {
     enum Topic: UInt8, Sendable {
         /// The enclosing volume of a removed one.
         case removed
+        /// The enclosing volume of any nested one.
+        case nested
         /// The time of the next scheduled snapshot.
         case snapshot
         /// The volume's own goal.
@@ -61,6 +63,7 @@ struct VolumeIndex: Sendable {
             guard let value else { return }
             found.append(Mark(topic: topic, value: UInt64(clamping: value), volume: volume.id))
         }
+        if volume.parent != .none { add(.nested, volume.parent.rawValue) }
         guard volume.state != .removed else {
             add(.removed, volume.parent.rawValue)
             return found

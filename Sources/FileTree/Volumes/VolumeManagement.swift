@@ -33,10 +33,10 @@ extension FileTree {
     }
     /// The leases in a volume and in those nested in it.
     package func leases(within volume: VolumeID) -> [HeldLease] {
-        leases.all.filter { volumes.covers(volume, $0.volume) }
+        leases.leases(in: volumes.covered(by: volume))
     }
     package func obstacle(toBarrierOf volume: VolumeID) -> Refusal? {
-        if let lease = leases.all.first(where: { volumes.covers(volume, $0.volume) }) {
+        if let lease = leases(within: volume).first {
             return Refusal(.leaseHeld, lease.session.rawValue)
         }
         let cut = chunks.cutOrders.first { volumes.covers(volume, self.volume(of: $0.chunk.inode)) }

@@ -83,6 +83,17 @@ package struct VolumeTable: Sendable {
             return entry
         }
     }
+    package func enclosing(_ id: VolumeID) -> [VolumeID] { chain(id).map { $0.key } }
+    /// The volume and all that are nested in it, including removed ones.
+    package func covered(by id: VolumeID) -> [VolumeID] {
+        var (found, next) = ([id], 0)
+        while next < found.count {
+            let parent = UInt64(found[next].rawValue)
+            found += index.volumes(.nested, in: parent...parent)
+            next += 1
+        }
+        return found
+    }
     /// Whether `inner` is `outer` or nested in it.
     package func covers(_ outer: VolumeID, _ inner: VolumeID) -> Bool {
         outer == inner || chain(inner).contains { $0.key == outer }
@@ -159,7 +170,7 @@ package struct VolumeTable: Sendable {
             roots.insert(Root(key: volume.root, volume: volume.id))
         }
     }
-    /// `change` must not alter the parent.
+    /// Only `setParent` may alter the parent.
     mutating func update(_ id: VolumeID, _ change: (inout Volume) -> Void) {
         let old = self[id]
         entries.update(id) { change(&$0.volume) }
@@ -176,7 +187,7 @@ package struct VolumeTable: Sendable {
         let barrier = barrier(of: id)
         countNested(used: entry.used, reserved: entry.reserved, in: entry.volume.parent, &-)
         countNested(used: entry.used, reserved: entry.reserved, in: parent, &+)
-        entries.update(id) { ($0.volume.parent, $0.volume.barrier) = (parent, barrier) }
+        update(id) { ($0.parent, $0.barrier) = (parent, barrier) }
     }
 
     /// Adds to or subtracts from the totals. They wrap around, so that a recount gives the same.

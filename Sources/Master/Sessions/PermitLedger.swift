@@ -103,18 +103,14 @@ struct PermitLedger: Sendable {
     /// The volumes under which permits for the files of this volume may be recorded: itself, the
     /// nested ones, and those from which files have recently moved here.
     private func grantingVolumes(of volume: VolumeID, _ context: MasterContext) -> [VolumeID] {
-        let table = context.metadata.tree.volumes
         let moves = context.metadata.tree.chunks.footprints.moves.filter {
             context.logTime < $0.time + Footprints.memory
         }
-        var sources: Set<VolumeID> = []
-        func isCovered(_ other: VolumeID) -> Bool {
-            sources.contains(other) || table.covers(volume, other)
+        var found = Set(context.metadata.tree.volumes.covered(by: volume))
+        while let move = moves.first(where: { found.contains($0.to) && !found.contains($0.from) }) {
+            found.insert(move.from)
         }
-        while let move = moves.first(where: { isCovered($0.to) && !isCovered($0.from) }) {
-            sources.insert(move.from)
-        }
-        return grants.keys.filter(isCovered)
+        return found.filter { grants[$0] != nil }.sorted()
     }
 
     /// Evaluates the receipts of the chunk servers. The leader calls this in every round.

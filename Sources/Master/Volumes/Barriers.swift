@@ -31,12 +31,20 @@ struct Barriers: Sendable {
         var session: SessionID
         var volume: VolumeID
     }
-    private struct Attempt: Sendable {
+    private struct Attempt: Keyed, Sendable {
+        struct Key: Comparable, Sendable {
+            var volume: VolumeID
+            var number: UInt64
+            static func < (left: Key, right: Key) -> Bool {
+                (left.volume, left.number) < (right.volume, right.number)
+            }
+        }
+        let key: Key
         let owner: Owner
-        let volume: VolumeID
         var phase: Phase
         var deadline: Instant
 
+        var delays: Bool { phase != .ready && phase != .over }
         var withholds: Bool {
             if case .pausing = phase { true } else { phase == .ready }
         }
@@ -44,8 +52,10 @@ struct Barriers: Sendable {
     /// An unanswered recall is sent again after this time.
     private static let repetition = Interval.milliseconds(150)
 
-    /// The barriers in preparation, in order of arrival.
-    private var attempts: [Attempt] = []
+    /// The barriers in preparation, by volume and by owner.
+    private var attempts = OrderedTable<Attempt>()
+    private var keys: [Owner: Attempt.Key] = [:]
+    private var lastNumber: UInt64 = 0
     /// The write leases that are recalled because another request needs their quota allowances.
     private var wanted: [SessionID: Set<VolumeID>] = [:]
     private var sent: [SessionID: Instant] = [:]
@@ -54,58 +64,68 @@ struct Barriers: Sendable {
     /// A counter that rises whenever a request parked behind a barrier may be able to resume.
     private(set) var releases: UInt64 = 0
 
-    var wakeTime: Instant { attempts.map(\.deadline).min() ?? Instant(nanoseconds: .max) }
+    var wakeTime: Instant { attempts.lazy.map { $0.deadline }.min() ?? Instant(nanoseconds: .max) }
     var isIdle: Bool { attempts.isEmpty && unnotified.isEmpty }
     var sessions: [SessionID] { (Array(wanted.keys) + sent.keys).sorted() }
-    var schedules: [VolumeID] {
-        attempts.compactMap { if case .schedule(let volume) = $0.owner { volume } else { nil } }
+    /// The volumes whose scheduled snapshot can be proposed.
+    var preparedSchedules: [VolumeID] {
+        attempts.filter { !$0.delays && $0.owner == .schedule($0.key.volume) }.map { $0.key.volume }
     }
 
+    func contains(_ owner: Owner) -> Bool { keys[owner] != nil }
     /// Whether the owner's change must not be proposed yet.
-    func delays(_ owner: Owner) -> Bool {
-        attempts.contains { $0.owner == owner && $0.phase != .ready && $0.phase != .over }
-    }
+    func delays(_ owner: Owner) -> Bool { keys[owner].flatMap { attempts[$0] }?.delays == true }
     func withholds(_ volume: VolumeID, _ tree: FileTree) -> Bool {
-        attempts.contains { $0.withholds && tree.volumes.covers($0.volume, volume) }
+        covering(volume, tree).contains { $0.withholds }
+    }
+    /// The barriers of the volume and of those that enclose it.
+    private func covering(_ volume: VolumeID, _ tree: FileTree) -> [Attempt] {
+        guard !attempts.isEmpty else { return [] }
+        return tree.volumes.enclosing(volume).flatMap { outer -> [Attempt] in
+            attempts.elements(from: Attempt.Key(volume: outer, number: 0))
+                .prefix { $0.key.volume == outer }
+        }
     }
 
     // MARK: Attempts
 
     /// Starts to prepare a barrier, unless the owner already has one.
     mutating func begin(_ owner: Owner, in volume: VolumeID, _ tree: FileTree, now: Instant) {
-        guard !attempts.contains(where: { $0.owner == owner }) else { return }
+        guard !contains(owner) else { return }
         let holders = tree.leases(within: volume).map {
             Holder(session: $0.session, volume: $0.volume)
         }
-        attempts.append(
+        lastNumber += 1
+        let key = Attempt.Key(volume: volume, number: lastNumber)
+        keys[owner] = key
+        attempts.insert(
             Attempt(
-                owner: owner, volume: volume, phase: .flushing(Set(holders)),
+                key: key, owner: owner, phase: .flushing(Set(holders)),
                 deadline: now + Limits.barrierFlush))
         notify(holders.map(\.session))
     }
     mutating func finish(_ owner: Owner) {
-        guard let index = attempts.firstIndex(where: { $0.owner == owner }) else { return }
-        attempts.remove(at: index)
+        guard let key = keys.removeValue(forKey: owner) else { return }
+        attempts.remove(key)
         releases += 1
     }
-    mutating func confirmFlush(of volume: VolumeID, by session: SessionID) {
-        for index in attempts.indices {
-            guard case .flushing(var holders) = attempts[index].phase else { continue }
+    mutating func confirmFlush(of volume: VolumeID, by session: SessionID, _ tree: FileTree) {
+        for attempt in covering(volume, tree) {
+            guard case .flushing(var holders) = attempt.phase else { continue }
             holders.remove(Holder(session: session, volume: volume))
-            attempts[index].phase = .flushing(holders)
+            attempts.update(attempt.key) { $0.phase = .flushing(holders) }
         }
     }
 
     /// Advances each barrier. The tags name the last proposed and the last applied log entry.
     mutating func advance(_ tree: FileTree, proposed: PaxosTag, applied: PaxosTag, now: Instant) {
-        // Drop timed-out barriers that no request or schedule has finished.
-        attempts.removeAll { $0.phase == .over && now >= $0.deadline }
-        for (index, attempt) in attempts.enumerated() {
+        let pauseEnd = now + Limits.barrierPause
+        for attempt in attempts {
             switch attempt.phase {
+            // Drop a timed-out barrier that no request or schedule has finished.
+            case .over where now >= attempt.deadline: finish(attempt.owner)
             case _ where now >= attempt.deadline:
-                (attempts[index].phase, attempts[index].deadline) = (
-                    .over, now + Limits.barrierPause
-                )
+                attempts.update(attempt.key) { ($0.phase, $0.deadline) = (.over, pauseEnd) }
                 releases += 1
             case .flushing(let holders):
                 // Wait until every holder has flushed, released its lease, or been fenced.
@@ -114,14 +134,15 @@ struct Barriers: Sendable {
                         tree.leases.lease(of: $0.session, in: $0.volume) != nil
                     })
                 else { continue }
-                attempts[index].phase = .pausing(after: proposed)
-                attempts[index].deadline = now + Limits.barrierPause
-                notify(tree.leases(within: attempt.volume).map(\.session))
+                attempts.update(attempt.key) {
+                    ($0.phase, $0.deadline) = (.pausing(after: proposed), pauseEnd)
+                }
+                notify(tree.leases(within: attempt.key.volume).map(\.session))
             case .pausing(let last):
-                guard applied >= last, tree.obstacle(toBarrierOf: attempt.volume) == nil else {
+                guard applied >= last, tree.obstacle(toBarrierOf: attempt.key.volume) == nil else {
                     continue
                 }
-                attempts[index].phase = .ready
+                attempts.update(attempt.key) { $0.phase = .ready }
                 releases += 1
             case .ready, .over: break
             }
@@ -156,7 +177,7 @@ struct Barriers: Sendable {
                 return VolumeRecall(.release, lease.volume.rawValue)
             }
             let holder = Holder(session: session, volume: lease.volume)
-            let isAwaited = attempts.contains {
+            let isAwaited = covering(lease.volume, tree).contains {
                 if case .flushing(let holders) = $0.phase {
                     holders.contains(holder)
                 } else {

@@ -31,7 +31,7 @@ struct VolumeScheduler: Sendable {
     ) throws(FileError) -> MetadataReply {
         switch query {
         case .flushed(let volume):
-            barriers.confirmFlush(of: volume, by: session)
+            barriers.confirmFlush(of: volume, by: session, context.metadata.tree)
             return .outcome(.done)
         case .jobs(let declined): return .volume(jobs.answer(declined: declined, cluster, context))
         default: return try VolumeReport(jobs, cluster.servers, context).answer(query, by: session)
@@ -175,9 +175,8 @@ struct VolumeScheduler: Sendable {
             context.metadata.tree, proposed: requests.lastProposed, applied: requests.lastApplied,
             now: context.now)
         sharing.notify(barriers.takeUnnotified())
-        for volume in barriers.schedules
-        where !barriers.delays(.schedule(volume)) && !context.proposals.isPending(.schedule(volume))
-        {
+        for volume in barriers.preparedSchedules
+        where !context.proposals.isPending(.schedule(volume)) {
             // The secret keeps snapshot identities unique among cells with the same random seed.
             let digest = Digest(
                 hmacOf: Array("\(context.random.next())".utf8), key: permits.secret.bytes)
@@ -243,11 +242,10 @@ struct VolumeScheduler: Sendable {
     private mutating func beginSchedules(_ context: MasterContext) {
         guard schedules.isBatchDue(now: context.now) else { return }
         let (tree, time) = (context.metadata.tree, context.logTime)
-        let waiting = Set(barriers.schedules)
         let batch = schedules.takeBatch(
             now: context.now, due: { tree.volumes.due(at: time) },
-            where: { [jobs] id in
-                !waiting.contains(id) && tree.volumes[id]?.dueSnapshot(at: time) != nil
+            where: { [jobs, barriers] id in
+                !barriers.contains(.schedule(id)) && tree.volumes[id]?.dueSnapshot(at: time) != nil
                     && !jobs.isTooDeep(id, tree.volumes)
             })
         for volume in batch {
