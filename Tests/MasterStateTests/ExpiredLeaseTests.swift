@@ -61,6 +61,20 @@ extension VolumeCell {
         #expect(volume.tree.volume(of: file) != nested.id)
     }
 
+    @Test("A session that closes with a lease before its refresh also blocks the new volume")
+    func closedWriter() {
+        var volume = VolumeCell()
+        _ = volume.addVolume(in: .root)
+        let directory = volume.cell.create("d", in: volume.root, .directory)
+        let file = volume.cell.create("f", in: directory, set: volume.cell.sets[0])
+        _ = volume.acquire(0)
+        volume.cell.succeeds(.volume(.create(directory)))
+        volume.settle()
+        volume.cell.succeeds(.closeSession)
+        #expect(
+            volume.tree.expiredLeases.map(\.volume) == [volume.id, volume.tree.volume(of: file)])
+    }
+
     @Test("An open end keeps only the lease of its own volume")
     func openEnd() {
         var volume = VolumeCell()

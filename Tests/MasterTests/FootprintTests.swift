@@ -1,6 +1,7 @@
 // Leases, locks and snapshots wait for the sets of their own volume, and for no others.
 
 import Base
+import FileTree
 import Master
 import Node
 import Testing

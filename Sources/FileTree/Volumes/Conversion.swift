@@ -275,7 +275,9 @@ extension FileTree {
     /// Stops waiting for a session that has ended. A lost one may have written without a lease.
     mutating func endRefreshes(of session: SessionID, isLost: Bool) {
         for state in conversions.awaiting(session) {
-            if isLost, state.isExclusive || !state.isRemoval {
+            // A lease in the old volume does not cover the files that have left it (V23).
+            let hasLease = !leases.leases(of: session).isEmpty
+            if state.isExclusive ? isLost : !state.isRemoval && (isLost || hasLease) {
                 leases.expire(session, in: state.to, &volumes)
             }
             noteRefreshed([session], after: state.number)
