@@ -38,6 +38,29 @@ private func makeTrial(sets: Int) throws -> CellTrial {
         }
     }
 
+    @Test("A new leader reads each report once, and reviews each set once")
+    func newLeader() throws {
+        let (few, many) = (1_000, 13_000)
+        let small = try makeTrial(sets: few).run(.leaderChange).reading.setVisits.total
+        let large = try makeTrial(sets: many).run(.leaderChange).reading.setVisits.total
+        #expect(large - small <= (many - few) * 9 / 2)
+    }
+
+    @Test("Tenants keep their sessions and write during snapshots and faults")
+    func tenants() throws {
+        var (shape, options) = (CellShape(hosts: 6, disksPerHost: 3, sets: 108), CellOptions())
+        (shape.volumes, shape.files) = (5, 200)
+        (options.clients, options.writers, options.window) = (8, 6, .seconds(10))
+        let trial = try CellTrial(shape, options: options)
+        for event in [CellTrialEvent.snapshots, .checkpoint, .powerCut, .leaderChange, .hostLoss] {
+            let reading = try trial.run(event).reading
+            #expect(reading.sessionsLost == 0, "\(event)")
+            #expect(reading.elections == event.expectedElections, "\(event)")
+            if event != .checkpoint { #expect(reading.writes.count >= options.writers, "\(event)") }
+            if event == .snapshots { #expect(reading.merges == options.writers) }
+        }
+    }
+
     @Test("The replies to status, health and info do not grow with the sets")
     func commands() throws {
         let (few, many) = (try makeTrial(sets: 100), try makeTrial(sets: 1_000))

@@ -42,7 +42,7 @@ extension ModelCell {
 
     /// Fetches the sets of the first GiB of a file.
     private func fetchFile() throws(CellFailure) {
-        let name = CellImage.fileName(ofSet: 0)
+        let name = InitialMetadata.fileName(ofSet: 0)
         guard case .outcome(.entry(let file)) = try ask(.lookup(parent: .root, name: name)),
             case .outcome(.layout(let layout)) = try ask(.layout(file.inode, first: 0, count: 16)),
             case .cell(.sets) = try ask(

@@ -25,6 +25,10 @@ package struct CellReading: Sendable {
     package fileprivate(set) var setVisits = (total: 0, perTurn: 0)
     /// The longest time that a client waited for a metadata update.
     package fileprivate(set) var longestWait = Interval.zero
+    /// The completed writes, and the longest one with its metadata updates.
+    package fileprivate(set) var writes = (count: 0, longest: Interval.zero)
+    /// The merges that layer workers committed.
+    package fileprivate(set) var merges = 0
     package fileprivate(set) var sessionsLost = 0
     package fileprivate(set) var largestHead = 0
     /// The backfills that began with an empty replica, and the bytes of all backfills.
@@ -60,6 +64,10 @@ final class CellMeter {
     }
     func addElection() { current.elections += 1 }
     func addWait(_ time: Interval) { current.longestWait = max(current.longestWait, time) }
+    func addWrite(_ time: Interval) {
+        current.writes = (current.writes.count + 1, max(current.writes.longest, time))
+    }
+    func addMerge() { current.merges += 1 }
     func addLostSession() { current.sessionsLost += 1 }
     func addWholeCopy() { current.wholeCopies += 1 }
     func addCopied(_ bytes: UInt64) { current.copiedBytes += bytes }

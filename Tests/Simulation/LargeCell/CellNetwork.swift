@@ -23,8 +23,11 @@ final class CellNetwork {
     private var endpoints: [Peer: any CellEndpoint] = [:]
     /// The keys of `endpoints`, in a reproducible order.
     private var peers: [Peer] = []
+    /// The client keys with which endpoints connect. All others have the cell key.
+    private(set) var clientKeys: [Peer: UInt64] = [:]
 
-    func attach(_ endpoint: any CellEndpoint, as peer: Peer) {
+    func attach(_ endpoint: any CellEndpoint, as peer: Peer, key: UInt64 = 0) {
+        if key != 0 { clientKeys[peer] = key }
         endpoints[peer] = endpoint
         peers.append(peer)
     }

@@ -12,6 +12,8 @@ package struct CellShape: Sendable {
 
     static let cell = CellID(high: 0xCE11, low: 1)
     static let goal = 3
+    /// The wall time at which the cell starts, 47 minutes before a full hour.
+    static let startTime = Timestamp(nanoseconds: 1_700_000_000_000_000_000)
     private static let copysetsPerDisk = 48
     static let firstRun = Incarnation(rawValue: 0).next(salt: 0)
     static let masters = (1...3).map { number in
@@ -27,6 +29,10 @@ package struct CellShape: Sendable {
     package var hosts: Int
     package var disksPerHost: Int
     package var sets: Int
+    /// Each volume has a client key, an hourly schedule and one snapshot.
+    package var volumes = 0
+    /// The number of small files, which are spread evenly over the volumes and the sets.
+    package var files = 0
     /// The bytes per second that one disk divides among the copies that it sends or receives.
     package var diskRate: UInt64 = 200_000_000
 
@@ -39,7 +45,7 @@ package struct CellShape: Sendable {
     /// Whether the cell can lose a host and still reach its goal, and fits the identifiers.
     package var isValid: Bool {
         (Self.goal + 1...4_096).contains(hosts) && (1...ServerID.disks).contains(disksPerHost)
-            && sets >= disks && diskRate > 0
+            && sets >= disks && diskRate > 0 && volumes <= Limits.volumes
     }
     package var disks: Int { hosts * disksPerHost }
     /// The bytes of one replica of every set.

@@ -1,6 +1,7 @@
 // The events that `bench cell` measures, and whose work `CellModelTests` counts.
 
 package import Base
+import Wire
 
 /// Something that happens to a healthy cell.
 package enum CellTrialEvent: String, CaseIterable, Sendable {
@@ -8,6 +9,10 @@ package enum CellTrialEvent: String, CaseIterable, Sendable {
     case rest
     /// All disks report as often as those that serve clients.
     case busy
+    /// A scheduled snapshot of every volume falls due, and is removed again.
+    case snapshots
+    /// All masters write a checkpoint.
+    case checkpoint
     /// A host is down under maintenance for longer than the repair delay.
     case restart
     /// The leader is killed while clients are active.
@@ -26,7 +31,7 @@ package enum CellTrialEvent: String, CaseIterable, Sendable {
 package struct CellResult: Sendable {
     package let reading: CellReading
     /// The time until the cell was healthy or balanced: from the fault, or from the start of the
-    /// last disk that returned. Nil at rest.
+    /// last disk that returned. For snapshots and checkpoints, their duration. Nil at rest.
     package let recovery: Interval?
     /// The rate in bytes per second from which `recovery` was extrapolated; nil if it was not.
     package let extrapolatedRate: UInt64?
@@ -71,6 +76,8 @@ package final class CellTrial {
         var recovery: Interval?
         switch event {
         case .rest, .busy: try observe(cell, isBusy: event == .busy)
+        case .snapshots: recovery = try cell.cycleSnapshots()
+        case .checkpoint: recovery = try writeCheckpoint(of: cell)
         case .restart: recovery = try restart(host, of: cell)
         case .leaderChange: recovery = try changeLeader(of: cell)
         case .powerCut: recovery = try cutPower(of: cell)
@@ -89,6 +96,14 @@ package final class CellTrial {
         cell.network.meter.restart(at: cell.now)
         try cell.network.run(for: Self.restTime)
         for disk in cell.disks { disk.setBusy(false) }
+    }
+
+    private func writeCheckpoint(of cell: ModelCell) throws(CellFailure) -> Interval {
+        guard let leader = cell.leader else { throw CellFailure("the cell has no leader") }
+        let began = cell.now
+        let reply = try cell.ask(.checkpoint(since: leader.applied.next))
+        guard case .checkpoint = reply else { throw CellFailure("the checkpoint is \(reply)") }
+        return cell.now - began
     }
 
     private func recoveryTime(of cell: ModelCell) throws(CellFailure) -> Interval {
@@ -111,7 +126,7 @@ package final class CellTrial {
     }
 
     private func changeLeader(of cell: ModelCell) throws(CellFailure) -> Interval {
-        let clients = try cell.addClients(options.clients - 1)
+        let clients = try cell.addClients(max(0, options.clients - options.writers - 1))
         try cell.network.run(for: .seconds(2))
         guard let leader = cell.leader else { throw CellFailure("the cell has no leader") }
         cell.network.meter.restart(at: cell.now)
@@ -153,7 +168,9 @@ package final class CellTrial {
         let bytes = perDisk * UInt64(shape.disks) / UInt64(shape.hosts + 1)
         func stored() -> UInt64 { host.reduce(0) { $0 + cell.replicas.used($1) } }
         cell.start(host, after: .zero, within: Self.startSpread)
-        try cell.wait("move to the new host") { stored() > 0 }
+        try cell.wait("move to the new host") {
+            cell.network.meter.reading(at: cell.now).copiedBytes > 0
+        }
         return try watchCopies(of: bytes, in: cell, isDone: { stored() >= bytes }, progress: stored)
     }
 

@@ -11,6 +11,8 @@ package struct CellOptions {
     package var log: ((Instant, String) -> Void)?
     /// The number of clients during a leader change. One client is always there.
     package var clients = 1_000
+    /// The number of clients that write data during every event. They count towards `clients`.
+    package var writers = 0
     /// How long copies are simulated before the rest of their time is extrapolated.
     package var window = Interval.seconds(120)
 
@@ -19,6 +21,7 @@ package struct CellOptions {
 
 final class ModelCell {
     let shape: CellShape
+    let tenants: [ModelTenant]
     let network = CellNetwork()
     let replicas: ModelReplicas
     let masters: [ModelMaster]
@@ -26,13 +29,14 @@ final class ModelCell {
     let disks: [ModelDisk]
     /// It also sends the operator's requests.
     let client: ModelClient
-    private var lastClient: UInt64 = 1
+    private var otherClients: [ModelClient] = []
 
     /// Starts the masters and returns once the cell is healthy.
     init(_ image: CellImage, options: CellOptions) throws(CellFailure) {
         let (shape, network) = (image.shape, network)
         let replicas = ModelReplicas(image, on: network)
         self.shape = shape
+        tenants = image.tenants
         self.replicas = replicas
         masters = zip(CellShape.masters, image.masterDisks).map { master, disk in
             ModelMaster(master.id, disk: disk, options: options, on: network)
@@ -40,7 +44,7 @@ final class ModelCell {
         disks = (0..<shape.disks + shape.disksPerHost).map {
             ModelDisk($0, of: shape, replicas: replicas, on: network)
         }
-        client = ModelClient(number: lastClient, on: network)
+        client = ModelClient(number: 1, on: network)
         replicas.observe { [unowned self] disk, position, isUrgent in
             disks[disk].noteChange(at: position, isUrgent: isUrgent)
         }
@@ -53,7 +57,11 @@ final class ModelCell {
         // The leader creates open sets after the disks have had time to register.
         try network.run(for: .seconds(4))
         try waitUntilHealthy()
+        if !tenants.isEmpty { addWorkers() }
+        try addWriters(options.writers)
     }
+
+    deinit { for client in otherClients + [client] { client.abandon() } }
 
     /// The longest wait for anything but copies.
     private var patience: Interval { .seconds(300) + .milliseconds(Int64(shape.sets)) }
@@ -68,16 +76,39 @@ final class ModelCell {
         }
     }
 
+    private func makeClient(key: UInt64 = 0) -> ModelClient {
+        let client = ModelClient(number: UInt64(otherClients.count + 2), key: key, on: network)
+        otherClients.append(client)
+        return client
+    }
+
+    /// Runs the actions at even intervals over one second.
+    private func stagger(_ actions: [() -> Void]) {
+        for (rank, action) in actions.enumerated() {
+            network.after(.seconds(1) * Int64(rank) / Int64(actions.count), action)
+        }
+    }
+
     /// Returns once all new clients are working.
     func addClients(_ count: Int) throws(CellFailure) -> [ModelClient] {
-        let clients = (0..<count).map { rank in
-            lastClient += 1
-            let client = ModelClient(number: lastClient, on: network)
-            network.after(.seconds(1) * Int64(rank) / Int64(count), client.start)
-            return client
-        }
+        let clients = (0..<count).map { _ in makeClient() }
+        stagger(clients.map { $0.start })
         try wait("sessions") { clients.allSatisfy(\.isWorking) }
         return clients
+    }
+
+    private func addWriters(_ count: Int) throws(CellFailure) {
+        let owners = (0..<count).map {
+            tenants.isEmpty ? ModelTenant() : tenants[$0 % tenants.count]
+        }
+        let clients = owners.map { makeClient(key: $0.key) }
+        stagger(zip(clients, owners).map { ModelWriter($0, of: $1, in: self).start })
+        try wait("writers") { clients.allSatisfy(\.isWorking) }
+    }
+
+    private func addWorkers() {
+        let hosts = (0...shape.hosts).map { disks[shape.disks(of: $0).lowerBound] }
+        stagger(hosts.map { ModelWorker(makeClient(), beside: $0, on: network).fetchJobs })
     }
 
     func wait(
@@ -103,10 +134,18 @@ final class ModelCell {
     }
 
     func operate(_ operation: Operation) throws(CellFailure) {
-        var outcome: Outcome?
-        client.change(.operate(operation)) { outcome = $0 }
-        try wait("answer to \(operation)") { outcome != nil }
-        guard outcome == .done else { throw CellFailure("\(operation) failed: \(outcome!)") }
+        try perform(atOnce: [.operate(operation)])
+    }
+
+    /// Returns once all changes have succeeded.
+    func perform(atOnce changes: [Change]) throws(CellFailure) {
+        var done = 0
+        for change in changes {
+            client.change(change) { [client] outcome in
+                if outcome == .done { done += 1 } else { client.fail("\(change)", outcome) }
+            }
+        }
+        try wait("answer to the operator", every: .milliseconds(1)) { done == changes.count }
     }
 
     /// Whether the leader counts every set as healthy, and the disks agree.

@@ -1,5 +1,5 @@
 // A client of a modelled cell. It finds the leader and retries as `MasterSession` does, renews its
-// session, polls for recalls, and creates one file per second in a directory of its own.
+// session and polls for recalls. Its own workload is one empty file per second.
 
 import Base
 import Node
@@ -10,7 +10,7 @@ final class ModelClient: CellEndpoint {
         let request: MetadataRequest
         let completion: (MetadataReply) -> Void
     }
-    private static let workPause = Interval.seconds(1)
+    static let workPause = Interval.seconds(1)
     private static let electionPause = Interval.milliseconds(50)
 
     private let number: UInt64
@@ -19,17 +19,17 @@ final class ModelClient: CellEndpoint {
     /// The attempts without a reply, by request identifier.
     private var calls: [UInt64: Call] = [:]
     private var lastAttempt: UInt64 = 0
-    private var session = SessionID.none
+    private(set) var session = SessionID.none
     private var lastChange = RequestNumber(rawValue: 0)
     private var incomplete: [RequestNumber] = []
     private var directory: InodeID?
     private var isStopping = false
     private(set) var isUp = true
 
-    init(number: UInt64, on network: CellNetwork) {
+    init(number: UInt64, key: UInt64 = 0, on network: CellNetwork) {
         self.number = number
         self.network = network
-        network.attach(self, as: peer)
+        network.attach(self, as: peer, key: key)
     }
 
     private var peer: Peer { .client(ConnectionID(rawValue: number)) }
@@ -39,15 +39,34 @@ final class ModelClient: CellEndpoint {
     // MARK: Workload
 
     func start() {
+        openSession { self.makeDirectory(in: .root, self.work) }
+    }
+
+    func openSession(
+        then: @escaping () -> Void, onRecall: @escaping (VolumeRecall) -> Void = { _ in }
+    ) {
         change(.openSession(nonce: 1 + number, label: "client \(number)")) { [self] outcome in
             guard case .session(let id, _) = outcome else { return fail("open a session", outcome) }
             session = id
             renew()
-            poll(leader: 0)
-            create(.directory, in: .root, "client-\(number)") { [self] inode in
-                directory = inode
-                work(in: inode)
-            }
+            poll(leader: 0, onRecall)
+            then()
+        }
+    }
+
+    /// Creates the directory in which this client works.
+    func makeDirectory(in parent: InodeID, _ then: @escaping (InodeID) -> Void) {
+        create(.directory, in: parent, "client-\(number)") { [self] inode, _ in
+            directory = inode
+            then(inode)
+        }
+    }
+
+    func createFile(in parent: InodeID, _ then: @escaping (Layout) -> Void) {
+        let began = network.now
+        create(.file, in: parent, "file-\(lastChange)") { [self] _, layout in
+            network.meter.addWait(network.now - began)
+            then(layout)
         }
     }
 
@@ -62,35 +81,38 @@ final class ModelClient: CellEndpoint {
         }
     }
 
-    private func poll(leader: UInt64) {
+    private func poll(leader: UInt64, _ onRecall: @escaping (VolumeRecall) -> Void) {
         ask(.wanted(Backlog(), leader: leader)) { [self] reply in
-            if !isStopping, case .wanted(_, _, let leader) = reply { poll(leader: leader) }
+            guard !isStopping else { return }
+            if case .wanted(_, _, let leader) = reply { return poll(leader: leader, onRecall) }
+            if case .volume(.recalls(let recalls)) = reply {
+                for recall in recalls { onRecall(recall) }
+            }
+            poll(leader: leader, onRecall)
         }
     }
 
     private func work(in directory: InodeID) {
         network.after(Self.workPause) { [self] in
-            guard !isStopping else { return }
-            let began = network.now
-            create(.file, in: directory, "file-\(lastChange)") { [self] _ in
-                network.meter.addWait(network.now - began)
-                work(in: directory)
-            }
+            if !isStopping { createFile(in: directory) { _ in self.work(in: directory) } }
         }
     }
 
     private func create(
-        _ kind: FileKind, in parent: InodeID, _ name: String, _ then: @escaping (InodeID) -> Void
+        _ kind: FileKind, in parent: InodeID, _ name: String,
+        _ then: @escaping (InodeID, Layout) -> Void
     ) {
         let creation = Creation(parent: parent, name: Array(name.utf8), kind: kind, mode: 0o755)
         change(.create(creation)) { [self] outcome in
-            guard case .created(let attributes, _) = outcome else { return fail("create", outcome) }
-            then(attributes.inode)
+            guard case .created(let attributes, let layout) = outcome else {
+                return fail("create", outcome)
+            }
+            then(attributes.inode, layout)
         }
     }
 
-    private func fail(_ action: String, _ outcome: Outcome) {
-        network.meter.fail("client \(number) cannot \(action): \(outcome)")
+    func fail(_ action: String, _ answer: some Sendable) {
+        network.meter.fail("client \(number) cannot \(action): \(answer)")
     }
 
     // MARK: Requests
@@ -108,7 +130,8 @@ final class ModelClient: CellEndpoint {
         send(
             Call(request: request) { [unowned self] reply in
                 incomplete.removeAll { $0 == number }
-                if case .outcome(let outcome) = reply { completion(outcome) }
+                guard case .outcome(let outcome) = reply else { return fail("\(change)", reply) }
+                completion(outcome)
             })
     }
 
@@ -147,10 +170,14 @@ final class ModelClient: CellEndpoint {
         case .outcome(.retry), .outcome(.failed(.busy)): retry(call, after: Self.electionPause)
         case .outcome(.sessionDead):
             if !isStopping { network.meter.addLostSession() }
-            (isUp, calls) = (false, [:])
+            abandon()
+        case .permitted(_, let reply): call.completion(reply)
         default: call.completion(reply)
         }
     }
+
+    /// Drops the pending calls, whose completions refer to this client.
+    func abandon() { (isUp, calls) = (false, [:]) }
 
     func lose(_ peer: Peer) {
         guard peer == .master(target) else { return }

@@ -16,6 +16,8 @@ final class ModelDisk: CellEndpoint {
     private var reporter: Reporter?
     private var plannedWake: Instant?
     private var isBusy = false
+    /// The deletions to confirm in the next report. They free no space.
+    private var dropped: [UInt64] = []
     /// Idle disks report on a grid of their host's clock, and hosts start at different times.
     private let clockOffset: Interval
 
@@ -85,6 +87,7 @@ final class ModelDisk: CellEndpoint {
             }
             var report = template
             report.sets = sets
+            report.dropped = exchange(&dropped, with: [])
             report.disks[0].used = replicas.used(index)
             report.disks[0].stored = report.disks[0].used
             report.disks[0].logical = report.disks[0].used
@@ -102,6 +105,7 @@ final class ModelDisk: CellEndpoint {
     func receive(_ frame: Frame, from sender: Peer) {
         do throws(DecodeError) {
             if frame.kind == .linkProbe { return try forward(frame, from: sender) }
+            if frame.kind == .permitNotice { return confirm(try PermitNotice(frame), to: sender) }
             if frame.kind == .archiveWrite {
                 let reply = WriteReply(status: .done, epoch: .none, number: .none)
                 return network.send(reply.frame(request: frame.request), from: peer, to: sender)
@@ -111,6 +115,12 @@ final class ModelDisk: CellEndpoint {
         } catch {
             network.meter.fail("disk \(index) cannot decode a \(frame.kind) frame: \(error)")
         }
+    }
+
+    private func confirm(_ notice: PermitNotice, to leader: Peer) {
+        guard notice.wantsReceipt else { return }
+        let receipt = VolumeReceipt(lastBarrier: notice.lastBarrier, fences: template.fences)
+        network.send(receipt.frame(), from: peer, to: leader)
     }
 
     private func forward(_ frame: Frame, from sender: Peer) throws(DecodeError) {
@@ -128,6 +138,7 @@ final class ModelDisk: CellEndpoint {
         _ = reporter?.accept(
             number, from: master, wantsAllSets: orders.wantsAllSets, now: localTime)
         if orders.fences.sessions != nil { template.fences = orders.fences.version }
+        if !orders.drops.isEmpty { dropped = orders.drops.map(\.order) }
         replicas.configure(orders.configurations, on: index)
         for fill in orders.fills { replicas.fill(fill, on: index) }
         for discard in orders.discards { replicas.discard(discard, on: index) }

@@ -11,7 +11,6 @@ import Wire
 final class ModelMaster: CellEndpoint {
     /// The time of one operation on the master's SSD.
     private static let diskTime = Interval.microseconds(200)
-    private static let wallOffset = Timestamp(nanoseconds: 1_700_000_000_000_000_000)
 
     private let id: MasterID
     private unowned let network: CellNetwork
@@ -36,6 +35,8 @@ final class ModelMaster: CellEndpoint {
         network.attach(self, as: .master(id))
     }
 
+    var applied: Slot { core?.applied ?? .none }
+
     func start() {
         run += 1
         core = MasterCore(
@@ -58,8 +59,11 @@ final class ModelMaster: CellEndpoint {
     }
 
     func receive(_ frame: Frame, from peer: Peer) {
-        if case .client = peer {
-            // The event loop announces only the clients of older releases.
+        if case .client(let connection) = peer {
+            // The event loop announces the version only for the clients of older releases.
+            if let key = network.clientKeys[peer], connected.insert(peer).inserted {
+                add(.clientKey(connection, key: key))
+            }
         } else if connected.insert(peer).inserted {
             add(.connected(peer, version: Hello.versions.upperBound))
         }
@@ -88,7 +92,7 @@ final class ModelMaster: CellEndpoint {
     private func turn() {
         let (events, now) = (inbox, network.now)
         inbox = []
-        let time = NodeTime(now: now, wall: Self.wallOffset + (now - .zero))
+        let time = NodeTime(now: now, wall: CellShape.startTime + (now - .zero))
         let visitsBefore = core!.work.sets
         let began = options.cpuClock()
         let effects = core!.step(events, at: time)

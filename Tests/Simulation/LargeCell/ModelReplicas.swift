@@ -6,7 +6,7 @@
 //                  its share of the slower disk's rate
 //   discard        the replica is emptied
 //
-// No client writes to the sets, so a replica that left its set stays current.
+// A write takes no time. It needs a serving primary, and all members up and in its epoch.
 
 import Base
 import Wire
@@ -108,6 +108,27 @@ final class ModelReplicas {
         }
     }
 
+    // MARK: Writes
+
+    /// Adds one block to every member, and to a learner that has caught up. Returns false if the
+    /// write must wait.
+    func writeBlock(to set: SetID) -> Bool {
+        guard Int(set.rawValue) < replicas.count,
+            let primary = replicas[Int(set.rawValue)].filter(\.isServing)
+                .max(by: { $0.epoch < $1.epoch })
+        else { return false }
+        var targets = primary.members.map(CellShape.index)
+        if let learner = backfills[set]?.target, replica(set, learner).stored == primary.stored {
+            targets.append(learner)
+        }
+        guard targets.allSatisfy({ disks[$0].isUp && replica(set, $0).promised == primary.epoch })
+        else { return false }
+        for disk in targets {
+            update(set, disk, isUrgent: false) { $0.stored += UInt64(Limits.block) }
+        }
+        return true
+    }
+
     // MARK: Reports
 
     func count(on disk: Int) -> Int { disks[disk].sets.count }
@@ -186,7 +207,8 @@ final class ModelReplicas {
         else { return }
         update(order.set, target) { learner in
             // A learner that is far behind starts over, unless it began in this epoch.
-            if learner.stored < source.stored, learner.epoch < source.epoch {
+            let logged = UInt64(Limits.preparedRecords * Limits.block)
+            if learner.stored + logged < source.stored, learner.epoch < source.epoch {
                 learner.stored = 0
                 network.meter.addWholeCopy()
             }

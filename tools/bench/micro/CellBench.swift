@@ -8,7 +8,7 @@ import Simulation
 struct CellBench {
     static let usage = """
         bench cell [A|B] [--hosts N] [--disks N] [--sets N] [--clients N] [--disk-rate MB/S] \
-        [--window SECONDS] [--log] [EVENT…]
+        [--volumes N] [--writers N] [--files N] [--window SECONDS] [--log] [EVENT…]
           EVENT: \((CellTrialEvent.allCases.map(\.rawValue) + [commands]).joined(separator: ", "))
         """
     private static let commands = "commands"
@@ -21,8 +21,10 @@ struct CellBench {
         var words = arguments
         while let word = words.popFirst() {
             switch word {
-            case "A": shape = .a
-            case "B": shape = .b
+            case "A", "B":
+                let size: CellShape = word == "A" ? .a : .b
+                (shape.hosts, shape.disksPerHost) = (size.hosts, size.disksPerHost)
+                shape.sets = size.sets
             case "--log":
                 options.log = { time, line in print("\(Self.text(time - .zero)) \(line)") }
             case _ where word == Self.commands || CellTrialEvent(rawValue: word) != nil:
@@ -35,7 +37,9 @@ struct CellBench {
         }
         guard shape.isValid else { return nil }
         if steps.isEmpty {
-            steps = CellTrialEvent.allCases.map(\.rawValue)
+            let hasVolumes = shape.volumes > 0
+            steps = CellTrialEvent.allCases.filter { hasVolumes || $0 != .snapshots }.map(
+                \.rawValue)
             steps.insert(Self.commands, at: 2)
         }
         options.cpuClock = { Instant(nanoseconds: Int64(seconds(CLOCK_THREAD_CPUTIME_ID) * 1e9)) }
@@ -46,6 +50,9 @@ struct CellBench {
         case "--hosts": shape.hosts = value
         case "--disks": shape.disksPerHost = value
         case "--sets": shape.sets = value
+        case "--volumes": shape.volumes = value
+        case "--files": shape.files = value
+        case "--writers": options.writers = value
         case "--disk-rate": shape.diskRate = UInt64(value) * 1_000_000
         case "--clients": options.clients = value
         case "--window": options.window = .seconds(Int64(value))
@@ -58,7 +65,9 @@ struct CellBench {
     func run() -> Bool {
         print(
             "\(shape.hosts) hosts, \(shape.disks) disks, \(shape.sets) sets, "
-                + "\(shape.bytes / 1_000_000_000_000) TB at goal 3")
+                + "\(shape.bytes / 1_000_000_000_000) TB at goal 3, "
+                + "\(shape.volumes) volumes, \(shape.files) small files, \(options.writers) writers"
+        )
         let trial: CellTrial
         do throws(CellFailure) { trial = try CellTrial(shape, options: options) } catch {
             print("failed: \(error)")
@@ -108,7 +117,11 @@ struct CellBench {
                 + "at most \(reading.setVisits.perTurn) in a turn")
         row("elections", "\(reading.elections), \(event.expectedElections) expected")
         row("longest metadata wait", Self.text(reading.longestWait))
-        let clients = event == .leaderChange ? options.clients : 1
+        if options.writers > 0 {
+            row("writes", "\(reading.writes.count), longest \(Self.text(reading.writes.longest))")
+        }
+        if shape.volumes > 0 { row("layers merged", "\(reading.merges)") }
+        let clients = max(event == .leaderChange ? options.clients : 1, options.writers + 1)
         row("sessions lost", "\(reading.sessionsLost) of \(clients)")
         row("largest frame head", "\(reading.largestHead) B, limit \(Limits.frameHead) B")
         row("sets copied whole", "\(reading.wholeCopies)")
@@ -120,6 +133,8 @@ struct CellBench {
             switch event {
             case .restart, .powerCut: "healthy after the last disk"
             case .diskLoss, .hostLoss: "redundant after"
+            case .snapshots: "all snapshots taken after"
+            case .checkpoint: "written after"
             case .newHost: "filled after"
             case .rest, .busy, .leaderChange: "healthy after"
             }
