@@ -10,6 +10,7 @@
 //  copy         a received or restored snapshot equals its source; a wrong base is refused (V13)
 //  pause        without faults, no call waits for longer than a barrier may pause it (V2)
 //  quota        racing writers fill a quota and do not exceed it (V8)
+//  metadata     a metadata limit stops racing creators, and loses none of their files (V30)
 //  goal         after a change of goal, all data reaches the new goal (V12)
 //  space        once everything is removed, no set has a chunk
 
@@ -30,6 +31,8 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
     private var settings = VolumeSettings()
     private var writers: [VolumeWriter] = []
     private var snapshots: [Snapshot] = []
+    /// The directories that were created under a metadata limit.
+    private var acknowledged: [NamePlace] = []
     private var admin: Program!
     private var worker: Program!
     private let key: UInt64?
@@ -75,7 +78,10 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
         perform(admin) { [self] _ in try writeToClone() }
         if random.chance(1, of: 4) { undelete() }
         if random.chance(1, of: 6) { withFaults { [self] in try sendSnapshots() } }
-        if !writer.process.isDead, random.chance(1, of: 3) { raceForQuota() }
+        if !writer.process.isDead, random.chance(1, of: 3) {
+            raceForMetadata()
+            raceForQuota()
+        }
         perform(admin) { [self] _ in try thinSnapshots() }
         if !reached.contains("quota"), random.chance(1, of: 4) {
             withFaults { [self] in try restoreSnapshot() }
@@ -304,6 +310,30 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
         try expectCopy(of: snapshot, below: root)
         try submit(.removeSnapshot(safety.id))
         reached.insert("restore")
+    }
+
+    private func raceForMetadata() {
+        perform(admin) { [self] _ in
+            let used = try service.status(of: volume)?.metadata.total ?? 0
+            try submit(.limitMetadata(volume, used + 24 * VolumeMetadata.Cost.inode))
+        }
+        for writer in writers {
+            start(writer.program) { [self] program in
+                do {
+                    for number in 1_000..<1_200 {
+                        _ = try program.makeDirectory(number, in: writer.directory)
+                        acknowledged.append(
+                            NamePlace(parent: writer.directory, name: Program.name(number)))
+                    }
+                    expect(false, "metadata", "the limit refused nothing")
+                } catch FileError.quota { reached.insert("metadata-limit") }
+            }
+        }
+        for writer in writers { finish(writer.program) }
+        perform(admin) { [self] program in
+            for place in acknowledged { _ = try program.files.lookup(place.parent, place.name) }
+            try submit(.limitMetadata(volume, nil))
+        }
     }
 
     private func raceForQuota() {

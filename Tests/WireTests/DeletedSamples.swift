@@ -22,6 +22,7 @@ extension Samples {
                 parent: name(), name: bytes(), newParent: name(), newName: bytes(), flags: [],
                 by: remover()),
             .volume(.restoreDeleted(undeletion)), .volume(.reapplyGoal(name())),
+            .volume(.limitMetadata(name(), 1 << 30)),
         ]
     }
 
