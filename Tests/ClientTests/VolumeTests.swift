@@ -210,6 +210,23 @@ private final class Writer {
         #expect(writer.violations == 0)
     }
 
+    @Test("A writer does not inherit the label that a reader had before a conversion")
+    func readerBeforeConversion() throws {
+        let writer = try Writer(label: .none)
+        let (other, inode) = (try writer.cell.client(), writer.file.inode)
+        defer { other.close() }
+        _ = try other.open(inode, options: OpenOptions(read: true))
+        writer.cell.state.withLock {
+            $0.files[inode]?.attributes.volume = volume
+            $0.volume.id = volume
+        }
+        let file = try other.open(inode, options: OpenOptions(read: true, write: true)).0
+        try [1 as UInt8].withUnsafeBytes { try other.write(file, at: 0, $0) }
+        try other.flush(file)
+        #expect(
+            writer.violations == 0 && writer.cell.state.withLock { $0.volume.leases.count } == 1)
+    }
+
     @Test("After a conversion, a file that was already open is written under a lease")
     func conversion() throws {
         let writer = try Writer(label: .none)
