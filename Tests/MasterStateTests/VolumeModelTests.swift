@@ -17,8 +17,10 @@ extension VolumeModel {
     fileprivate mutating func checkReload() throws {
         let reloaded = try decode(encode(cell.metadata))
         #expect(reloaded.digest() == cell.metadata.digest())
+        #expect(reloaded.tree.metadataBytes == tree.metadataBytes)
         for volume in tree.volumes.all {
             #expect(reloaded.tree.volumes.used(in: volume.id) == tree.volumes.used(in: volume.id))
+            #expect(reloaded.tree.metadata(in: volume.id) == tree.metadata(in: volume.id))
             let recounted = Array(reloaded.tree.chunks.footprints.sets(of: volume.id))
             #expect(recounted == Array(tree.chunks.footprints.sets(of: volume.id)))
         }
