@@ -155,8 +155,21 @@ struct VolumeMetadataTests {
             #expect(volume.names == left.map { all[$0] })
             volume.cell.now = volume.cell.now + .seconds(3_600)
         }
-        let outcome: Outcome = isShortOfMemory ? .done : .refused(Refusal(.metadataLimit, 0))
-        volume.cell.expect(outcome, .scheduledSnapshot(volume.id, identity: 1))
+    }
+
+    @Test("At its limit, a volume replaces its last scheduled snapshot when that is due to expire")
+    func replacement() {
+        var volume = VolumeCell.upgraded { $0.hourly = 2 }
+        volume.takeHourly(1)
+        volume.cell.create("f", in: volume.root)
+        volume.limit(volume.size.total)
+        volume.cell.now = volume.cell.now + .seconds(3_600)
+        volume.cell.expect(
+            .refused(Refusal(.metadataLimit, 0)), .scheduledSnapshot(volume.id, identity: 1))
+        volume.takeHourly(1)
+        volume.settle()
+        #expect(volume.tree.snapshots.all(of: volume.id).map(\.id.rawValue) == [2])
+        #expect(!volume.size.isAtLimit)
     }
 
     @Test("A shorter schedule frees places in a volume that has the most snapshots")

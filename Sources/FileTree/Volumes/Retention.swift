@@ -13,11 +13,19 @@ extension FileTree {
         guard let kind = volumes[id]?.dueSnapshot(at: time, format: format)?.kind else {
             return .done
         }
-        guard !metadata(in: id).isAtLimit else { return .refused(Refusal(.metadataLimit, 0)) }
+        var replaced: [BarrierNumber] = []
+        if let volume = volumes[id], metadata(in: id).isAtLimit {
+            // The history of the last snapshot could otherwise keep the volume at its limit.
+            replaced = surplus(kind, in: id, beyond: 0)
+            guard !replaced.isEmpty,
+                missedPeriods(kind, of: volume, at: time) >= volume.schedule.kept[kind]
+            else { return .refused(Refusal(.metadataLimit, 0)) }
+        }
         context = ChangeContext(time: time, format: format)
         do throws(Refusal) {
             let name = VolumeSnapshot.name(of: kind, at: time)
             try manage(.snapshot(id, name: name, kind, identity: identity), by: .none)
+            for old in replaced { snapshots.hide(old) }
         } catch {
             guard error.cause == .snapshotExists else { return .refused(error) }
         }
@@ -65,6 +73,14 @@ extension FileTree {
         }
     }
 
+    /// The snapshots of a due kind that should have been taken. A clock jump restarts the count.
+    private func missedPeriods(_ kind: VolumeSnapshot.Kind, of volume: Volume, at time: Timestamp)
+        -> Int
+    {
+        let since = min(time, max(volume.dueTimes[kind], volumes.counters.clockJump))
+        return 1 + Int((time - since).wholeSeconds) / kind.longestPeriodSeconds
+    }
+
     /// The snapshots that expire although a limit stops the schedule. The newest of a kind stays.
     private func stalledSurplus(of volume: Volume, at time: Timestamp, isShortOfMemory: Bool)
         -> [BarrierNumber]
@@ -75,8 +91,7 @@ extension FileTree {
         return VolumeSnapshot.Kind.scheduled.flatMap { kind -> [BarrierNumber] in
             let (kept, due) = (Int(volume.schedule.kept[kind]), volume.dueTimes[kind])
             guard kept > 0, due <= time else { return [] }
-            let delay = time - min(time, max(due, volumes.counters.clockJump))
-            let missed = lacksRoom ? 1 + Int(delay.wholeSeconds) / kind.longestPeriodSeconds : 0
+            let missed = lacksRoom ? missedPeriods(kind, of: volume, at: time) : 0
             return surplus(kind, in: volume.id, beyond: max(1, kept - missed))
         }
     }
