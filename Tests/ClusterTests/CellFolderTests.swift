@@ -6,6 +6,19 @@ import Glibc
 import Testing
 
 @Suite(.serialized) struct CellFolderTests {
+    @Test("martlet up restarts a server that is still ending after SIGKILL")
+    func upAfterKill() throws {
+        let small = ["--masters", "1", "--chunkservers", "1", "--goal", "1"]
+        try Cell.with(small, mounted: false) { cell in
+            for _ in 0..<4 {
+                let killed = try cell.pid("chunkserver-1")
+                kill(killed, SIGKILL)
+                try cell.up()
+                #expect(try cell.pid("chunkserver-1") != killed)
+            }
+        }
+    }
+
     @Test("A removed server leaves the folder; it can be moved and copied; data stays whole")
     func folder() throws {
         try Cell.with(["--chunkservers", "4"]) { cell in

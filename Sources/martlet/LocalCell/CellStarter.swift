@@ -118,6 +118,8 @@ struct CellStarter {
 
     private mutating func start(_ member: Member, _ words: [String]) throws(MartletError) {
         let daemon = Daemon(folder: folder, name: member.name)
+        ProcessIdentity(recordedIn: folder.folder(of: member.name))?
+            .waitIfKilled(until: min(end, BootClock.now() + .seconds(10)))
         guard daemon.process == nil else { return }
         started.append(Started(daemon: daemon, process: try daemon.start(words)))
     }

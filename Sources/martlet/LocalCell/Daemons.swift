@@ -46,6 +46,25 @@ struct ProcessIdentity: Equatable, Sendable {
 
     var isAlive: Bool { ProcessIdentity(running: pid) == self }
 
+    /// Whether a process with this id has received SIGKILL, and may still hold its files and ports.
+    /// Its first thread can become a zombie before the others have ended.
+    private var isDying: Bool {
+        guard ProcessIdentity(running: pid) ?? self == self,
+            let status = try? LocalFile.read("/proc/\(pid)/status", bound: 65_536)
+        else { return false }
+        let words = status.text.split { $0 == "\t" || $0 == "\n" }
+        func field(_ name: Substring) -> Substring {
+            words.drop { $0 != name }.dropFirst().first ?? ""
+        }
+        let pending = UInt64(field("ShdPnd:"), radix: 16) ?? 0
+        return pending & 1 << (SIGKILL - 1) != 0 && (isAlive || field("Threads:") != "1")
+    }
+
+    /// Waits until a killed process has ended. The kernel first completes its disk requests.
+    func waitIfKilled(until end: Instant) {
+        while isDying, BootClock.now() < end { usleep(5_000) }
+    }
+
     /// Waits for its end; false if it still runs then.
     func waitForEnd(_ limit: Interval) -> Bool {
         let end = BootClock.now() + limit
