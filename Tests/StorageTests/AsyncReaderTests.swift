@@ -173,8 +173,8 @@ struct AsyncReaderTests {
         let read = loop.start(0..<10)
         let removal = loop.start { .remove($0, Loop.segment) }
         while loop.shared.results.withLock({ $0[removal] == nil }) { usleep(200) }
-        #expect(loop.wait(read) == .bytes(Loop.content[..<10]))
         #expect(loop.folder.openSegments == 1)
+        #expect(loop.wait(read) == .bytes(Loop.content[..<10]))
         #expect(loop.wait(loop.start(0..<10)) == .failed(.system(errno: ENOENT)))
         #expect(loop.wait(loop.start { .create($0, .superblock, size: 0) }) == .done)
         #expect(loop.folder.openSegments == 0)
