@@ -56,8 +56,8 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case measures = 96
     case permitNotice = 104
     case partialReceipt = 105
-    case keyListUpdate = 104
-    case keyListRequest = 105
+    case keyListUpdate = 112
+    case keyListRequest = 113
 }
 
 /// One message on its way: its kind, the request it belongs to, and its bytes.
