@@ -167,3 +167,30 @@ private struct ModelCell {
         #expect(problems([disks[0]], unsound: disks[1]) == [problem])
     }
 }
+
+@Suite struct PlanEndTests {
+    @Test("A set that is larger on disk than its stored bytes does not move back and forth")
+    func overhead() {
+        var cell = ModelCell(servers: 2, seed: 1)
+        for index in cell.disks.indices { cell.disks[index].capacity = 1_000 << 20 }
+        cell.disks[0].used = 204 << 20
+        func moves(ofSetWith bytes: UInt64) -> Int {
+            let set = MovableSet(
+                set: SetID(rawValue: 1), epoch: Epoch(rawValue: 1), members: [cell.disks[0].id],
+                bytes: bytes)
+            var planner = RebalancePlanner(view: cell.view, threshold: 50_000)
+            return planner.run(over: SetListing([set])).count
+        }
+        #expect(moves(ofSetWith: 200 << 20) == 0)
+        #expect(moves(ofSetWith: 150 << 20) == 1)
+    }
+
+    @Test("A continuing plan ends after three rounds without a new best")
+    func fruitlessRounds() {
+        var progress = PlanProgress()
+        let verdicts = [90, 95, 80, 85, 80, 81].map { progress.continues(1, unevenness: $0) }
+        #expect(verdicts == [true, true, true, true, true, false])
+        let continuesNext = progress.continues(2, unevenness: 99)
+        #expect(continuesNext)
+    }
+}

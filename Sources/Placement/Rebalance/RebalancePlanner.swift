@@ -219,8 +219,9 @@ package struct RebalancePlanner: Sendable {
     ) -> [DiskID]? {
         let ideal = usage.idealBytes(from: giver, to: taker)
         guard ideal > 0 else { return nil }
-        // A larger move would leave the two disks further apart than they are.
-        let most = min(min(ideal, .max / 2) * 2 - 1, bytesLeft, usage.room(on: taker))
+        // Twice the ideal would only exchange the roles of the two disks. The margin allows for
+        // record headers and padding, which the bytes of a set do not include.
+        let most = min(min(ideal, .max / 7) * 7 / 4, bytesLeft, usage.room(on: taker))
         var best: (set: MovableSet, copyset: [DiskID])?
         let start = work
         for copyset in copysets where most > 0 && (best == nil || work - start < Self.effort) {

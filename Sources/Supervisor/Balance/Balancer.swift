@@ -33,6 +33,7 @@ struct Balancer: Sendable {
     /// Whether an automatic plan was open in the last round. It starts as true, so that a new
     /// leader checks early and frequent elections cannot prevent all checks.
     private var wasRunning = true
+    private var progress = PlanProgress()
     @Indirect private var draft: Draft?
 
     init(now: Instant) { lastCheck = now }
@@ -83,13 +84,16 @@ struct Balancer: Sendable {
         return Draft(planner: planner, extended: nil)
     }
 
-    private func propose(_ draft: Draft, _ view: ClusterView, _ context: inout MasterContext) {
+    private mutating func propose(
+        _ draft: Draft, _ view: ClusterView, _ context: inout MasterContext
+    ) {
         let planned = draft.planner.moves.map(\.move)
         // Sets may have changed while the plan was being computed.
         let moves = planned.filter { context.metadata.cluster.objection(to: $0) == nil }
         guard moves.isEmpty == planned.isEmpty else { return }
         if let id = draft.extended {
-            let plan = Rebalance(id: id, bytesPerSecond: 0, moves: moves)
+            let continues = progress.continues(id, unevenness: draft.planner.scoreBefore)
+            let plan = Rebalance(id: id, bytesPerSecond: 0, moves: continues ? moves : [])
             return context.submit(.extendPlan(plan), for: .operate)
         }
         guard context.mayStartPlan,
