@@ -23,6 +23,22 @@ struct SetCensus: Sendable {
     /// Updates the totals and `flagged` for one set. Every review ends with this call.
     mutating func count(_ state: SetState, _ context: MasterContext) {
         let (members, goal) = (state.configuration.members, context.goal(of: state.configuration))
+        var isSound = state.isPlain && goal.matches(members.count)
+        if isSound {
+            totals.put(plain: state)
+        } else {
+            isSound = countFromStatus(state, goal: goal, context)
+        }
+        let spread = state.isWaiting ? .separate : domains.spread(of: members)
+        if spread != .separate { hasSeenSharing = true }
+        flagged.include(state.id, if: !state.isWaiting && (spread == .avoidable || !isSound))
+    }
+
+    /// Counts any set. Returns whether it is sound.
+    private mutating func countFromStatus(
+        _ state: SetState, goal: Redundancy, _ context: MasterContext
+    ) -> Bool {
+        let members = state.configuration.members
         var (repairBytes, copyRate) = (UInt64(0), UInt64(0))
         if state.task?.kind == .repair {
             let missing = state.storedBytes(context) &* UInt64(goal.missing(members.count))
@@ -33,10 +49,7 @@ struct SetCensus: Sendable {
         }
         let set = state.status(context)
         totals.put(set, goal: goal, repairBytes: repairBytes, copyRate: copyRate, now: context.now)
-        let spread = state.isWaiting ? .separate : domains.spread(of: members)
-        if spread != .separate { hasSeenSharing = true }
-        flagged.include(
-            set.id, if: !state.isWaiting && (spread == .avoidable || !set.isSound(goal: goal)))
+        return set.isSound(goal: goal)
     }
 
     /// Rebuilds the failure domains, and queues a review of the sets whose spread may have changed.
@@ -52,6 +65,13 @@ struct SetCensus: Sendable {
 }
 
 extension SetState {
+    /// Whether the set serves, and has no task, no fault and no replicas but those of its members.
+    /// Such a set is counted without its status, which would take a third of its review.
+    fileprivate var isPlain: Bool {
+        !isWaiting && !isFrozen && !hasActivity && !condition.isDamaged
+            && replicas.count == record.configuration.members.count && !hasDetail
+    }
+
     func status(_ context: MasterContext) -> SetStatus {
         let copies = reports(context).map {
             CopyStatus(

@@ -4,6 +4,7 @@
 // server can make them trap.
 
 import Base
+import MasterState
 import Wire
 
 struct SetTotals: Sendable {
@@ -62,6 +63,15 @@ struct SetTotals: Sendable {
         let isPlain = strays.isEmpty && copyRate == 0 && set.task?.to == nil
         let extra = isPlain ? nil : Extra(strays: strays, copyRate: copyRate, target: set.task?.to)
         replace(set.id, entry, extra)
+    }
+
+    /// Does the same for a serving set that has no task and no stray replica.
+    mutating func put(plain set: SetState) {
+        let entry = Entry(
+            stored: set.replicas.reduce(0) { max($0, $1.stored) },
+            members: UInt8(clamping: set.replicas.count), isOpen: !set.record.isFull,
+            hasFixedGoal: set.record.configuration.goal != 0)
+        replace(set.id, entry, nil)
     }
 
     private mutating func replace(_ set: SetID, _ entry: Entry, _ extra: Extra?) {

@@ -26,7 +26,9 @@ extension SetState {
         let members = configuration.members
         if context.goal(of: configuration).isShort(members.count) { return SetTask(kind: .repair) }
         if hasSurplus(context) { return nil }
-        if let from = members.first(where: { context.metadata.cluster.isDraining($0) }) {
+        if !context.metadata.cluster.draining.isEmpty,
+            let from = members.first(where: { context.metadata.cluster.isDraining($0) })
+        {
             return SetTask(kind: .drain, from: from)
         }
         if members.count == 1, avoided.relocates(members[0], now: context.now) {

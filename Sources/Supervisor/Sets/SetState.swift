@@ -16,7 +16,7 @@ struct Replica: Equatable, Sendable {
     let epoch: Epoch
     let members: [DiskID]
     private let prepared: RecordNumber
-    private let stored: UInt64
+    let stored: UInt64
     private let detail: Detail?
     private let chunks: UInt32
     let hasRot: Bool
