@@ -154,7 +154,7 @@ let package = Package(
         tests("ExplorationTests", "Base", "Exploration"),
         tests(
             "MartletAdminTests", "Base", "Platform", "Placement", "Wire", "Transport", "Supervisor",
-            "MartletKit", "MartletAdmin"),
+            "MartletKit", "MartletAdmin", "VolumeTools"),
         tests("MasterStateTests", "Base", "FileTree", "MasterState"),
         tests(
             "MasterTests", "Base", "Consensus", "FileTree", "MasterState", "Placement", "Store",

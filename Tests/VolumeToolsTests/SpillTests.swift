@@ -2,6 +2,7 @@
 
 import Base
 import Glibc
+import Synchronization
 import Testing
 import VolumeTools
 
@@ -99,4 +100,38 @@ func spillErrors() throws {
     #expect(unwritable.hasPrefix("cannot write a temporary file in \(directory) "))
     let misplaced = failure { try SpillSpace.unlinkedFile(in: path) }
     #expect(misplaced.contains("in \(path) on this host: Not a directory; set TMPDIR"))
+}
+
+/// Counts its instances, and claims a size of 1 KiB.
+private final class Counted: Spillable {
+    static let instances = Mutex((now: 0, peak: 0))
+    let number: UInt64
+    var heapBytes: Int { 1 << 10 }
+
+    init(_ number: UInt64) {
+        self.number = number
+        Self.instances.withLock { $0 = ($0.now + 1, max($0.peak, $0.now + 1)) }
+    }
+    convenience init(from reader: inout ByteReader) throws(DecodeError) {
+        self.init(try reader.read(UInt64.self))
+    }
+    deinit { Self.instances.withLock { $0.now -= 1 } }
+    func encode(into writer: inout ByteWriter) { writer.write(number) }
+}
+
+@Test("Filling, copying and sorting 40 budgets of values holds at most two budgets")
+func spilledMemory() throws {
+    let budget = 256
+    let space = SpillSpace(memory: budget << 10)
+    let (table, list) = (SpillTable<Counted>(space), SpillList<Counted>(space))
+    var random = SeededRandom(seed: 3)
+    for number in 0..<UInt64(40 * budget) {
+        try table.set(InodeID(rawValue: random.next()), Counted(number))
+    }
+    try table.scanBatches { for row in $0 { try list.append(row.value) } }
+    var numbers: [UInt64] = []
+    try list.sorted { $0.number < $1.number }.scan { numbers.append($0.number) }
+    #expect(numbers == Array(0..<UInt64(40 * budget)))
+    let peak = Counted.instances.withLock { $0.peak }
+    #expect(peak <= 2 * budget)
 }
