@@ -63,12 +63,7 @@ package struct MasterState: Sendable {
         archive.note(command.action, in: slot, at: time)
         defer {
             indexOrders()
-            for event in tree.takeEvents() {
-                events.note(
-                    event.kind, event.subject, event.name, remarks: event.remarks,
-                    merges: event.kind == .deletedPurgedEarly
-                )
-            }
+            recordVolumeEvents()
         }
         switch command.action {
         case .client(let session, let number, let firstIncomplete, let change):
@@ -124,6 +119,15 @@ package struct MasterState: Sendable {
                 of: volume, identity: identity, at: time, format: format)
         }
         return .done
+    }
+
+    private mutating func recordVolumeEvents() {
+        for event in tree.takeEvents() {
+            events.note(
+                event.kind, event.subject, event.name, remarks: event.remarks,
+                merges: event.kind == .deletedPurgedEarly
+            )
+        }
     }
 
     private mutating func confirmDrops(_ orders: [UInt64]) {
