@@ -136,6 +136,19 @@ extension MasterGroup {
         #expect(group.keyNames.isEmpty)
     }
 
+    @Test("A cell with volumes records a clock jump, so that deleted files do not expire early")
+    func clockJumpWithVolumes() throws {
+        let group = MasterGroup(masters: 3)
+        try group.lead(with: 0)
+        let session = try #require(group.openSession(77))
+        #expect(group.change(session, 1, .volume(.create(.root))) == .done)
+        group.run(milliseconds: 3_000)
+        group.wallErrors[1] = .seconds(86_400)
+        try group.lead(with: 1)
+        group.run(milliseconds: 500)
+        #expect(group.events(.clockJump).count == 1)
+    }
+
     @Test("A key expires while the cell is down, and can be renewed until it is revoked")
     func renewal() throws {
         let group = MasterGroup(masters: 1, checkpointEntries: 2)
