@@ -156,6 +156,57 @@ extension TestCell {
         #expect(cell.use(permit(seconds: seconds + 6)) == done)
     }
 
+    enum Interruption: CaseIterable {
+        case foreignBarrier, barrier, barrierAfterDisconnect, expiry, fence
+    }
+
+    @Test(
+        "A waiting write, fill or copy is checked again when it is numbered (V10, C16)",
+        arguments: Interruption.allCases)
+    func waiting(interruption: Interruption) {
+        var cell = TestCell.visited()
+        let (primary, context) = (cell.primary, cell.context(showing: permit(seconds: 60)))
+        var source = cell.extent(data)
+        source.pages = [Checksum(of: data).value]
+        #expect(cell.status(of: cell.write(primary, 1, [source], context)) == .done)
+        let target = cell.extent(data, chunk: 1).chunk
+        let fill = WriteRequest(
+            context: context, sequence: RequestNumber(rawValue: 0),
+            firstUnacked: RequestNumber(rawValue: 0), extents: [cell.extent(data, block: 2)])
+        let copy = CopyRequest(
+            context: cell.context(showing: permit(on: target, seconds: 60)), chunk: target,
+            block: 0, fileEnd: 0, modified: .zero,
+            source: ReadRequest(context: context, chunk: chunk, block: 0, count: 1, backupFrom: nil)
+        )
+        // The server takes all events of a turn before it numbers a write.
+        let requests = [
+            cell.write(primary, 2, [cell.extent(data, block: 1)], context),
+            cell.ask(primary, FillRequest(fill, needsChunk: false)), cell.ask(primary, copy),
+        ]
+        var expected: [ChunkStatus?] = [.unpermitted, .unpermitted, .unpermitted]
+        switch interruption {
+        case .foreignBarrier:
+            cell.voidPermits(of: [SessionID(rawValue: 4)], after: 0, through: 60)
+            expected = [.done, .done, .done]
+        case .barrier: cell.voidPermits(of: [holder.session], after: 0, through: 60)
+        case .barrierAfterDisconnect:
+            cell.servers[primary].inbox.append(.disconnected(.client(cell.client)))
+            cell.voidPermits(of: [holder.session], after: 0, through: 60)
+            expected[2] = nil
+        case .expiry:
+            cell.tell(PermitSecret(number: 5, bytes: [5], time: .zero + .seconds(60), keys: [8]))
+        case .fence:
+            cell.fences = FenceList(version: 1, sessions: [holder.session])
+            cell.tell(
+                ServerOrders(
+                    isLeader: true, leader: nil, wantsAllSets: false, configurations: [], drops: [],
+                    cuts: [], scrub: cell.scrub, fences: cell.fences, isRemoved: false))
+            expected = [.fenced, .fenced, .notServing]
+        }
+        cell.run(.seconds(1))
+        #expect(requests.map { cell.writeReply($0)?.status } == expected)
+    }
+
     @Test("Who may read cuts nothing, and a copy takes permits for both files")
     func sideDoors() {
         var cell = TestCell.visited()

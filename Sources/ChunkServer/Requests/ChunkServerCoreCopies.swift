@@ -43,6 +43,9 @@ extension ChunkServerCore {
     private mutating func write(_ copy: CopyRequest, _ blocks: [StoredBlock], _ asker: Asker) {
         guard let index = sets.index(of: copy.context.set) else { return }
         let epoch = sets[index].replica.promised
+        if clients.permits.hasLapsed(for: copy.chunk, copy.context, now: now) {
+            return finish(asker, WriteReply(.unpermitted, epoch))
+        }
         // A read under the same number may have asked for more.
         guard blocks.count <= copy.source.count, mayFill(copy, index, blocks.count) else {
             return finish(asker, WriteReply(.notServing, epoch))

@@ -8,6 +8,7 @@
 //  2. A write is refused for lack of space only before it gets a record number (C20).
 //  3. A write whose number was committed before is answered with it, never logged again (C15).
 //  4. Nothing of a fenced session gets a number (C16).
+//  5. No write gets a number under a permit that is void or expired (V10).
 
 import Base
 import Replication
@@ -167,6 +168,7 @@ extension ChunkServerCore {
         guard !isFenced(context.session, index) else { return .fenced }
         var checked: ChunkID?
         for chunk in request.extents.lazy.map(\.chunk) where chunk != checked {
+            if clients.permits.hasLapsed(for: chunk, context, now: now) { return .unpermitted }
             guard context.truncation >= truncation(of: chunk, index) else { return .outdated }
             guard !isLost(chunk, context) else { return .invalid }
             checked = chunk

@@ -97,7 +97,7 @@ struct ClientTable: Sendable {
 }
 
 extension ChunkContext {
-    fileprivate func permit(for chunk: ChunkID) -> Permit? { permits.first { $0.chunk == chunk } }
+    func permit(for chunk: ChunkID) -> Permit? { permits.first { $0.chunk == chunk } }
     /// Whether an authorized request may write. Only the cell key is accepted without a permit.
     func mayWrite(_ chunk: ChunkID) -> Bool { permit(for: chunk)?.rights.contains(.write) ?? true }
     /// Whether every truncation offset lies within a chunk.

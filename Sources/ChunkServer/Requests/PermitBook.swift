@@ -56,9 +56,20 @@ struct PermitBook: Sendable {
     /// The client keys that the leader listed last.
     var validKeys: ValidKeys { ValidKeys(ids: keys) }
 
+    /// Whether a permit that held when its request arrived has expired or become void since (V10).
+    /// The answer does not depend on the connection, which may have closed.
+    func hasLapsed(for chunk: ChunkID, _ context: ChunkContext, now: Instant) -> Bool {
+        guard let permit = context.permit(for: chunk) else { return false }
+        return isExpired(permit, now: now) || voided.contains(permit, of: context.session)
+    }
+
+    private func isExpired(_ permit: Permit, now: Instant) -> Bool {
+        guard let last = secrets.last else { return true }
+        return last.time + (now - heard) >= permit.until
+    }
+
     func holds(_ permit: Permit, for holder: Permit.Holder, now: Instant) -> Bool {
-        guard let last = secrets.last, keys.contains(holder.key),
-            last.time + (now - heard) < permit.until,
+        guard keys.contains(holder.key), !isExpired(permit, now: now),
             let secret = secrets.last(where: { $0.number == permit.secret })
         else { return false }
         return permit.isProven(for: holder, by: secret)
