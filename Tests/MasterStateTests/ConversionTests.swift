@@ -107,6 +107,31 @@ extension Cell {
         cell.fails(.notFound, acquire)
     }
 
+    @Test(
+        "From log format 4 on, a key below a volume gets its lease during the walk of a removal",
+        arguments: [Feature.volumes.format, Feature.newestFormat])
+    mutating func leaseDuringRemoval(format: UInt16) {
+        cell = Cell(withFormat: format)
+        let (directory, outside) = (cell.filledDirectory("v"), cell.filledDirectory("outside"))
+        let deep = cell.create("deep", in: directory.sub, .directory, mode: 0o777)
+        let id = cell.beginVolume(directory.root)
+        cell.runConversions()
+        cell.succeeds(.delegate([deep], names: 9))
+        #expect(cell.change(.volume(.remove(id))) == .done)
+        cell.runConversions()
+        #expect(tree.volume(of: directory.sub) == .none && tree.volume(of: deep) == id)
+        let acquire = Change.volume(.acquire(id, number: 1, need: .zero))
+        cell.enter(ClientKey(id: 5, name: "outside", root: outside.sub, squashesRoot: false))
+        cell.succeeds(.delegate([outside.sub], names: 9))
+        cell.fails(.stale, acquire)
+        cell.enter(ClientKey(id: 6, name: "reader", root: directory.sub, isReadOnly: true))
+        cell.fails(.readOnly, acquire)
+        cell.enter(ClientKey(id: 7, name: "writer", root: directory.sub))
+        guard format > Feature.volumes.format else { return cell.fails(.stale, acquire) }
+        cell.succeeds(acquire)
+        #expect(tree.leases(within: id).map(\.session) == [cell.session])
+    }
+
     @Test("A conversion of log format 3 runs alone, even after an upgrade and a checkpoint")
     mutating func upgrade() throws {
         cell = Cell(withFormat: Feature.volumes.format)

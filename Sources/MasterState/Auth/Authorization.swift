@@ -63,4 +63,13 @@ extension FileTree {
         return key.squashesRoot ? try withoutRoot(change) : change
     }
 
+    /// The key under which a request for a write lease is checked. During a conversion, a key's
+    /// directory and its files can have different labels, so the directory's position decides.
+    func key(_ key: ClientKey, forLeaseOf id: VolumeID) -> ClientKey {
+        guard conversions[id] != nil, let volume = volumes[id] else { return key }
+        var widened = key
+        (widened.root, widened.squashesRoot) = (volume.root, false)
+        // A session also reaches its delegated directories, wherever they are.
+        return reaches(key.root, with: widened, by: .none) ? widened : key
+    }
 }

@@ -37,13 +37,15 @@ extension MasterState {
         if case .volume(let inner) = change, let scope = inner.undeletion?.scope {
             change = .volume(try deletedFiles(in: scope, for: session).permitted(inner))
         }
-        // This precedes the key's check, because a key no longer reaches a removed volume.
+        var key = keys.key(of: session)
         if case .volume(.acquire(let id, _, _)) = change,
-            format >= Feature.concurrentConversions.format, tree.isOutdated(label: id, of: session)
+            format >= Feature.concurrentConversions.format
         {
-            throw .notFound
+            // This precedes the key's check, because a key no longer reaches a removed volume.
+            if tree.isOutdated(label: id, of: session) { throw .notFound }
+            key = key.map { tree.key($0, forLeaseOf: id) }
         }
-        guard let key = keys.key(of: session) else { return change }
+        guard let key else { return change }
         return try tree.permitted(change, with: key, by: session)
     }
 
