@@ -114,6 +114,22 @@ extension LayerJob {
         #expect(found > 0)
     }
 
+    @Test("A chain that is too deep stops the snapshots of no other volume")
+    func depth() {
+        var own = Tenants()
+        let (deep, other) = (own.add("deep", files: 1), own.add("other", files: 1))
+        func refusals() -> [Bool] {
+            var leader = JobLeader()
+            leader.settle(own.tree)
+            return [deep, other].map { leader.jobs.isTooDeep($0.id, own.tree.volumes) }
+        }
+        own.overwrite(other)
+        for _ in 2..<Limits.refusedDepth { own.overwrite(deep) }
+        #expect(refusals() == [false, false])
+        own.overwrite(deep)
+        #expect(refusals() == [true, false])
+    }
+
     @Test("A write and a new goal cost the same beside any number of idle clones")
     func cost() {
         let costs = [100, 3_000].map { clones -> [Int] in
