@@ -17,6 +17,13 @@ struct VectorCoding {
             "notice": message(VolumeNotice.self), "receipt": message(VolumeReceipt.self),
             "archive": message(ArchiveReply.self),
             "keyupdate": message(KeyListUpdate.self), "keyrequest": message(KeyListRequest.self),
+            "permitnotice": message(PermitNotice.self),
+            "partialreceipt": message(PartialReceipt.self),
+            "checkpoint": VectorCoding { reader in
+                let head = try (0..<reader.remaining).map { _ in try reader.read(UInt8.self) }
+                let value = try CheckpointMessage(Frame(kind: .checkpoint, head: head, payload: []))
+                return (value, value.frame.head)
+            },
             "command": VectorCoding { reader in
                 let command = try Command(from: &reader)
                 var writer = ByteWriter()
