@@ -258,7 +258,7 @@ extension FileTree {
         let countsRows = format >= Feature.concurrentConversions.format
         let unseen = volumes.index.volumes(.removed, in: 0...UInt64.max).filter { id in
             (countsRows ? history.bytes(in: id) == 0 : !mayHaveRows(id))
-                && !volumes.index.contains(.removed, UInt64(id.rawValue))
+                && !volumes.index.contains(.nested, UInt64(id.rawValue))
         }
         guard !unseen.isEmpty else { return [] }
         let unused = Set(unseen).subtracting(leases.all.map { $0.volume })
