@@ -192,5 +192,11 @@ extension Cell {
             try writeFile(record, Array(process.utf8))
             try writeFile("\(path)/pids/\(member)", Array("\(running.pid)\n".utf8))
         }
+        // Until then, `martlet up` would take the masters of a new cell for lost.
+        try eventually("a master has created its disk") {
+            network.members.contains {
+                $0.hasPrefix("master") && access("\(path)/\($0)/disk", F_OK) == 0
+            }
+        }
     }
 }
