@@ -52,6 +52,6 @@ struct Fsck: ParsableCommand {
             write(error: "martlet: \(error.message)")
             exit = .operational
         }
-        Glibc.exit(exit.rawValue)
+        martlet.exit(exit.rawValue)
     }
 }

@@ -36,7 +36,7 @@ struct Health: ParsableCommand {
         }
         print(report, asJSON: json)
         if json, let failure = report.failure { write(error: "martlet: \(failure)") }
-        Glibc.exit(report.level.rawValue)
+        martlet.exit(report.level.rawValue)
     }
 }
 

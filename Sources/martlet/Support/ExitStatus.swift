@@ -50,3 +50,7 @@ extension MartletError {
         exit(status.rawValue)
     }
 }
+
+/// Ends the process without its exit handlers. Shadows `Glibc.exit`, in which libcrypto frees its
+/// state while other threads may still use it. The program buffers no output.
+func exit(_ status: Int32) -> Never { _exit(status) }
