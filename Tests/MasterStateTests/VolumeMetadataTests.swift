@@ -116,6 +116,35 @@ struct VolumeMetadataTests {
         volume.cell.succeeds(volume.newFile())
     }
 
+    @Test("A rewrite is admitted if its live metadata fits, whatever else the volume keeps")
+    func rewrites() {
+        var volume = VolumeCell.upgraded()
+        volume.snapshot("s")
+        volume.churn(4, in: volume.root)
+        volume.limit(5 * 170)
+        #expect(volume.size.isAtLimit)
+        let id = volume.id
+        volume.cell.fails(.quota, .volume(.claim(.rewrite(id, result: VolumeUsage(files: 6)))))
+        let fitting = VolumeClaim.rewrite(id, result: VolumeUsage(files: 5))
+        #expect(volume.cell.change(.volume(.claim(fitting))) == .done)
+        volume.cell.succeeds(volume.newFile())
+    }
+
+    @Test("A clone needs room for its extended attributes")
+    func clones() {
+        var volume = VolumeCell.upgraded()
+        let file = volume.cell.create("f", in: volume.root)
+        let value = [UInt8](repeating: 1, count: 935)
+        volume.cell.succeeds(.setExtendedAttribute(file, name: [1], value: value, flags: []))
+        volume.snapshot("s")
+        let source = file.inSnapshot(BarrierNumber(rawValue: 1))
+        let clone = Change.volume(.clone([CloneItem(source, .create, volume.root, name: [103])]))
+        volume.limit(volume.size.total + 900)
+        volume.cell.fails(.quota, clone)
+        volume.limit(volume.size.total + 1_170)
+        volume.cell.succeeds(clone)
+    }
+
     @Test("A limit bounds allowances, and never refuses a journal")
     func journals() {
         var volume = VolumeCell.upgraded()

@@ -26,6 +26,16 @@ extension FileTree {
         }
     }
 
+    /// The metadata of the extended attributes and link targets of the new inodes.
+    func extraBytes(cloning items: [CloneItem]) -> UInt64 {
+        items.reduce(0) { sum, item in
+            guard item.action == .create, let old = try? source(of: item).version else {
+                return sum
+            }
+            return sum + VolumeMetadata.Cost.of(old.extended) + UInt64(old.target.count)
+        }
+    }
+
     private func sources(of items: [CloneItem]) throws(FileError) -> [Source] {
         var names: Set<NamePlace> = []
         return try items.map { (item) throws(FileError) in

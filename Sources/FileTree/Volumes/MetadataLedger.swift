@@ -149,7 +149,8 @@ extension FileTree {
     // MARK: The limit
 
     /// Whether a limit refuses the change. It never refuses what an accepted write needs, a
-    /// removal, the restore of a deleted file, or a step of a rewrite.
+    /// removal, the restore of a deleted file, or a step of a rewrite. A rewrite as a whole is
+    /// checked against the live metadata alone, so that a restore can undo a removal.
     func exceedsMetadataLimit(_ change: Change, by session: SessionID) -> Bool {
         let need: (volume: VolumeID, inodes: UInt64)
         switch change {
@@ -159,7 +160,15 @@ extension FileTree {
         case .create(let creation)
         where volumes.metadataLimit(of: volume(of: creation.parent)) == .max:
             return false
-        case .create, .volume(.acquire), .volume(.clone), .volume(.claim):
+        case .volume(.claim(.rewrite(let id, _, _)?)):
+            let size = metadata(in: id)
+            let room = VolumeMetadata(live: size.live, limit: size.limit).room
+            return (charge(of: change)?.need.files ?? 0) > room
+        case .volume(.clone(let items)):
+            guard let charge = charge(of: change), volumes.metadataLimit(of: charge.volume) != .max
+            else { return false }
+            need = (charge.volume, charge.need.files + extraBytes(cloning: items) / Cost.inode)
+        case .create, .volume(.acquire), .volume(.claim):
             guard let charge = charge(of: change) else { return false }
             need = (charge.volume, charge.need.files)
         default: return false
@@ -167,6 +176,27 @@ extension FileTree {
         guard need.inodes > metadata(in: need.volume).room else { return false }
         if case .volume(.claim) = change { return true }
         return volumes.rewriter(of: need.volume) != session
+    }
+
+    /// Whether the limit refuses the session's new metadata in the inode's volume. The session then
+    /// gets no directory delegation there, because a journal would bypass the limit.
+    package func isAtMetadataLimit(_ inode: InodeID, for session: SessionID) -> Bool {
+        guard hasVolumes else { return false }
+        let id = volume(of: inode)
+        return volumes.metadataLimit(of: id) != .max && metadata(in: id).isAtLimit
+            && volumes.rewriter(of: id) != session
+    }
+
+    /// The delegation under which an applied journal entry has added metadata to a volume that is
+    /// now at its limit. New inodes are left out, because allowances bound them.
+    package func delegation(exceedingLimitWith entry: JournalEntry, of session: SessionID)
+        -> Delegation?
+    {
+        switch entry.change {
+        case .link(_, let inode, _), .setExtendedAttribute(let inode, _, _, _):
+            isAtMetadataLimit(inode, for: session) ? delegation(over: inode) : nil
+        default: nil
+        }
     }
 
     /// The inodes that the limit leaves for a new allowance; `.max` without a limit.

@@ -136,6 +136,11 @@ struct Sharing: Sendable {
             where !areHoldersKnown || files.holders(of: file.inode) != [session] {
                 writes.record(file, by: session)
             }
+        case (.journal(let entries), _) where context.metadata.tree.hasVolumes:
+            let tree = context.metadata.tree
+            for entry in entries {
+                recall(tree.delegation(exceedingLimitWith: entry, of: session), context)
+            }
         // Clear old recalls, so that they do not apply to the new delegation or lock.
         case (_, .delegated(let directories)): recalls.remove(directories, of: session)
         case (.lock(let lock, _), .opened) where lock.flavour != .posix && lock.flavour != .flock:
