@@ -96,6 +96,7 @@ public struct MartletError: Error, CustomStringConvertible, Sendable {
             case .readOnly:
                 "\(Self.text(of: EROFS)) (the client key is read-only, or the path is in a "
                     + "snapshot or a mirror)"
+            case .quota: "\(Self.text(of: EDQUOT)) (`martlet volume list` shows the limits)"
             default: Self.text(of: error.errno)
             }
         self.init(status, "\(what): \(reason)")

@@ -86,16 +86,33 @@ struct HeldClaim {
         if try isReserved(bound) { return }
         let result = try exact()
         if result != bound, try isReserved(result) { return }
-        let isOwn =
-            !volume.volume.settings.quota.covers(result)
-            || (result - volume.used).files > volume.metadata.room
-        throw MartletError(noRoomFor: result, in: isOwn ? volume.path.name : "an enclosing volume")
+        throw MartletError(noRoomFor: result, in: volume.limit(refusingRewriteTo: result))
+    }
+}
+
+extension VolumeStatus {
+    /// Names the limit that has refused a rewrite with this result.
+    func limit(refusingRewriteTo result: VolumeUsage) -> String {
+        let room = VolumeMetadata(live: metadata.live, limit: metadata.limit).room
+        return ownLimit(refusing: result, inodeRoom: room) ?? "the quota of an enclosing volume"
+    }
+    /// Names the limit that has refused a clone of this size.
+    func limit(refusingCloneOf need: VolumeUsage) -> String {
+        ownLimit(refusing: used + need, inodeRoom: metadata.room)
+            ?? "the quota of \(path.name) or of an enclosing volume"
+    }
+
+    private func ownLimit(refusing result: VolumeUsage, inodeRoom: UInt64) -> String? {
+        let quota = volume.settings.quota
+        if result.bytes > quota.bytes { return "the --size quota of \(path.name)" }
+        if result.files > quota.files { return "the --files quota of \(path.name)" }
+        return (result - used).files > inodeRoom ? "the --metadata limit of \(path.name)" : nil
     }
 }
 
 extension MartletError {
-    init(noRoomFor usage: VolumeUsage, in place: String) {
-        self.init(file: .quota, "\(usage.bytes) bytes in \(usage.files) files do not fit \(place)")
-        message += "; raise it with martlet volume set --size or --files, or with --metadata"
+    init(noRoomFor usage: VolumeUsage, in limit: String) {
+        self.init(file: .quota, "\(usage.bytes) bytes in \(usage.files) files do not fit \(limit)")
+        message += "; raise it with martlet volume set"
     }
 }

@@ -172,7 +172,9 @@ package struct VolumeService: Sendable {
 
     private static func error(_ refusal: Refusal, _ what: String) -> MartletError {
         let isUnknown = refusal.cause == .unknownVolume || refusal.cause == .unknownSnapshot
-        return MartletError(isUnknown ? .notFound : .refusedAsUnsafe, "\(what): \(refusal)")
+        let note =
+            refusal.cause == .metadataLimit ? "; the snapshots of enclosing volumes count too" : ""
+        return MartletError(isUnknown ? .notFound : .refusedAsUnsafe, "\(what): \(refusal)\(note)")
     }
 
     private func refusal(of change: VolumeChange, _ what: String) throws(MartletError) -> Refusal? {

@@ -28,6 +28,7 @@ func metadataLimit() throws {
     let health = try HealthReport(overview, OlderLeader())
     #expect(health.text.hasPrefix("MARTLET WARNING: VOLUME_METADATA_LIMIT\n"))
     #expect(health.text.contains("EDQUOT") && health.text.contains("--metadata SIZE"))
+    #expect(health.text.contains("enclosing"))
     #expect(health.json.encoded().contains(#""subjects": ["volume /db"]"#))
 
     let volume = Volume(id: VolumeID(rawValue: 1), root: .root, parent: .none)

@@ -39,6 +39,7 @@ extension SpaceFacts {
             + "(martlet deleted purge PATH)"
         guard code != .volumeMetadataLimit else {
             return freeing + ", or raise the limit (martlet volume set PATH --metadata SIZE)"
+                + "; the snapshots of enclosing volumes count too"
         }
         let first = largest.isEmpty ? "remove files" : freeing
         let last = largest.isEmpty ? "" : "; martlet volume set PATH --metadata limits a volume"

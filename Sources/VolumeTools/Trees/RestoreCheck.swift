@@ -79,7 +79,7 @@ struct RestoreCheck {
             if quota.covers(status.used + change.added - change.removed) { continue }
             let result = try measure(status.volume.root)
             guard quota.covers(result) else {
-                throw MartletError(noRoomFor: result, in: status.path.name)
+                throw MartletError(noRoomFor: result, in: status.limit(refusingRewriteTo: result))
             }
         }
     }

@@ -155,7 +155,10 @@ package struct TreeClone {
         guard try isSquashed || fileSystem.attributes(place.parent).volume != .none else { return }
         let need = try service.usage(ofTree: top.inode, progress, check: checkSquash)
         guard try claim.fits(.clone(place, need: need)) else {
-            throw MartletError(noRoomFor: need, in: "the target's volume")
+            // A client key may be unable to list the volume.
+            let volume = try? service.status(of: fileSystem.attributes(place.parent).volume)
+            let limit = volume?.limit(refusingCloneOf: need) ?? "a limit of the target's volume"
+            throw MartletError(noRoomFor: need, in: limit)
         }
     }
 

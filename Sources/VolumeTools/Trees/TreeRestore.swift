@@ -13,6 +13,7 @@ package struct TreeRestore {
     /// An interrupted restore may have taken the last free snapshot. Its repetitions use some of
     /// those that a claim allows beyond the limit.
     private static let spareSnapshots = 3
+    private static let safetyPrefix = "before-restore-"
 
     private let service: VolumeService
     private let volume: VolumeStatus
@@ -20,6 +21,15 @@ package struct TreeRestore {
 
     package init(_ volume: VolumeStatus, _ service: VolumeService, _ progress: ToolProgress) {
         (self.volume, self.service, self.progress) = (volume, service, progress)
+    }
+
+    /// The snapshots that earlier attempts to restore `target` may have saved, oldest first.
+    /// Nothing records whether those restores were completed.
+    package static func earlierStates(in snapshots: [VolumeSnapshot], target: VolumeSnapshot)
+        -> [String]
+    {
+        snapshots.filter { $0.id > target.id && $0.name.hasPrefix(safetyPrefix) }
+            .suffix(spareSnapshots).map(\.name)
     }
 
     /// Restores a snapshot. Returns the snapshot that keeps the previous state.
@@ -51,7 +61,7 @@ package struct TreeRestore {
         -> (Plan, VolumeSnapshot)
     {
         let snapshots = try service.snapshots(of: volume)
-        let mayBeRepeated = snapshots.last?.name.hasPrefix("before-restore-") == true
+        let mayBeRepeated = snapshots.last?.name.hasPrefix(Self.safetyPrefix) == true
         guard snapshots.count < Limits.snapshots + (mayBeRepeated ? Self.spareSnapshots : 0) else {
             throw MartletError(.refusedAsUnsafe, "\(Refusal(.tooManySnapshots, 0))")
         }

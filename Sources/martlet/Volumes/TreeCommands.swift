@@ -94,6 +94,14 @@ struct SnapshotRestore: ParsableCommand {
             let path = try argument.resolve(service, .destroying)
             let volume = try service.volume(at: path)
             let target = try service.snapshot(name, of: volume)
+            let snapshots = try service.snapshots(of: volume)
+            let earlier = TreeRestore.earlierStates(in: snapshots, target: target)
+            if !earlier.isEmpty {
+                Warnings.report(
+                    "if this repeats an interrupted restore, the state that it saves is partly "
+                        + "restored. Earlier restores saved "
+                        + earlier.map(\.shown).joined(separator: ", "))
+            }
             return (path, try TreeRestore(volume, service, progress).restore(target))
         }
         if arguments.json {
