@@ -19,6 +19,23 @@ import Wire
         #expect(cell.snapshot("b") == .done)
     }
 
+    @Test("A refused snapshot names the client that has not flushed", arguments: [0, 1])
+    func lateClient(late: Int) throws {
+        let cell = try VolumeGroup()
+        let group = cell.group
+        let holders = [try cell.lease(), try #require(group.openSession(3))]
+        _ = group.change(holders[1], 1, .volume(.acquire(cell.volume, number: 1, need: .zero)))
+        let number = RequestNumber(rawValue: 100)
+        let snapshot = MetadataRequest(
+            session: cell.session, number: number, firstIncomplete: number,
+            change: .volume(.snapshot(cell.volume, name: "a", .manual, identity: 1)))
+        try #require(group.ask(snapshot, of: 0) == .outcome(.retry))
+        #expect(group.query(.volume(.flushed(cell.volume)), holders[1 - late]) == .outcome(.done))
+        group.run(milliseconds: 9_000)
+        let refusal = Refusal(.leaseHeld, holders[late].rawValue)
+        #expect(group.ask(snapshot) == .outcome(.refused(refusal)))
+    }
+
     @Test("With client keys, a snapshot is unreadable until older permits are refused (V10)")
     func permits() throws {
         let cell = try VolumeGroup(hasReceipts: true)

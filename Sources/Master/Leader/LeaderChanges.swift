@@ -190,7 +190,7 @@ extension Leader {
         switch requests.finish(proposed) {
         case .leader(let purpose): finish(purpose, outcome, &context)
         case .client(let address, let opensFile, let isExtended):
-            let outcome = located(outcome, &context)
+            let outcome = located(volumes.attributed(outcome, of: action), &context)
             var reply = MetadataReply.outcome(outcome)
             if case .client(let session, let number, _, let change) = action {
                 sharing.didApply(

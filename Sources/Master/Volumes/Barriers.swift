@@ -43,10 +43,18 @@ struct Barriers: Sendable {
         let owner: Owner
         var phase: Phase
         var deadline: Instant
+        /// A session that had not answered its recall when the deadline passed.
+        var lateSession: SessionID?
 
         var delays: Bool { phase != .ready && phase != .over }
         var withholds: Bool {
             if case .pausing = phase { true } else { phase == .ready }
+        }
+        func awaitedSession(_ tree: FileTree) -> SessionID? {
+            tree.leases(within: key.volume).first { lease in
+                guard case .flushing(let holders) = phase else { return true }
+                return holders.contains(Holder(session: lease.session, volume: lease.volume))
+            }?.session
         }
     }
     /// An unanswered recall is sent again after this time.
@@ -77,6 +85,14 @@ struct Barriers: Sendable {
     func delays(_ owner: Owner) -> Bool { keys[owner].flatMap { attempts[$0] }?.delays == true }
     func withholds(_ volume: VolumeID, _ tree: FileTree) -> Bool {
         covering(volume, tree).contains { $0.withholds }
+    }
+    /// Makes a refusal name the client that delayed the barrier. The state machine names the first
+    /// holder of a lease, which may have answered in time.
+    func attributed(_ outcome: Outcome, of owner: Owner) -> Outcome {
+        guard case .refused(let refusal) = outcome, refusal.cause == .leaseHeld,
+            let key = keys[owner], let late = attempts[key]?.lateSession
+        else { return outcome }
+        return .refused(Refusal(.leaseHeld, late.rawValue))
     }
     /// The barriers of the volume and of those that enclose it.
     private func covering(_ volume: VolumeID, _ tree: FileTree) -> [Attempt] {
@@ -125,6 +141,7 @@ struct Barriers: Sendable {
             // Drop a timed-out barrier that no request or schedule has finished.
             case .over where now >= attempt.deadline: finish(attempt.owner)
             case _ where now >= attempt.deadline:
+                attempts.update(attempt.key) { $0.lateSession = attempt.awaitedSession(tree) }
                 attempts.update(attempt.key) { ($0.phase, $0.deadline) = (.over, pauseEnd) }
                 releases += 1
             case .flushing(let holders):

@@ -117,6 +117,14 @@ struct VolumeScheduler: Sendable {
         }
     }
 
+    /// Names the late client in the outcome of a request. It must precede `didApply`.
+    func attributed(_ outcome: Outcome, of action: Command.Action) -> Outcome {
+        guard case .refused = outcome, case .client(let session, let number, _, _) = action else {
+            return outcome
+        }
+        return barriers.attributed(outcome, of: .request(session, number))
+    }
+
     /// Updates the barriers after an applied change.
     mutating func didApply(
         _ change: VolumeChange, _ number: RequestNumber, of session: SessionID,
@@ -257,6 +265,7 @@ struct VolumeScheduler: Sendable {
     mutating func finishSchedule(
         of volume: VolumeID, _ outcome: Outcome, _ context: inout MasterContext
     ) {
+        let outcome = barriers.attributed(outcome, of: .schedule(volume))
         barriers.finish(.schedule(volume))
         guard case .refused(let refusal) = outcome else {
             schedules.succeed(volume)
