@@ -21,4 +21,16 @@ extension VolumeCommandTests {
             #expect(try !cell.martlet("events").output.contains("was ended by the masters"))
         }
     }
+
+    @Test("Creating an existing volume names the command that applies the settings")
+    func repeatedCreation() throws {
+        try Cell.with(["--masters", "1", "--chunkservers", "1", "--goal", "1"]) { cell in
+            try cell.martlet("volume", "create", "/a b", "--yes")
+            let sized = try cell.attempt(["volume", "create", "/a b", "--size", "1MiB"])
+            #expect(sized.status == 9)
+            #expect(sized.errors.contains("not applied: run martlet volume set '/a b' --size 1MiB"))
+            let plain = try cell.attempt(["volume", "create", "/a b"])
+            #expect(plain.status == 9 && !plain.errors.contains("settings"))
+        }
+    }
 }

@@ -33,8 +33,20 @@ struct VolumeOptions: ParsableArguments {
     @Option(help: "The name of the hidden directory of snapshots. Default: .snapshots.")
     var snapshotDir: String?
 
-    var isEmpty: Bool {
-        [size, files, metadata, goal, keepDeleted, snapshotDir].allSatisfy { $0 == nil }
+    /// The given options, quoted for a shell.
+    private var arguments: [String] {
+        let all: [(String, String?)] = [
+            ("size", size), ("files", files), ("metadata", metadata), ("goal", goal),
+            ("keep-deleted", keepDeleted), ("snapshot-dir", snapshotDir),
+        ]
+        return all.compactMap { name, value in value.map { "--\(name) \($0.shellQuoted)" } }
+    }
+    var isEmpty: Bool { arguments.isEmpty }
+
+    /// The command that applies these settings to an existing volume.
+    fileprivate func command(for path: RemotePath) -> String {
+        "martlet volume set \(String(path: path.bytes).shellQuoted) "
+            + arguments.joined(separator: " ")
     }
 
     /// Warns of valid settings that are probably not what the operator means.
@@ -175,7 +187,7 @@ struct VolumeCreate: ParsableCommand {
                     "after its first volume, the cell refuses older releases of Martlet for good")
             }
             try options.warn(service)
-            let conversion = try VolumeConversion(creating: path, service, as: .process)
+            let conversion = try begin(path, service)
             if wait.detach {
                 let started = try conversion.status().map { [$0] } ?? []
                 return print(VolumeReport(started), asJSON: json)
@@ -188,6 +200,21 @@ struct VolumeCreate: ParsableCommand {
                     .partlyDone,
                     "the volume was created without its settings (martlet volume set): \(error)")
             }
+        }
+    }
+
+    private func begin(_ path: RemotePath, _ service: VolumeService) throws(MartletError)
+        -> VolumeConversion
+    {
+        do throws(MartletError) {
+            return try VolumeConversion(creating: path, service, as: .process)
+        } catch {
+            guard error.status == .refusedAsUnsafe, !options.isEmpty,
+                (try? service.volume(at: path))?.volume.state == .active
+            else { throw error }
+            throw MartletError(
+                .refusedAsUnsafe,
+                "\(error). The settings were not applied: run \(options.command(for: path))")
         }
     }
 }
