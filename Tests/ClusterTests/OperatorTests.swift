@@ -25,7 +25,9 @@ import Testing
             try eventually("all is well") { try health(cell).status == 0 }
             let well = try cell.attempt(["health"])
             #expect(well.output.hasPrefix("MARTLET OK\n"))
-            #expect(well.output.contains("redundancy: full"))
+            try eventually("all sets serve") {
+                try cell.attempt(["health"]).output.contains("redundancy: full")
+            }
 
             try cell.kill("chunkserver-2")
             var outcome = try health(cell)

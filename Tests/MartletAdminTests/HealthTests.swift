@@ -26,6 +26,13 @@ func serverDown() throws {
     #expect(metric("SERVER_DOWN", report) == 1 && metric("UNKNOWN", report) == 0)
 }
 
+@Test("An unavailable set does not count as full redundancy")
+func unavailableSet() throws {
+    let report = try HealthReport(SampleCell(down: [1, 2, 3]).overview, OlderLeader())
+    #expect(report.text.contains("redundancy: 1 sets are waiting for a replica"))
+    #expect(report.json.encoded().contains(#""seconds": null"#))
+}
+
 @Test("A muted code counts again when the mute expires")
 func mutes() throws {
     var cell = SampleCell(down: [4])

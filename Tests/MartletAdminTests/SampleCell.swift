@@ -23,7 +23,7 @@ struct SampleCell {
     }
 
     /// Server N has disk 100 + N.
-    private func server(_ number: UInt64) -> ServerStatus {
+    func server(_ number: UInt64) -> ServerStatus {
         let stored: UInt64 = members.contains(number) ? 1 << 30 : 0
         let disk = DiskReport(
             disk: DiskID(rawValue: 100 + number), incarnation: Incarnation(rawValue: 1),
@@ -61,10 +61,13 @@ struct SampleCell {
             hasRot: false, isVoter: true, isStranger: false, durable: slot, chosen: slot,
             checkpoint: slot, firstKept: slot)
         let short: UInt64 = members.count < 3 ? 1 : 0
+        let waiting: UInt64 = members.allSatisfy { down.contains($0) } ? 1 : 0
         let status = CellStatus(
             cell: CellID(high: 1, low: 2), goal: 3, configuration: 1, round: 1, chosen: slot,
             applied: slot, masters: [master], servers: (1...serverCount).map(server),
-            sets: SetCounts(total: 1, healthy: 1 - short, waiting: 0, underReplicated: short),
+            sets: SetCounts(
+                total: 1, healthy: 1 - max(short, waiting), waiting: waiting, underReplicated: short
+            ),
             files: 1, directories: 1, sessions: 0, fileBytes: 2 << 30)
         let operations = CellOperations(
             draining: [], rebalance: nil, unknownSets: [], repairBytes: short << 30,

@@ -8,6 +8,8 @@ import Wire
 struct RedundancyReport {
     /// The number of under-replicated sets.
     var lacking: UInt64
+    /// The number of sets with a member that is down or reconciling.
+    var waiting: UInt64
     var bytes: UInt64
     /// The total copy rate in bytes per second; 0 if nothing is being copied.
     var rate: UInt64
@@ -16,6 +18,7 @@ struct RedundancyReport {
 
     init(_ status: CellStatus, _ operations: CellOperations) {
         lacking = status.sets.underReplicated
+        waiting = status.sets.waiting
         bytes = operations.repairBytes
         rate = operations.copyRate
         wait = Int(operations.repairWait)
@@ -30,11 +33,14 @@ struct RedundancyReport {
 
     /// The estimated seconds until full redundancy; nil if unknown.
     var seconds: Int? {
-        if lacking == 0 { return 0 }
+        if lacking == 0 { return waiting == 0 ? 0 : nil }
         return wait == 0 && rate == 0 ? nil : wait + Self.seconds(toCopy: bytes, rate)
     }
 
     var text: String {
+        if lacking == 0, waiting > 0 {
+            return "\(waiting) sets are waiting for a replica that is down or not ready"
+        }
         guard lacking > 0 else { return "full: every set has all its replicas" }
         let head = "\(lacking) sets are under-replicated, \(Amounts.human(bytes)) to copy"
         let copying = "about \(Self.seconds(toCopy: bytes, rate)) s"

@@ -165,7 +165,7 @@ const pages = {
       status && make("div", { class: "cards" },
         card("Raw space", bytes(status.capacity - status.used) + " free", usageBar(used), make("span", { class: "faint" }, bytes(status.used) + " of " + bytes(status.capacity) + " used; room for about "
           + bytes(Math.max(0, status.capacity - status.used) / status.goal) + " of files at goal " + status.goal)),
-        card("Replicas", lacking === 0 ? "complete" : count(lacking) + " sets degraded",
+        card("Replicas", lacking > 0 ? count(lacking) + " sets degraded" : status.sets.waiting > 0 ? count(status.sets.waiting) + " sets waiting" : "complete",
           make("span", { class: "faint" }, lacking === 0 ? count(status.sets.total) + " sets" : bytes(health.redundancy.bytes_to_copy) + " to copy")),
         card("Content", bytes(status.file_bytes), make("span", { class: "faint" }, count(status.files) + " files, " + count(status.directories) + " directories")),
         card("Requests per second", top === noLoad ? "–" : count(requests), line(trend.requests, "requests per second")),
@@ -227,7 +227,7 @@ const pages = {
       make("h1", {}, "Replication in progress"),
       make("p", {}, redundancy.sets_lacking > 0
         ? count(redundancy.sets_lacking) + " sets are under-replicated, " + bytes(redundancy.bytes_to_copy) + " to copy" + (redundancy.seconds === null ? "" : ", about " + count(redundancy.seconds) + " s")
-        : "Every set has all its replicas."),
+        : redundancy.seconds === null ? "Some sets are waiting for a replica that is down or not ready." : "Every set has all its replicas."),
       tasks.length > 0 ? make("div", { class: "cards" }, tasks) : make("p", { class: "faint" }, "Nothing is being copied."),
       make("h2", {}, "Latest rebalance plan"),
       plan.plan === null ? make("p", { class: "faint" }, "No plan has been applied.") : make("div", { class: "card" }, "plan " + plan.plan + ": " + plan.state,
