@@ -8,6 +8,7 @@ package import Base
 package import Client
 package import MartletKit
 import Platform
+import VolumeTools
 package import Wire
 
 package struct Admin: SetSource, Sendable {
@@ -165,7 +166,9 @@ package struct Admin: SetSource, Sendable {
         } catch {
             throw error == .notSupported ? .olderMasters : MartletError(file: error, what)
         }
-        if let refusal { throw MartletError(.refusedAsUnsafe, "\(what): \(refusal)") }
+        guard let refusal else { return }
+        let text = refusal.text(naming: try? fileSystem.admin.status().servers)
+        throw MartletError(.refusedAsUnsafe, "\(what): \(text)")
     }
 
     /// Performs an operation on all of the servers, or on none.

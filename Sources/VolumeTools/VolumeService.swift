@@ -143,7 +143,7 @@ package struct VolumeService: Sendable {
         while let refusal = try refusal(of: change, what) {
             let isBarrier = refusal.cause == .leaseHeld || refusal.cause == .truncationPending
             guard isBarrier, attempts < Self.barrierAttempts else {
-                throw Self.error(refusal, what)
+                throw failure(refusal, what)
             }
             Warnings.report(
                 "\(what): \(refusal). Trying again in \(Limits.barrierRetry.wholeSeconds) s")
@@ -160,7 +160,7 @@ package struct VolumeService: Sendable {
             let waited = BootClock.now() - start
             guard refusal.cause == .conversionOpen, waited < Self.conversionWait,
                 cancellation?.isCancelled != true
-            else { throw Self.error(refusal, what) }
+            else { throw failure(refusal, what) }
             if waited > .seconds(1), !exchange(&isReported, with: true) {
                 Warnings.report(
                     "\(what): waiting for the creation or removal of a volume (martlet volume list)"
@@ -170,11 +170,12 @@ package struct VolumeService: Sendable {
         }
     }
 
-    private static func error(_ refusal: Refusal, _ what: String) -> MartletError {
+    private func failure(_ refusal: Refusal, _ what: String) -> MartletError {
         let isUnknown = refusal.cause == .unknownVolume || refusal.cause == .unknownSnapshot
         let note =
             refusal.cause == .metadataLimit ? "; the snapshots of enclosing volumes count too" : ""
-        return MartletError(isUnknown ? .notFound : .refusedAsUnsafe, "\(what): \(refusal)\(note)")
+        let text = refusal.text(naming: try? fileSystem.admin.status().servers)
+        return MartletError(isUnknown ? .notFound : .refusedAsUnsafe, "\(what): \(text)\(note)")
     }
 
     private func refusal(of change: VolumeChange, _ what: String) throws(MartletError) -> Refusal? {

@@ -44,6 +44,15 @@ import Wire
         #expect(lines.allSatisfy { $0.count <= 80 && !$0.contains("\u{1B}") })
     }
 
+    @Test("A newline in a path does not end the row")
+    func newline() {
+        let volume = Volume(id: VolumeID(rawValue: 1), root: .root, parent: .none)
+        let status = VolumeStatus(volume, path: Array("/a\nb".utf8))
+        let lines = TenantTable(keys: [], load: [:], volumes: [status], TenantSelection())
+            .lines(width: 80, height: 10)
+        #expect(lines.count == 2 && lines[1].contains(#"/a\nb"#))
+    }
+
     @Test("The table of 4,096 volumes fits the screen, and its JSON keeps to the limit")
     func bounds() {
         let table = self.table(TenantSelection(order: .stored, limit: 50), volumes: 4_096)

@@ -160,8 +160,8 @@ package struct TenantTable: JSONConvertible {
         }
         let cells = shown.map { row -> [String] in
             [
-                cut(row.name.printable, to: keyWidth),
-                cut(row.volume?.text.printable ?? "-", to: room - keyWidth),
+                cut(row.name.pathBytes.name.printable, to: keyWidth),
+                cut(row.volume?.path.name.printable ?? "-", to: room - keyWidth),
                 TopTable.rate(row.load.requests), Amounts.human(UInt64(row.load.bytes)),
                 row.volume.map { Amounts.human($0.stored) } ?? "-",
                 row.volume.map { Amounts.human($0.metadata) } ?? "-",
