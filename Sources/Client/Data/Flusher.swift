@@ -454,6 +454,8 @@ final class Flusher: Sendable {
             let closed = flushList.nodes.filter { node in
                 node.inode != victim && node.state.withLock { $0.buffer.isDeferred }
             }
+            let start = BootClock.now()
+            defer { SlowRequests.note("flush of files closed earlier", since: start) }
             try settle(closed, deadline)
         }
         // The journal of a dead session is reported as lost before the change can proceed.

@@ -19,11 +19,16 @@ package enum SlowRequests {
 
     /// Called when a request has completed or failed.
     static func note(_ frame: Frame, to whom: PeerAddress, since: Instant) {
-        let end = BootClock.now()
-        guard end - since >= least else { return }
+        guard BootClock.now() - since >= least else { return }
         let name = RequestNames.all[RequestNames.number(of: frame)]
         guard !RequestNames.isPatient(name) else { return }
-        let text = "\(name) at \(whom.logText)"
+        note("\(name) at \(whom.logText)", since: since)
+    }
+
+    /// Records a wait that has just ended. It may consist of many requests that failed quickly.
+    static func note(_ text: String, since: Instant) {
+        let end = BootClock.now()
+        guard end - since >= least else { return }
         entries.withLock { entries in
             if entries.count == bound { entries.removeFirst() }
             entries.append(Entry(text: text, since: since, end: end))
