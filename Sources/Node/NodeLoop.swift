@@ -10,6 +10,7 @@
 //  4. Connections with a retired cell key or an invalid client key end within about a second.
 //  5. In a cell with volumes, no connection has a version without `Feature.volumes`. An older
 //     client would read the gaps of a layer as zeros.
+//  6. The loop polls its sockets between turns, however busy the core is (`PollGate`).
 
 package import Base
 package import Logging
@@ -91,6 +92,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private var wakeTime = Instant(nanoseconds: .max)
     private var inbox: [NodeEvent] = []
     private var isTurnScheduled = false
+    private var polls = PollGate()
     private var isStopped = false
     private var wake: (task: Scheduled<Void>, timer: WakeTimer)?
     private var routes: [Peer: PeerRoute] = [:]
@@ -136,6 +138,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
         let node = NodeLoop(configuration, disk, mailbox, logger, halted)
         if configuration.identity.role == .chunkServer { node.startReader() }
         do throws(TransportError) {
+            try node.startPollGate()
             let listener = try Listener.open(
                 network: configuration.network, socket: configuration.socket,
                 credentials: node.dialer.credentials, owner: node, counters: node.counters,
@@ -200,6 +203,15 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
         }
     }
 
+    /// Runs before the loop has any work.
+    private func startPollGate() throws(TransportError) {
+        do {
+            try polls.start(on: eventLoop) { if self.polls.reopen() { self.scheduleTurn() } }
+        } catch {
+            throw .cannotListen(address: "the event loop's pipe", reason: "\(error)")
+        }
+    }
+
     /// Closes all connections, waits for pending disk operations, and ends all threads. Blocks, so
     /// it must not be called on an event loop.
     package func stop() {
@@ -210,6 +222,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
             }
             self.isStopped = true
             self.wake?.task.cancel()
+            self.polls.stop()
             listener?.close()
             for link in self.links { link.close() }
             exchange(&self.reader, with: nil)?.close()
@@ -225,6 +238,10 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
 extension NodeLoop {
     private func add(_ event: NodeEvent) {
         inbox.append(event)
+        scheduleTurn()
+    }
+
+    private func scheduleTurn() {
         guard !isTurnScheduled else { return }
         isTurnScheduled = true
         eventLoop.execute { self.turn() }
@@ -232,7 +249,7 @@ extension NodeLoop {
 
     private func turn() {
         isTurnScheduled = false
-        guard !isStopped, let core else { return }
+        guard !isStopped, let core, polls.admitTurn() else { return }
         let received = inbox.count
         mailbox.move(to: &inbox)
         let time = NodeTime.current
@@ -260,6 +277,7 @@ extension NodeLoop {
         budget.age(at: time.now)
         if !held.isEmpty || budget.isOver { holdBack() }
         scheduleWake(from: time.now)
+        polls.endTurn(after: NodeTime.current.now - time.now)
     }
 
     /// Once a second, refreshes the surroundings and closes connections with invalid keys.

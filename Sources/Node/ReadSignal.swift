@@ -1,10 +1,10 @@
-// Wakes an event loop when reads of its `AsyncReader` have ended.
+// Wakes an event loop when an eventfd or a pipe becomes readable.
 
 import Glibc
 import NIOCore
 import NIOPosix
 
-/// The handler of a channel that reads an eventfd. The channel ends with its loop.
+/// The handler of a channel that reads the descriptor. The channel ends with its loop.
 final class ReadSignal: ChannelInboundHandler, Sendable {
     typealias InboundIn = ByteBuffer
 
@@ -12,12 +12,12 @@ final class ReadSignal: ChannelInboundHandler, Sendable {
 
     private init(_ signalled: @escaping @Sendable () -> Void) { self.signalled = signalled }
 
-    /// Calls `signalled` on the loop after each reset of the eventfd. Blocks, so it must not be
+    /// Calls `signalled` on the loop after each read of the descriptor. Blocks, so it must not be
     /// called on an event loop.
     static func watch(
-        _ eventFD: Int32, on loop: any EventLoop, _ signalled: @escaping @Sendable () -> Void
+        _ descriptor: Int32, on loop: any EventLoop, _ signalled: @escaping @Sendable () -> Void
     ) throws {
-        let copy = fcntl(eventFD, F_DUPFD_CLOEXEC, 0)
+        let copy = fcntl(descriptor, F_DUPFD_CLOEXEC, 0)
         guard copy >= 0 else { throw IOError(errnoCode: errno, reason: "dup") }
         _ = try NIOPipeBootstrap(group: loop)
             .channelInitializer { $0.pipeline.addHandler(ReadSignal(signalled)) }

@@ -56,6 +56,18 @@ struct NodeLoopTests {
         #expect(steps <= 16)
     }
 
+    @Test("A core with continuous work still receives requests")
+    func busyCore() throws {
+        let node = try ToyNode(master(1))
+        defer { node.stop() }
+        let dialer = dialer()
+        defer { dialer.shutDown() }
+        let connection = try dialer.connect(to: node.address)
+        let toggle = Frame(kind: .metadataRequest, head: [9])
+        #expect(try connection.call(toggle, timeout: .seconds(60)).head == [0])
+        #expect(try connection.call(toggle, timeout: .seconds(60)).head == [1])
+    }
+
     @Test("Masters reach each other on demand, in order, also after one was away")
     func masters() throws {
         let second = try ToyNode(master(2))

@@ -43,6 +43,8 @@ struct ToyCore: NodeCore {
     let journal: Journal
     var wakeTime = Instant.zero
     private var operation: UInt64 = 0
+    /// The remaining turns of continuous work.
+    private var busyTurns = 0
     private var answers: [DiskOperation: (Peer, Frame)] = [:]
 
     init(_ journal: Journal) { self.journal = journal }
@@ -63,6 +65,10 @@ struct ToyCore: NodeCore {
                 break
             }
         }
+        if busyTurns > 0 {
+            (busyTurns, wakeTime) = (busyTurns - 1, time.now)
+            usleep(3_000)
+        }
         return effects
     }
     private mutating func answer(_ frame: Frame, of client: Peer, _ effects: inout [NodeEffect]) {
@@ -81,6 +87,12 @@ struct ToyCore: NodeCore {
             effects.append(.send(client, frame))
         case 3:
             effects.append(.halt("as told"))
+        case 9:
+            // Starts or ends continuous work. The reply tells whether the core was busy.
+            var reply = frame
+            reply.head = [busyTurns > 0 ? 1 : 0]
+            busyTurns = busyTurns > 0 ? 0 : 2_000
+            effects.append(.send(client, reply))
         case 5:
             effects += (Self.oversizedFrames + [frame]).map { .send(client, $0) }
         default:
