@@ -51,13 +51,15 @@ def cpu_seconds(pids: Path) -> float:
     return sum(map(process_seconds, _pids(pids)))
 
 
-def settle(directories: list[Path], limit: float) -> None:
-    """Wait until each target uses less than a quarter of a core, for at most `limit` seconds."""
-    window, deadline = 0.02, time.monotonic() + limit
+def settle(
+    directories: list[Path], limit: float, window: float = 0.02, share: float = 0.25
+) -> None:
+    """Wait until each target uses less than `share` of a core, for at most `limit` seconds."""
+    deadline = time.monotonic() + limit
     while time.monotonic() < deadline:
         before = {pids: cpu_seconds(pids) for pids in directories}
         time.sleep(window)
-        if all(cpu_seconds(pids) - used < window / 4 for pids, used in before.items()):
+        if all(cpu_seconds(pids) - used < window * share for pids, used in before.items()):
             return
 
 
