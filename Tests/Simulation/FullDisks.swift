@@ -34,7 +34,8 @@ extension ReplicasScenario {
         history.refusals = []
         let before = history.acknowledged
         for client in clients { client.goOn(.max, .fill) }
-        let deadline = world.now + .seconds(60)
+        // A single client with small writes needs about a minute.
+        let deadline = world.now + .seconds(180)
         while world.failure == nil, history.refusals.count < 12 {
             guard world.now < deadline else {
                 return world.fail("fill", "\(when): no write finds a disk full")
