@@ -93,6 +93,14 @@ extension ReplicasScenario {
             reserve: store.reserve, all: store.capacity)
     }
 
+    /// Whether every disk outside the set is full, so that a repair must wait (C20).
+    func lacksRoom(toRepair set: SetID) -> Bool {
+        let disks = (1...world.nodes.count - masters).map { DiskID(rawValue: UInt64($0)) }
+        return disks.allSatisfy {
+            latest[set]?.members.contains($0) == true || store(of: $0)?.fill == .full
+        }
+    }
+
     private func store(of disk: DiskID) -> DiskStore? {
         let node = world.nodes[masters + Int(disk.rawValue) - 1]
         return (node.core as? ChunkServerCore)?.store

@@ -207,6 +207,7 @@ final class ReplicasScenario: Scenario, WorldObserver {
         let used = Set(history.chunks.map(\.set)).sorted()
         while world.failure == nil {
             let small = used.filter { latest[$0].map { $0.members.count < wanted } ?? false }
+                .filter { !isFull || !lacksRoom(toRepair: $0) }
             let left = leftovers
             if small.isEmpty, left.isEmpty { return }
             let learners = reports.values.compactMap { $0.learner?.durable }.sorted()
