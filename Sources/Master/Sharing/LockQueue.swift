@@ -43,7 +43,7 @@ struct LockQueue: Sendable {
     private static let bound = 8_192
 
     private var places: [InodeID: [Place]] = [:]
-    private var count = 0
+    private var shares = TenantShares()
     private var releases: UInt64 = 0
     private(set) var wakeTime = Instant(nanoseconds: .max)
 
@@ -60,36 +60,34 @@ struct LockQueue: Sendable {
         let place = Place(
             session: session, lock: lock, tenant: tenant, waiter: waiter, until: until)
         if let index = vacantPlace(lock, session) {
+            release(self[lock.inode][index])
             places[lock.inode]?[index] = place
         } else {
-            let hasRoom = Tenant.hasRoom(
-                holding: places.values.joined().count(where: { $0.tenant == tenant }),
-                total: count, limit: Self.bound)
-            guard hasRoom else { return false }
+            guard shares.hasRoom(for: tenant, limit: Self.bound) else { return false }
             places[lock.inode, default: []].append(place)
-            count += 1
         }
+        shares.add(1, to: tenant)
         return true
     }
     /// Removes an owner from the queue after it has acquired the lock or stopped waiting.
     mutating func finish(_ lock: FileLock, of session: SessionID) {
-        guard count > 0, let index = vacantPlace(lock, session) else { return }
+        guard !places.isEmpty, let index = vacantPlace(lock, session) else { return }
         var rest = self[lock.inode]
-        rest.remove(at: index)
+        release(rest.remove(at: index))
         store(rest, of: lock.inode)
         if !rest.isEmpty { wakeTime = .zero }
     }
     private func vacantPlace(_ lock: FileLock, _ session: SessionID) -> Int? {
         self[lock.inode].firstIndex { $0.waiter == nil && $0.session == session && $0.lock == lock }
     }
+    private mutating func release(_ place: Place) { shares.add(-1, to: place.tenant) }
     private mutating func store(_ list: [Place], of inode: InodeID) {
-        count += list.count - self[inode].count
         places[inode] = list.isEmpty ? nil : list
     }
 
     /// Returns the files to pass to `serve`; empty unless a lock was released or a timer expired.
     mutating func takeDue(releases: UInt64, now: Instant) -> [InodeID] {
-        guard releases != self.releases && count > 0 || now >= wakeTime else { return [] }
+        guard releases != self.releases && !places.isEmpty || now >= wakeTime else { return [] }
         (self.releases, wakeTime) = (releases, Instant(nanoseconds: .max))
         return places.keys.sorted()
     }
@@ -102,13 +100,19 @@ struct LockQueue: Sendable {
         var (kept, served): ([Place], [Place]) = ([], [])
         var ended: [(waiter: Waiter, blocker: Blocker?)] = []
         for (index, var place) in self[inode].enumerated() {
-            guard place.waiter != nil || now < place.until else { continue }
+            guard place.waiter != nil || now < place.until else {
+                release(place)
+                continue
+            }
             let blocker =
                 holders[index] ?? served.first(where: place.excludes).map { ($0.session, $0.lock) }
             if blocker == nil { served.append(place) }
             if let waiter = place.waiter, blocker == nil || now >= place.until {
                 ended.append((waiter, blocker))
-                if blocker != nil, case .query(_, keepsPlace: false) = waiter { continue }
+                if blocker != nil, case .query(_, keepsPlace: false) = waiter {
+                    release(place)
+                    continue
+                }
                 (place.waiter, place.until) = (nil, now + Limits.lockTurn)
             }
             wakeTime = min(wakeTime, place.until)
@@ -122,7 +126,11 @@ struct LockQueue: Sendable {
     mutating func remove(where isGone: (Waiter) -> Bool) -> [Waiter] {
         var removed: [Waiter] = []
         for inode in places.keys.sorted() {
-            removed += self[inode].compactMap(\.waiter).filter(isGone)
+            for place in self[inode] {
+                guard let waiter = place.waiter, isGone(waiter) else { continue }
+                removed.append(waiter)
+                release(place)
+            }
             store(self[inode].filter { $0.waiter.map(isGone) != true }, of: inode)
         }
         return removed
