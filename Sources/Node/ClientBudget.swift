@@ -9,7 +9,7 @@
 import Base
 import Wire
 
-/// The unanswered requests of each connection.
+/// The unanswered requests of each connection, and the clients that are held back.
 struct ClientBudget {
     /// An unanswered request.
     struct Request {
@@ -27,6 +27,9 @@ struct ClientBudget {
     }
     /// The length of a generation.
     private static let generation = Interval.seconds(30)
+    /// A longer pause would make a client give up the connection.
+    private static let longestPause = Interval.seconds(1)
+    private var heldSince: [ConnectionID: Instant] = [:]
     private var accounts: [ConnectionID: Account] = [:]
     private var generationEnd = Instant.zero
     /// The size of all unanswered requests.
@@ -53,6 +56,7 @@ struct ClientBudget {
     }
     /// Removes the requests of a closed connection.
     mutating func remove(_ connection: ConnectionID) {
+        release(connection)
         guard let account = accounts.removeValue(forKey: connection) else { return }
         charge(
             -Self.sum(account.recent) - Self.sum(account.older), to: connection, key: account.key)
@@ -85,6 +89,17 @@ struct ClientBudget {
             holding: shares[Tenant(key: key)], total: bytesOfKeys,
             limit: Limits.clientBudget / 4 * 3)
     }
+
+    var holdsClients: Bool { !heldSince.isEmpty }
+    var heldClients: [ConnectionID] { Array(heldSince.keys) }
+    func isHeld(_ connection: ConnectionID) -> Bool { heldSince[connection] != nil }
+    /// Holds a client back. Returns false once the server must read from it again.
+    mutating func hold(_ connection: ConnectionID, at now: Instant) -> Bool {
+        let since = heldSince[connection] ?? now
+        heldSince[connection] = since
+        return now - since < Self.longestPause
+    }
+    mutating func release(_ connection: ConnectionID) { heldSince[connection] = nil }
 
     private mutating func charge(_ count: Int, to connection: ConnectionID, key: UInt64) {
         shares.add(count, to: Tenant(key: key, client: connection.rawValue))

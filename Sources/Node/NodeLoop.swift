@@ -103,8 +103,6 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private var meter = LoopMeter()
     /// The links to flush at the end of the turn, in order of their first frame.
     private var unflushed: [Link] = []
-    /// The links of the clients that are held back.
-    private var held: [Link] = []
     private var admission: Admission
     private var gate = KeyGate()
     private var hasVolumes = false
@@ -275,7 +273,7 @@ extension NodeLoop {
         }
         unflushed.removeAll(keepingCapacity: true)
         budget.age(at: time.now)
-        if !held.isEmpty || budget.isOver { holdBack() }
+        if budget.holdsClients || budget.isOver { holdBack() }
         scheduleWake(from: time.now)
         polls.endTurn(after: NodeTime.current.now - time.now)
     }
@@ -429,7 +427,7 @@ extension NodeLoop {
             }
             guard let client = clients[connection] else { return }
             link = PeerRoute.give(frame, to: client)
-            if client.unsentBytes > Self.unreadReplies { hold(client) }
+            if client.unsentBytes > Self.unreadReplies { hold(connection) }
         case .master, .server:
             link = route(peer).send(frame)
         }
@@ -498,42 +496,36 @@ extension NodeLoop {
 // Back-pressure, which applies only to clients.
 //
 //   a client has too many requests open, or does not read   the server stops reading from it
-//   this lasts longer than `holdTime`                       its requests are answered with "busy"
+//   this lasts longer than a second                         its requests are answered with "busy"
 extension NodeLoop {
     /// A client is held back when it has more unread reply bytes than this.
     private static var unreadReplies: Int { Limits.unsentBytes / 4 }
 
-    /// A longer pause would make the client give up the connection.
-    private static var holdTime: TimeAmount { .seconds(1) }
-
-    private func hold(_ link: Link) {
-        if link.heldSince == nil { held.append(link) }
-        let since = link.heldSince ?? NIODeadline.now()
-        link.heldSince = since
-        link.pause(NIODeadline.now() - since < Self.holdTime)
+    private func hold(_ connection: ConnectionID) {
+        guard let link = clients[connection] else { return }
+        link.pause(budget.hold(connection, at: NodeTime.current.now))
     }
     /// Checks again which clients must wait.
     private func holdBack() {
-        if budget.isOver { for link in clients.values { hold(link) } }
-        for link in exchange(&held, with: []) {
-            guard case .client(let connection)? = uses[link.tag] else { continue }
+        for connection in budget.isOver ? Array(clients.keys) : budget.heldClients {
+            guard let link = clients[connection] else { continue }
             if budget.isOver || budget.isOver(connection)
                 || link.unsentBytes > Self.unreadReplies
             {
-                held.append(link)
-                hold(link)
+                hold(connection)
             } else {
-                link.heldSince = nil
+                budget.release(connection)
                 link.pause(false)
             }
         }
     }
     /// Drops a frame or answers it with "busy" if necessary. Returns true if it must not reach the
     /// core.
-    private func isTurnedAway(_ frame: Frame, on link: Link) -> Bool {
+    private func isTurnedAway(_ frame: Frame, from connection: ConnectionID, on link: Link) -> Bool
+    {
         let isOverShare = budget.isOver(key: link.peer?.keyID ?? 0)
-        guard isOverShare || link.heldSince != nil && !link.isPaused else { return false }
-        if isOverShare { hold(link) }
+        guard isOverShare || budget.isHeld(connection) && !link.isPaused else { return false }
+        if isOverShare { hold(connection) }
         guard let busy = frame.busy else { return isOverShare }
         link.send(busy)
         flushLater(link)
@@ -605,13 +597,13 @@ extension NodeLoop {
     package func linkReceived(_ frame: Frame, on link: Link) {
         switch uses[link.tag] {
         case .client(let connection):
-            if isTurnedAway(frame, on: link) { return }
+            if isTurnedAway(frame, from: connection, on: link) { return }
             if frame.kind == .measures, link.peer?.keyID == 0 {
                 return tellMeasures(frame.request, link)
             }
             budget.add(
                 frame, from: connection, key: link.peer?.keyID ?? 0, at: NodeTime.current.now)
-            if budget.isOver(connection) || budget.isOver { hold(link) }
+            if budget.isOver(connection) || budget.isOver { hold(connection) }
             add(.frame(from: .client(connection), frame))
         case .node(let route, _) where frame.kind == .keyReport:
             receiveKeyReport(frame, from: route.peer, on: link)

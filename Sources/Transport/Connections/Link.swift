@@ -64,8 +64,6 @@ package final class Link: ChannelInboundHandler, @unchecked Sendable {
     /// Whether reading is paused, to hold the peer back. Not for longer than a second or so: bytes
     /// that nobody reads count as unheard at the peer (TCP_USER_TIMEOUT).
     package private(set) var isPaused = false
-    /// Of the owner's own; since when it holds the peer back.
-    package var heldSince: NIODeadline?
     /// Of the owner's own; a number that names the link there.
     package var tag: UInt64 = 0
     /// Whether the owner has queued this link for a flush at the end of its turn.
