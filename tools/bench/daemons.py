@@ -67,6 +67,10 @@ def metadata_servers(pids: Path) -> list[int]:
     return list(_pids(pids, "master|mds"))
 
 
+def chunk_servers(pids: Path) -> list[int]:
+    return list(_pids(pids, "chunkserver"))
+
+
 def memory_mib(pids: Path, field: str, kind: str = ALL) -> list[float]:
     """Return a field of /proc/PID/status for each process: VmRSS or VmHWM."""
     pattern = re.compile(rf"^{field}:\s+(\d+)", re.MULTILINE)

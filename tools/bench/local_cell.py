@@ -34,7 +34,11 @@ class Cell:
     def __init__(self, program: str, folder: Path, mounts: int = 4) -> None:
         self.program, self.folder = program, folder
         self.mounts = [folder / f"mnt{number}" for number in range(mounts)]
-        os.environ["MARTLET_CELL"] = str(folder / "cell")
+        self.select()
+
+    def select(self) -> None:
+        """Direct all further commands of this process to this cell."""
+        os.environ["MARTLET_CELL"] = str(self.folder / "cell")
 
     def __call__(self, *words: str | Path) -> bytes:
         return run(self.program, *words)
