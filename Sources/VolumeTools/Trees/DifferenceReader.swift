@@ -174,32 +174,19 @@ struct DifferenceReader: Sendable {
     func ancestry(
         of inodes: SpillTable<Bool>, in snapshot: BarrierNumber, known: SpillTable<NamePlace>
     ) throws -> Ancestry {
-        let found = SpillTable<NamePlace>(service.spill)
-        var level = inodes
-        while level.count > 0 {
-            let parents = SpillTable<Bool>(service.spill)
-            var wanted: [InodeID] = []
-            func add(_ inode: InodeID, _ place: NamePlace) throws {
-                try found.set(inode, place)
-                try parents.insert(place.parent, true)
+        let whole = DifferenceReader(
+            service: service, root: root, pair: SnapshotPair(old: nil, new: snapshot),
+            progress: progress)
+        let search = NameSearch(below: root, page: VolumeQuery.page, progress) { wanted in
+            guard case .places(let page) = try fileSystem.ask(.places(snapshot, wanted)),
+                page.count == wanted.count, !page.contains(nil)
+            else { throw FileError.io }
+            return page.compactMap { $0 }
+        } list: { directory, body in
+            try whole.scanChangedNames(of: [directory]) { name in
+                if let inode = name.new { try body(inode, name.place) }
             }
-            func ask() throws {
-                guard case .places(let page) = try fileSystem.ask(.places(snapshot, wanted)),
-                    (1...wanted.count).contains(page.count), !page.contains(nil)
-                else { throw FileError.io }
-                for case (let inode, let place?) in zip(wanted, page) { try add(inode, place) }
-                wanted.removeFirst(page.count)
-            }
-            try level.scan { row in
-                try progress.check()
-                guard row.id != root, try !found.contains(row.id) else { return }
-                if let place = try known[row.id] { return try add(row.id, place) }
-                wanted.append(row.id)
-                if wanted.count == VolumeQuery.page { try ask() }
-            }
-            while !wanted.isEmpty { try ask() }
-            level = parents
         }
-        return Ancestry(found)
+        return Ancestry(try search.places(of: inodes, known: known))
     }
 }
