@@ -1,4 +1,4 @@
-// The work of a comparison of two snapshots does not depend on the changes in other volumes.
+// A comparison of two snapshots skips the history of other volumes and of other snapshots.
 
 import Base
 import FileTree
@@ -35,4 +35,31 @@ func comparisonSkipsOtherVolumes() throws {
         volume.cell.succeeds(.volume(.removeSnapshot(volume.tree.snapshots.all(of: id)[0].id)))
     }
     try check()
+}
+
+@Test("A snapshot's listing resumes at any cookie among the rows of other snapshots")
+func listingAmongRows() throws {
+    var volume = VolumeCell()
+    var (numbers, expected) = (Array(0..<24), [[Int]]())
+    for number in numbers { _ = volume.cell.create("\(number)", in: volume.root) }
+    for divisor in [2, 3, 5] {
+        volume.snapshot("s\(divisor)")
+        expected.append(numbers)
+        for number in numbers where number % divisor == 0 {
+            _ = volume.cell.unlink("\(number)", in: volume.root, holders: [])
+        }
+        numbers.removeAll { $0 % divisor == 0 }
+    }
+    let snapshots = volume.tree.snapshots.all(of: volume.id)
+    try #require(snapshots.count == expected.count)
+    for (snapshot, numbers) in zip(snapshots, expected) {
+        let pair = SnapshotPair(old: nil, new: snapshot.id)
+        let comparison = try SnapshotComparison(pair, of: volume.tree)
+        for first in 0...24 {
+            // The first entry has cookie 3.
+            let page = comparison.names(of: volume.root, after: UInt64(first + 2))
+            let names = numbers.filter { $0 >= first }.map { Array("\($0)".utf8) }
+            #expect(page.changes.map(\.place.name) == names)
+        }
+    }
 }

@@ -48,7 +48,7 @@ package struct SnapshotComparison: Sendable {
     /// volumes. A volume that is no longer active may have been one of these.
     private func owners(in range: Range<BarrierNumber>) -> [BarrierNumber] {
         let (volumes, snapshots) = (new.tree.volumes, new.tree.snapshots)
-        let enclosing = Set(volumes.chain(new.volume).map { $0.key })
+        let enclosing = Set(volumes.enclosing(new.volume))
         func mayOverlap(_ other: Volume) -> Bool {
             other.state != .active || enclosing.contains(other.id) || new.covers(other.parent)
         }

@@ -76,36 +76,35 @@ package struct SnapshotView: Sendable {
         return live.cookie < directory.nextCookie ? live : nil
     }
 
-    /// The entries from a cookie on: the live ones, unless a row replaces them.
+    /// The entries from a cookie on: the live ones, unless a row replaces them. Rows are read only
+    /// up to the returned entry, or each page would skip the same rows of older snapshots again.
     struct Entries: Sequence, IteratorProtocol {
         fileprivate let snapshot: BarrierNumber
         fileprivate let directory: InodeID
         fileprivate let end: UInt64
         fileprivate var rows: OrderedTable<NameRow>.Elements
         fileprivate var live: DentryTable.Elements?
-        fileprivate var nextRow: Dentry?
+        fileprivate var nextRow: NameRow?
         fileprivate var nextLive: Dentry?
 
         fileprivate mutating func advanceRows() {
-            let last = nextRow?.cookie
-            nextRow = nil
-            while let row = rows.next(), row.key.subject == directory, row.key.position < end {
-                guard row.key.through >= snapshot, row.key.position != last else { continue }
-                nextRow = row.entry
-                return
+            nextRow = rows.next().flatMap {
+                $0.key.subject == directory && $0.key.position < end ? $0 : nil
             }
         }
         fileprivate mutating func advanceLive() {
             nextLive = live?.next().flatMap { $0.cookie < end ? $0 : nil }
         }
         mutating func next() -> Dentry? {
-            guard let row = nextRow, row.cookie <= nextLive?.cookie ?? .max else {
-                defer { if nextLive != nil { advanceLive() } }
-                return nextLive
+            while let row = nextRow, row.key.position <= nextLive?.cookie ?? .max {
+                advanceRows()
+                guard row.key.through >= snapshot else { continue }
+                while nextRow?.key.position == row.key.position { advanceRows() }
+                if nextLive?.cookie == row.key.position { advanceLive() }
+                return row.entry
             }
-            if row.cookie == nextLive?.cookie { advanceLive() }
-            advanceRows()
-            return row
+            defer { if nextLive != nil { advanceLive() } }
+            return nextLive
         }
     }
     func entries(of directory: InodeVersion, from cookie: UInt64) -> Entries {
