@@ -158,7 +158,7 @@ package struct StreamSender: RecordSource {
     {
         let olds = SpillTable<Bool>(service.spill)
         try difference.entries.scan { if $0.value.old != nil { try olds.set($0.id, true) } }
-        var ancestry = try reader.ancestry(of: olds, in: base, known: difference.places(of: \.old))
+        let ancestry = try reader.ancestry(of: olds, in: base, known: difference.places(of: \.old))
         let (places, all) = (ancestry.places, SpillList<AtDepth<InodeValue<NamePlace>>>(olds.space))
         try places.scan { try all.append(AtDepth(ancestry.depth(of: $0.value), $0)) }
         return try all.sorted { $0.depth < $1.depth }.reader {

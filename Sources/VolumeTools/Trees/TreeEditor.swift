@@ -76,7 +76,7 @@ struct TreeEditor {
             try move(moves)
         }
         let levels = SpillList<AtDepth<NamePlace>>(service.spill)
-        var ancestry = Ancestry(directories)
+        let ancestry = Ancestry(directories)
         try directories.scan {
             try levels.append(AtDepth(ancestry.depth(of: $0.value), livePlace($0.value)))
         }
@@ -116,7 +116,7 @@ struct TreeEditor {
             return try difference.names.scanBatches { try attach($0, source) }
         }
         let levels = SpillList<AtDepth<NameChange>>(service.spill)
-        var ancestry = Ancestry(missing)
+        let ancestry = Ancestry(missing)
         try difference.names.scan {
             if $0.new != nil { try levels.append(AtDepth(ancestry.depth(of: $0.place), $0)) }
         }

@@ -1,14 +1,17 @@
 // The depths of names in a tree, and work that proceeds by depth.
 
-import Base
+package import Base
 
 /// Follows one name of each directory upwards. The names must have no cycle.
-struct Ancestry {
+package struct Ancestry {
     let places: SpillTable<NamePlace>
     /// Consecutive calls mostly concern the same directory.
     private var last: (directory: InodeID?, way: [[UInt8]]) = (nil, [])
+    private let depths: SpillTable<UInt64>
 
-    init(_ places: SpillTable<NamePlace>) { self.places = places }
+    package init(_ places: SpillTable<NamePlace>) {
+        (self.places, depths) = (places, SpillTable(places.space))
+    }
 
     /// The names from the topmost known directory down to this one.
     mutating func way(to directory: InodeID) throws -> [[UInt8]] {
@@ -22,7 +25,20 @@ struct Ancestry {
         return last.way
     }
 
-    mutating func depth(of place: NamePlace) throws -> Int { try way(to: place.parent).count }
+    /// The number of known directories above a name. Each directory is followed only once.
+    package func depth(of place: NamePlace) throws -> Int {
+        var (passed, current) = ([InodeID](), place.parent)
+        while try !depths.contains(current), let parent = try places[current]?.parent {
+            passed.append(current)
+            current = parent
+        }
+        var depth = try depths[current] ?? 0
+        for directory in passed.reversed() {
+            depth += 1
+            try depths.set(directory, depth)
+        }
+        return Int(depth)
+    }
 }
 
 /// A value with its depth in a tree.
