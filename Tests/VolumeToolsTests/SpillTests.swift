@@ -102,6 +102,26 @@ func spillErrors() throws {
     #expect(misplaced.contains("in \(path) on this host: Not a directory; set TMPDIR"))
 }
 
+@Test("A table whose file has lost its pages fails, instead of missing an inode")
+func spillDamage() throws {
+    let (descriptor, directory) = try SpillSpace.unlinkedFile()
+    let isFirst = Atomic(true)
+    let space = SpillSpace(memory: 0) {
+        try isFirst.exchange(false, ordering: .relaxed)
+            ? (descriptor, directory) : SpillSpace.unlinkedFile()
+    }
+    let table = SpillTable<Bool>(space)
+    for number in 1...100 as ClosedRange<UInt64> { try table.set(InodeID(rawValue: number), true) }
+    let size = lseek(descriptor, 0, SEEK_END)
+    for length in [0, size] { try #require(ftruncate(descriptor, length) == 0) }
+    do {
+        let value = try table[InodeID(rawValue: 1)]
+        Issue.record("the damaged table returned \(String(describing: value))")
+    } catch {
+        #expect("\(error)".hasPrefix("cannot read a temporary file in \(directory) "))
+    }
+}
+
 /// Counts its instances, and claims a size of 1 KiB.
 private final class Counted: Spillable {
     static let instances = Mutex((now: 0, peak: 0))

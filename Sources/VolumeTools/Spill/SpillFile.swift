@@ -12,7 +12,9 @@ final class SpillFile {
     /// A page can be only in the slot with its number modulo the number of slots.
     private var slots: [(page: Int?, isDirty: Bool)]
     private let cache: UnsafeMutableRawBufferPointer
-    private var storedPages = 0
+    /// The checksums of the pages in the file. A failed write-back, as on a full NFS server, is not
+    /// reported to `pwrite`, and the page may then read as zeros.
+    private var checksums: [Checksum?] = []
     /// The offset of the next record.
     private var end = 0
 
@@ -41,10 +43,16 @@ final class SpillFile {
         if slots[slot].page != number {
             if let old = slots[slot].page, slots[slot].isDirty {
                 try transfer(bytes, page: old, isWrite: true)
-                storedPages = max(storedPages, old + 1)
+                while checksums.count <= old { checksums.append(nil) }
+                checksums[old] = Checksum(of: UnsafeRawBufferPointer(bytes))
             }
             slots[slot] = (nil, false)
-            if number < storedPages { try transfer(bytes, page: number, isWrite: false) }
+            if number < checksums.count, let expected = checksums[number] {
+                try transfer(bytes, page: number, isWrite: false)
+                guard Checksum(of: UnsafeRawBufferPointer(bytes)) == expected else {
+                    throw SpillSpace.failure(to: "read", in: directory, EIO)
+                }
+            }
             slots[slot].page = number
         }
         if isChanged { slots[slot].isDirty = true }
