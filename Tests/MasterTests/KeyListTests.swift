@@ -133,6 +133,7 @@ private final class KeyedCell {
         group.deliver(.connected(server, version: Feature.keyLists.version), to: 0)
         #expect(group.change(session, 1_026, next) == .done)
         #expect(group.query(.keys) == .outcome(.failed(.listTooLong)))
+        #expect(group.logLines.contains { $0.hasSuffix("E2BIG; upgrade that program") })
         let selection = KeySelection(first: "key-2000", count: 1, isExpired: false)
         let key = ClientKey(id: 2_000, name: "key-2000")
         #expect(group.query(.cell(.keys(selection))) == .cell(.keys([key])))

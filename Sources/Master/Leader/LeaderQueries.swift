@@ -109,6 +109,11 @@ extension Leader {
             do throws(FileError) { reply = try result(of: queued, local, context) } catch {
                 sharing.cancelOpen(queued)
                 reply = .outcome(.failed(error))
+                if error == .listTooLong, case .keys = queued.query {
+                    context.report(
+                        "a key command of an older release cannot list more than "
+                            + "\(ClientKey.bound) keys and fails with E2BIG; upgrade that program")
+                }
             }
         }
         if address.key != 0 {
