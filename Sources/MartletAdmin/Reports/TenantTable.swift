@@ -122,31 +122,16 @@ package struct TenantTable: JSONConvertible {
             filter.isEmpty || row.volume?.text.contains(filter) == true
                 || row.keys.contains { $0.contains(filter) }
         }
-        rows = Self.first(selection.limit, of: matching) { left, right in
+        let sorted = matching.sorted { left, right in
             let ranks = (left.rank(selection.order), right.rank(selection.order))
             guard ranks.0 == ranks.1 else { return ranks.0 > ranks.1 }
             let paths = (left.volume?.text ?? "", right.volume?.text ?? "")
             return selection.grouping == .key
                 ? (left.name, paths.0) < (right.name, paths.1) : paths.0 < paths.1
         }
+        rows = Array(sorted.prefix(selection.limit))
         count = matching.count
         isTrivial = volumes.isEmpty && keys.allSatisfy { $0.id == 0 }
-    }
-
-    /// The first rows in an order. Most other rows take one comparison.
-    private static func first(_ limit: Int, of rows: [Row], by precedes: (Row, Row) -> Bool)
-        -> [Row]
-    {
-        var kept: [Row] = []
-        var cutoff: Row?
-        for row in rows {
-            if let cutoff, !precedes(row, cutoff) { continue }
-            kept.append(row)
-            guard kept.count / 2 >= limit else { continue }
-            kept = Array(kept.sorted(by: precedes).prefix(limit))
-            cutoff = kept.last
-        }
-        return Array(kept.sorted(by: precedes).prefix(limit))
     }
 
     /// The table in at most `height` lines, or 3 if that is more. Long names lose their start.
@@ -173,14 +158,14 @@ package struct TenantTable: JSONConvertible {
     }
 
     package var json: JSON {
-        func number(_ value: Double) -> Double { (value * 100).rounded() / 100 }
         let tenants = rows.map { row -> JSON in
             let key: String? = row.keys.count == 1 ? row.keys[0] : nil
             return JSON([
                 "key": key, "key_count": row.keys.count, "volume": row.volume?.path.name,
-                "requests_per_second": number(row.load.requests),
-                "metadata_requests_per_second": number(row.load.metadataRequests),
-                "bytes_per_second": number(row.load.bytes), "stored_bytes": row.volume?.stored,
+                "requests_per_second": TopSample.number(row.load.requests),
+                "metadata_requests_per_second": TopSample.number(row.load.metadataRequests),
+                "bytes_per_second": TopSample.number(row.load.bytes),
+                "stored_bytes": row.volume?.stored,
                 "metadata_bytes": row.volume?.metadata,
             ])
         }

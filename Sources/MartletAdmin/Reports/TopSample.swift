@@ -156,8 +156,11 @@ package struct TopSample: JSONConvertible {
         for (id, rate) in rates(.diskKeyBytes) { load[id, default: TenantLoad()].bytes += rate }
     }
 
+    /// A rate or a time as JSON shows it.
+    static func number(_ value: Double?) -> Double? { value.map { ($0 * 100).rounded() / 100 } }
+
     package var json: JSON {
-        func number(_ value: Double?) -> Double? { value.map { ($0 * 100).rounded() / 100 } }
+        let number = Self.number
         func list(_ rows: [Row], _ fields: (Row) -> JSON) -> [JSON] {
             rows.sorted { $0.name < $1.name }.map { row in
                 JSON(["name": row.name, "requests_per_second": number(row.requests)]) + fields(row)

@@ -70,8 +70,12 @@ struct VolumeOptions: ParsableArguments {
                 + effect)
     }
 
+    /// Refuses an invalid value before the command changes anything.
+    fileprivate func check() throws(MartletError) {
+        _ = try (metadataLimit(), applied(to: VolumeSettings()))
+    }
+
     func applied(to old: VolumeSettings) throws(MartletError) -> VolumeSettings {
-        _ = try metadataLimit()
         var settings = old
         if let size {
             settings.quota.bytes =
@@ -176,7 +180,7 @@ struct VolumeCreate: ParsableCommand {
 
     mutating func run() throws {
         let path = try PathArgument(path)
-        _ = try options.applied(to: VolumeSettings())
+        try options.check()
         guard options.isEmpty || !wait.detach else {
             throw MartletError(.usage, "--detach takes no settings; use martlet volume set later")
         }
@@ -242,7 +246,7 @@ struct VolumeSet: ParsableCommand {
                 "give at least one of --size, --files, --metadata, --goal, --keep-deleted, "
                     + "--snapshot-dir")
         }
-        _ = try options.applied(to: VolumeSettings())
+        try options.check()
         try cell.withVolumes("volume set") { service in
             // A shorter time purges deleted files.
             let use: PathArgument.Use = options.keepDeleted == nil ? .existing : .destroying
