@@ -55,7 +55,7 @@ package struct LayerJobs: Sendable {
 
     package func movingBytes(in ids: [VolumeID], _ volumes: VolumeTable) -> [VolumeID: UInt64] {
         let overflowed = backlog.overflowed.union(refill?.volumes ?? [])
-        let incomplete = Set(overflowed.flatMap { volumes.chain($0).map { $0.key } })
+        let incomplete = Set(overflowed.flatMap(volumes.enclosing))
         var totals: [VolumeID: UInt64] = [:]
         for id in ids where !volumes.isWithin(sweeps.unswept, id) {
             let barrier = volumes.goalBarrier(of: id)
