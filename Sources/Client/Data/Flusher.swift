@@ -447,7 +447,7 @@ final class Flusher: Sendable {
     }
 
     /// Settles all closed files before a change destroys content of `victim` (K19). Their sizes
-    /// then precede the change in the journal.
+    /// then precede the change in the journal. The caller must not be in the `WriteGate` (V32).
     func settleClosedFiles(before victim: InodeID?, _ deadline: Deadline) throws(FileError) {
         guard delegations.isEnabled else { return }
         if flushList.hasDeferred {
@@ -458,6 +458,21 @@ final class Flusher: Sendable {
             defer { SlowRequests.note("flush of files closed earlier", since: start) }
             try settle(closed, deadline)
         }
+        try checkClosedFiles(deadline)
+    }
+
+    /// Settles the closed files of one volume in a batch.
+    func settleClosedFiles(in volume: VolumeID, _ deadline: Deadline) throws(FileError) {
+        let closed = flushList.nodes.filter { node in
+            node.state.withLock { $0.buffer.isDeferred && $0.label.volume == volume }
+        }
+        try settle(closed, deadline)
+        try checkClosedFiles(deadline)
+    }
+
+    /// Refuses to destroy content if closed files were lost (K19). It waits for no chunk server.
+    func checkClosedFiles(_ deadline: Deadline) throws(FileError) {
+        guard delegations.isEnabled else { return }
         // The journal of a dead session is reported as lost before the change can proceed.
         if delegations.session == nil { try delegations.confirm(deadline) }
         try losses.checkRemoval()

@@ -1,8 +1,10 @@
 // Admits the calls that change the content of files: each gets the write lease of the file's
 // volume, the allowance for its growth, and a thawed file (V1, V3, V8).
 //
-// Invariant: a call passes the gate before it takes the file's turn or the right to append. A drain
-// therefore never waits for a call that is waiting for the lease.
+// Invariants:
+//  1. A call passes the gate before it takes the file's turn or the right to append. A drain
+//     therefore never waits for a call that is waiting for the lease.
+//  2. A call leaves the gate before it waits for other files, which can be in any volume (V32).
 
 import Base
 import Caching
@@ -76,6 +78,29 @@ final class WriteGate: Sendable {
         }
     }
 
+    /// Like `begin`, for a call that may have to wait for other files. `prepare` runs in each turn,
+    /// and returns whether it must. `wait` then runs once, between two turns.
+    func beginOrdered(
+        _ node: OpenInode, _ growth: Growth, thaws: Bool = true, writes: Bool = false,
+        _ deadline: Deadline, prepare: () throws(FileError) -> Bool,
+        wait: () throws(FileError) -> Void
+    ) throws(FileError) -> Turn {
+        var hasWaited = false
+        while true {
+            let turn = try begin(node, growth, thaws: thaws, writes: writes, deadline)
+            do throws(FileError) {
+                let mustWait = try prepare()
+                if hasWaited || !mustWait { return turn }
+            } catch {
+                end(turn)
+                throw error
+            }
+            end(turn)
+            try wait()
+            hasWaited = true
+        }
+    }
+
     func end(_ turn: Turn) {
         let (pass, before) = (turn.pass, turn.size)
         let size = pass.volume == .none ? before : turn.node.state.withLock { $0.size }
@@ -83,7 +108,8 @@ final class WriteGate: Sendable {
         leases.leave(pass, unused: pass.bytes - min(pass.bytes, size - min(size, before)))
     }
 
-    /// Runs the truncation of a file that is not open. `body` receives the present size.
+    /// Runs the truncation of a file that is not open. `file` runs outside the gate, and `body`
+    /// receives the size that it has found.
     func truncating<Value>(
         to size: UInt64, _ deadline: Deadline, file: () throws(FileError) -> Attributes,
         _ body: (UInt64) throws(FileError) -> Value

@@ -53,9 +53,8 @@ extension FileSystem {
     ) throws(FileError) -> UInt64 {
         let node = target.node
         // In a volume all bytes pass through the client, so this call spends no allowance.
-        let turn = try data.gate.begin(node, .by(0), deadline)
+        let turn = try beginWrite(through: target, at: start, .by(0), writes: false, deadline)
         defer { data.gate.end(turn) }
-        try prepareWrite(through: target, at: start, deadline)
         let truncation = node.state.withLock { $0.map.truncation }
         var done: UInt64 = 0
         do throws(FileError) {

@@ -38,7 +38,9 @@ extension FileSystem {
         let deadline = deadline(cancellation)
         // The chunks of unsent writes may not be allocated yet.
         try data.flusher.settle(file.node, deadline)
-        try orderOverwrite(through: file, at: range.lowerBound, isPunch: true, deadline)
+        if mustOrderOverwrite(through: file, at: range.lowerBound, isPunch: true) {
+            try orderOverwrites(through: file, deadline)
+        }
         let end = min(range.upperBound, file.node.state.withLock { $0.size })
         let chunk = UInt64(Limits.chunk)
         var offset = range.lowerBound

@@ -279,9 +279,17 @@ extension FileSystem {
         if node.flags.contains(.immutable) { throw .notPermitted }
         if let failure = file.takeWriteError() { throw failure }
         let count = UInt64(bytes.count)
-        let turn = try data.gate.begin(
-            node, appends ? .by(count) : .upTo(min(offset, Limits.fileSize) + count), writes: true,
-            deadline)
+        func fits(at start: UInt64) -> Bool {
+            start < Limits.fileSize && count <= Limits.fileSize - start
+        }
+        let turn: WriteGate.Turn
+        if appends {
+            turn = try data.gate.begin(node, .by(count), writes: true, deadline)
+        } else {
+            guard fits(at: offset) else { throw .tooLarge }
+            turn = try beginWrite(
+                through: file, at: offset, .upTo(offset + count), writes: true, deadline)
+        }
         defer { data.gate.end(turn) }
         // No other client can append to a delegated file.
         let home = appends ? delegations.enter(node.inode) : nil
@@ -293,45 +301,47 @@ extension FileSystem {
             if let home { delegations.leave(home) } else if appends { data.locks.endAppend(node) }
         }
         let start = appends ? node.state.withLock { $0.size } : offset
-        guard start < Limits.fileSize, count <= Limits.fileSize - start else {
-            throw .tooLarge
-        }
-        if !appends { try prepareWrite(through: file, at: start, deadline) }
+        guard fits(at: start) else { throw .tooLarge }
         // Fills take several round trips, which would prolong the pause of all writers.
         let written = try data.writer.write(
             bytes, to: node, at: start, modified, defersFills: !turn.precedesDrain, deadline)
         return (written, start)
     }
 
-    /// Prepares a write that leaves a gap or overwrites stored content. The caller has called
-    /// `beginWrite`.
-    func prepareWrite(through file: OpenFile, at start: UInt64, _ deadline: Deadline)
-        throws(FileError)
-    {
-        if start > file.node.state.withLock({ $0.size }) {
-            try prepareGap(in: file.node, upTo: start, deadline)
+    /// Takes the turn for a write that may leave a gap or overwrite stored content.
+    func beginWrite(
+        through file: OpenFile, at start: UInt64, _ growth: WriteGate.Growth, writes: Bool,
+        _ deadline: Deadline
+    ) throws(FileError) -> WriteGate.Turn {
+        try data.gate.beginOrdered(file.node, growth, writes: writes, deadline) {
+            () throws(FileError) -> Bool in
+            if start > file.node.state.withLock({ $0.size }) {
+                try prepareGap(in: file.node, upTo: start, deadline)
+            }
+            return mustOrderOverwrite(through: file, at: start, isPunch: false)
+        } wait: { () throws(FileError) in
+            try orderOverwrites(through: file, deadline)
         }
-        try orderOverwrite(through: file, at: start, isPunch: false, deadline)
     }
 
-    /// Makes closed files durable before a descriptor destroys durable content (K19). After its
-    /// first overwrite, only closes in the file's own directory delay a write. Otherwise every
+    /// Whether a write must follow closed files, because it destroys durable content (K19). After a
+    /// descriptor's first overwrite, only closes in the file's own directory count. Otherwise every
     /// write of a database would wait for the files of unrelated programs.
-    func orderOverwrite(
-        through file: OpenFile, at start: UInt64, isPunch: Bool, _ deadline: Deadline
-    ) throws(FileError) {
+    func mustOrderOverwrite(through file: OpenFile, at start: UInt64, isPunch: Bool) -> Bool {
         let (size, stored) = file.node.state.withLock { ($0.size, $0.attributes.size) }
-        guard start < size else { return }
+        guard start < size else { return false }
         if let ordered = file.overwriteOrder,
             closes.last(in: isPunch ? nil : ordered.directory) <= ordered.close
         {
-            return
+            return false
         }
         // After `fsync`, content is durable before the masters know its size.
-        guard
-            start < stored || delegations.isEndOpen(of: file.inode, isLonger: true)
-                || metadata.fileDelegations.contains(file.inode)
-        else { return }
+        return start < stored || delegations.isEndOpen(of: file.inode, isLonger: true)
+            || metadata.fileDelegations.contains(file.inode)
+    }
+
+    /// Makes the files that are closed by now durable, ahead of a descriptor's overwrites.
+    func orderOverwrites(through file: OpenFile, _ deadline: Deadline) throws(FileError) {
         let close = closes.last()
         try data.flusher.settleClosedFiles(before: file.inode, deadline)
         // Data does not pass through the journal, so it could overtake the sizes.
@@ -343,7 +353,7 @@ extension FileSystem {
     }
 
     /// Ensures that the range from the end of the file to `end` reads as zeros once the file covers
-    /// it. Lost writes can leave data there (K21). The caller has called `beginWrite`.
+    /// it. Lost writes can leave data there (K21). The caller has the file's turn.
     func prepareGap(in node: OpenInode, upTo end: UInt64, _ deadline: Deadline) throws(FileError) {
         try data.files.validate(node, deadline)
         let now = BootClock.now()
@@ -624,9 +634,13 @@ extension FileSystem {
     ) throws(FileError) -> Attributes {
         if let node = table.node(inode) { return try truncate(node, to: size, deadline) }
         return try data.gate.truncating(to: size, deadline) { () throws(FileError) in
-            try attributes(of: inode, deadline)
+            let file = try attributes(of: inode, deadline)
+            if size < file.size, !inode.isHistorical {
+                try data.flusher.settleClosedFiles(before: inode, deadline)
+            }
+            return file
         } _: { (old) throws(FileError) in
-            if size < old { try data.flusher.settleClosedFiles(before: inode, deadline) }
+            if size < old { try data.flusher.checkClosedFiles(deadline) }
             if size > old, !delegations.isAlone(inode) { _ = try trimTail(of: inode, deadline) }
             return try applyTruncation(inode, to: size, deadline).0
         }
@@ -652,12 +666,17 @@ extension FileSystem {
         _ node: OpenInode, to size: UInt64, _ deadline: Deadline
     ) throws(FileError) -> Attributes {
         if node.inode.isHistorical { throw .readOnly }
-        let turn = try data.gate.begin(node, .upTo(size), thaws: false, deadline)
-        defer { data.gate.end(turn) }
-        if size > 0 { try prepareGap(in: node, upTo: size, deadline) }
-        if !delegations.serves(node.inode) || node.state.withLock({ size < $0.size }) {
+        var mayDestroy = false
+        let turn = try data.gate.beginOrdered(node, .upTo(size), thaws: false, deadline) {
+            () throws(FileError) -> Bool in
+            if size > 0 { try prepareGap(in: node, upTo: size, deadline) }
+            mayDestroy = !delegations.serves(node.inode) || node.state.withLock { size < $0.size }
+            return mayDestroy && data.flushList.hasDeferred
+        } wait: { () throws(FileError) in
             try data.flusher.settleClosedFiles(before: node.inode, deadline)
         }
+        defer { data.gate.end(turn) }
+        if mayDestroy { try data.flusher.checkClosedFiles(deadline) }
         if size == 0, let emptied = try empty(node, deadline) { return emptied }
         try data.flusher.settle(node, deadline)
         let (attributes, layout) = try applyTruncation(node.inode, to: size, deadline)

@@ -438,11 +438,11 @@ extension FileSystem {
         }
         guard let doomed else { return try done(body([])) }
         // A volume keeps the file as a deleted one, with all its content (V11).
-        if victim?.volume != VolumeID.none, let node = table.node(doomed),
+        if let volume = victim?.volume, volume != .none, let node = table.node(doomed),
             !node.state.withLock({ $0.buffer.isClean })
         {
-            // Flushing all closed files in one batch saves later removals their own flush.
-            try data.flusher.settleClosedFiles(before: nil, deadline)
+            // Flushing its closed files in one batch saves later removals their own flush.
+            try data.flusher.settleClosedFiles(in: volume, deadline)
             try data.flusher.settle(node, deadline)
         }
         let isRetained = references.retainRemoved(

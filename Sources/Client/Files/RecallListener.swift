@@ -58,14 +58,22 @@ final class RecallListener: Sendable {
         Deadline(at: BootClock.now() + Self.releaseTimeout, cancellation: ending)
     }
 
+    private var briefDeadline: Deadline { Deadline(MasterSession.briefTimeout, ending) }
+
+    /// Whether a write to the file has already taken longer than a release may. Such files share a
+    /// brief deadline, because no recall arrives while this thread waits (V32). Write-back
+    /// continues with them.
+    private func isStalled(_ node: OpenInode) -> Bool {
+        let oldest = (table.node(node.inode) ?? node).state.withLock { $0.buffer.oldestWrite }
+        return oldest.map { BootClock.now() - $0 >= Self.releaseTimeout } ?? false
+    }
+
     private func run() {
         while !ending.isCancelled {
             let session = held.waitForWork {
                 delegations.isEnabled ? delegations.session : metadata.masters.liveSession
             }
-            held.retryUnlocks { hold in
-                (try? release([hold.whole], hold.node, hold.session, nextDeadline)) != nil
-            }
+            retryUnlocks()
             guard let session else {
                 // The remaining unlocks have just failed.
                 held.pauseBeforeRetry()
@@ -97,7 +105,16 @@ final class RecallListener: Sendable {
                 wanted.filter(metadata.fileDelegations.contains)
                     + delegations.unknown(wanted.filter { !held.hasRight($0) }))
             let leaving = held.recall(wanted, isOpen: table.isOpen)
-            for inode in leaving { releaseAppendRight(inode) }
+            let brief = briefDeadline
+            for inode in leaving { releaseAppendRight(inode, ifStalled: brief) }
+        }
+    }
+
+    private func retryUnlocks() {
+        let brief = briefDeadline
+        held.retryUnlocks { hold in
+            let deadline = isStalled(hold.node) ? brief : nextDeadline
+            return (try? release([hold.whole], hold.node, hold.session, deadline)) != nil
         }
     }
 
@@ -129,19 +146,21 @@ final class RecallListener: Sendable {
         // The kernel writes dirty pages before it drops them.
         for node in mapped { node.state.withLock { $0.pages.order.noteChange() } }
         data.invalidations.finish(mapped)
+        let brief = briefDeadline
         let flushed = inodes.filter { inode in
-            table.node(inode).map { (try? data.flusher.settle($0, deadline)) != nil } ?? true
+            guard let node = table.node(inode) else { return true }
+            return (try? data.flusher.settle(node, isStalled(node) ? brief : deadline)) != nil
         }
         _ = try? metadata.query(
             .flushed(flushed), session: session, Deadline(Limits.requestTimeout))
     }
 
     /// Releases an append right once no local append uses it.
-    private func releaseAppendRight(_ inode: InodeID) {
+    private func releaseAppendRight(_ inode: InodeID, ifStalled brief: Deadline) {
         guard let right = held.beginRelease(ofRight: inode) else { return }
         let range = FileLock(inode: inode, flavour: .append, owner: 0)
         do throws(FileError) {
-            let deadline = nextDeadline
+            let deadline = isStalled(right.node) ? brief : nextDeadline
             try release([range], right.node, right.session, deadline)
             held.didRelease(right)
         } catch {

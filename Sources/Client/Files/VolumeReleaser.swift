@@ -4,6 +4,7 @@
 //  1. A lease is returned only when every write under it is answered, and its sizes, open ends and
 //     journal entries are committed.
 //  2. The work needs no thread of the caller and no lock of a kernel.
+//  3. Each recall gets a thread, so a volume whose writes are stalled delays no other (V32).
 
 import Base
 import Caching
@@ -19,7 +20,7 @@ final class VolumeReleaser: Sendable {
     private let data: DataPath
     private let table: OpenTable
     private let files: FileReleaser
-    private let recalls = Monitor<Set<VolumeRecall>>([])
+    private let recalls = Monitor(VolumeRecallQueue())
     private let ending = Cancellation()
     private var leases: WriteLeases { metadata.writeLeases }
     private var delegations: DelegationCache { metadata.delegations }
@@ -31,7 +32,7 @@ final class VolumeReleaser: Sendable {
         self.files = files
     }
 
-    func add(_ received: [VolumeRecall]) { recalls.update { $0.formUnion(received) } }
+    func add(_ received: [VolumeRecall]) { recalls.update { $0.add(received) } }
     func close() {
         ending.cancel()
         recalls.update { _ in }
@@ -40,18 +41,33 @@ final class VolumeReleaser: Sendable {
     /// Runs on its own thread until `close`.
     func run() {
         var nextTurn = BootClock.now() + Self.turn
+        var threads: [VolumeRecall: NamedThread] = [:]
+        defer { for recall in threads.keys.sorted() { threads[recall]?.join() } }
         while !ending.isCancelled {
-            let recall = recalls.wait(atMost: nextTurn - BootClock.now(), polling: false) {
-                all -> VolumeRecall?? in
-                if ending.isCancelled { return .some(nil) }
-                // Writers of other clients may be waiting for a release.
-                return (all.filter { $0.kind == .release }.min() ?? all.min()).map { .some($0) }
+            let step = recalls.wait(atMost: nextTurn - BootClock.now(), polling: false) {
+                queue -> VolumeRecallQueue.Step?? in
+                ending.isCancelled ? .some(nil) : queue.next().map { .some($0) }
             }
-            if case let recall?? = recall { answer(recall) }
+            switch step ?? nil {
+            case .start(let recall)?: threads[recall] = start(recall)
+            case .join(let recall)?: threads.removeValue(forKey: recall)?.join()
+            case nil: break
+            }
             guard BootClock.now() >= nextTurn else { continue }
             add(leases.volumes(isIdle: true).map { VolumeRecall(.release, $0.rawValue) })
             nextTurn = BootClock.now() + Self.turn
         }
+    }
+
+    /// Answers on the calling thread if the system refuses another one.
+    private func start(_ recall: VolumeRecall) -> NamedThread? {
+        let work: @Sendable () -> Void = { [self] in
+            answer(recall)
+            recalls.update { $0.finish(recall) }
+        }
+        if let thread = try? NamedThread(starting: "volume-recall", work) { return thread }
+        work()
+        return nil
     }
 
     private func answer(_ recall: VolumeRecall) {
@@ -60,7 +76,7 @@ final class VolumeReleaser: Sendable {
         var isForgotten = false
         // Repetitions that arrive during the work are answered with it, and later ones are new.
         func forget() {
-            if !exchange(&isForgotten, with: true) { recalls.withLock { _ = $0.remove(recall) } }
+            if !exchange(&isForgotten, with: true) { recalls.withLock { $0.forget(recall) } }
         }
         defer { forget() }
         guard let session = metadata.masters.liveSession else { return }
