@@ -23,6 +23,9 @@ extension VolumeModel {
             #expect(reloaded.tree.metadata(in: volume.id) == tree.metadata(in: volume.id))
             let recounted = Array(reloaded.tree.chunks.footprints.sets(of: volume.id))
             #expect(recounted == Array(tree.chunks.footprints.sets(of: volume.id)))
+            #expect(
+                reloaded.tree.obstacle(toBarrierOf: volume.id)
+                    == tree.obstacle(toBarrierOf: volume.id))
         }
         if tree.conversions.isEmpty {
             for (path, parent, entry) in walk(.root) {

@@ -22,6 +22,8 @@ package struct ChunkMap: Sendable {
     /// Pending truncations by file, and the same by replica set.
     private(set) var cuts = OrderedTable<FileCuts>()
     private(set) var cutOrders = OrderedTable<CutOrder>()
+    /// The same by the volume of their files. Empty in a partial tree.
+    private var cutsByVolume = OrderedTable<VolumeCut>()
     /// Chunks released since the last tick, which are in no deletion order yet.
     private(set) var released: [ReleasedChunk] = []
     /// Deletion orders by number, and their index by replica set.
@@ -94,6 +96,7 @@ package struct ChunkMap: Sendable {
         if let order {
             setCuts((cuts[inode]?.cuts ?? []) + [cut], of: inode)
             cutOrders.insert(order)
+            if !isPartial { cutsByVolume.insert(VolumeCut(volume: record.volume, cut: order.key)) }
             noteChange(in: order.set)
         }
         let chunk = UInt64(Limits.chunk)
@@ -155,6 +158,7 @@ package struct ChunkMap: Sendable {
                 preconditionFailure("a pending truncation ends in an allocated chunk")
             }
             cutOrders.remove(order.key)
+            cutsByVolume.remove(VolumeCut(volume: record.volume, cut: order.key))
             noteChange(in: order.set)
         }
         setCuts(list.filter { !isGone($0) }, of: inode)
@@ -187,8 +191,22 @@ package struct ChunkMap: Sendable {
     }
 
     private func cutOrders(from set: SetID) -> OrderedTable<CutOrder>.Elements {
-        let none = ChunkID(inode: InodeID(rawValue: 0), index: 0, version: 0)
-        return cutOrders.elements(from: CutOrder.Key(set: set, chunk: none, truncation: 0))
+        cutOrders.elements(from: CutOrder.Key.first(in: set))
+    }
+
+    /// The lowest set that has yet to confirm a truncation of one of the volume's own files.
+    func firstSet(truncatingIn volume: VolumeID) -> SetID? {
+        var next = cutsByVolume.elements(from: VolumeCut(volume: volume, cut: .first(in: .none)))
+        return next.next().flatMap { $0.volume == volume ? $0.cut.set : nil }
+    }
+
+    /// Lists a file's pending truncations under `volume` instead of the volume in its record.
+    mutating func indexCuts(of inode: InodeID, _ record: InodeRecord, under volume: VolumeID) {
+        for cut in cuts[inode]?.cuts ?? [] {
+            guard let order = order(for: cut, of: inode, record) else { continue }
+            cutsByVolume.remove(VolumeCut(volume: record.volume, cut: order.key))
+            cutsByVolume.insert(VolumeCut(volume: volume, cut: order.key))
+        }
     }
 
     // MARK: Pending deletions
@@ -356,6 +374,16 @@ struct SetDrop: Keyed, Comparable, Sendable {
     }
 }
 
+/// An entry of the index from volumes to their pending truncations.
+struct VolumeCut: Keyed, Comparable, Sendable {
+    var volume: VolumeID
+    var cut: CutOrder.Key
+    var key: VolumeCut { self }
+    static func < (left: VolumeCut, right: VolumeCut) -> Bool {
+        left.volume != right.volume ? left.volume < right.volume : left.cut < right.cut
+    }
+}
+
 extension DropOrder: Keyed {
     package var key: UInt64 { order }
 }
@@ -365,6 +393,11 @@ extension CutOrder: Keyed {
         var set: SetID
         var chunk: ChunkID
         var truncation: UInt32
+
+        static func first(in set: SetID) -> Key {
+            let none = ChunkID(inode: InodeID(rawValue: 0), index: 0, version: 0)
+            return Key(set: set, chunk: none, truncation: 0)
+        }
         package static func < (left: Key, right: Key) -> Bool {
             (left.set, left.chunk, left.truncation)
                 < (right.set, right.chunk, right.truncation)

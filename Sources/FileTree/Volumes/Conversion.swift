@@ -260,8 +260,8 @@ extension FileTree {
         if conversions[state.volume]?.visited ?? 0 > 1 {
             if state.isRemoval, !state.isExclusive {
                 // Any other session learns of the removal when it requests the lease (V27).
-                awaited = leases.all.filter { $0.volume == state.volume && !$0.isExpired }
-                    .map { $0.session }.sorted()
+                awaited = leases.leases(in: [state.volume]).filter { !$0.isExpired }
+                    .map { $0.session }
             } else {
                 let sessions = census()
                 awaited = sessions.live

@@ -75,10 +75,11 @@ extension FileTree {
             chunks.footprints.remove(place.set, from: old.volume)
             chunks.footprints.add(place.set, to: volume)
         }
+        chunks.indexCuts(of: inodes.id(slot), old, under: volume)
         chunks.footprints.record(Footprints.Move(from: old.volume, to: volume, time: context.time))
     }
 
-    /// Builds the footprints of a tree that was read from a checkpoint.
+    /// Builds the footprints and the index of truncations after a checkpoint was read.
     mutating func countFootprints() {
         var footprints = Footprints()
         for slot in 1...inodes.lastSlot {
@@ -86,5 +87,9 @@ extension FileTree {
         }
         for place in chunks.places { footprints.add(place.set, to: volume(of: place.key.inode)) }
         chunks.footprints = footprints
+        for file in chunks.cuts {
+            guard let slot = inodes.find(file.inode) else { continue }
+            chunks.indexCuts(of: file.inode, inodes[slot], under: inodes[slot].volume)
+        }
     }
 }

@@ -60,6 +60,8 @@ package struct LeaseTable: Sendable {
         held.elements(from: HeldLease.Key(session: session, volume: .none))
             .prefix { $0.session == session }
     }
+    /// Whether the volume has a lease, even an expired one.
+    func isHeld(in volume: VolumeID) -> Bool { holders[volume] != nil }
     /// The leases in these volumes, in the order of `all`.
     func leases(in volumes: [VolumeID]) -> [HeldLease] {
         let found = volumes.flatMap { volume -> [HeldLease] in

@@ -39,8 +39,8 @@ extension FileTree {
         if let lease = leases(within: volume).first {
             return Refusal(.leaseHeld, lease.session.rawValue)
         }
-        let cut = chunks.cutOrders.first { volumes.covers(volume, self.volume(of: $0.chunk.inode)) }
-        return cut.map { Refusal(.truncationPending, $0.set.rawValue) }
+        let sets = volumes.covered(by: volume).compactMap { chunks.firstSet(truncatingIn: $0) }
+        return sets.min().map { Refusal(.truncationPending, $0.rawValue) }
     }
     /// The reason for which the change fails even without writers.
     package func refusal(of change: VolumeChange, by session: SessionID) -> Refusal? {
@@ -256,12 +256,10 @@ extension FileTree {
     /// Some removed volumes to which no lease, history row or other volume refers (V28).
     private func unusedVolumes(format: UInt16) -> [VolumeID] {
         let countsRows = format >= Feature.concurrentConversions.format
-        let unseen = volumes.index.volumes(.removed, in: 0...UInt64.max).filter { id in
+        let unused = volumes.index.volumes(.removed, in: 0...UInt64.max).filter { id in
             (countsRows ? history.bytes(in: id) == 0 : !mayHaveRows(id))
-                && !volumes.index.contains(.nested, UInt64(id.rawValue))
+                && !volumes.index.contains(.nested, UInt64(id.rawValue)) && !leases.isHeld(in: id)
         }
-        guard !unseen.isEmpty else { return [] }
-        let unused = Set(unseen).subtracting(leases.all.map { $0.volume })
         return Array(unused.sorted().prefix(countsRows ? Self.step.rows : 1))
     }
     /// The rule of log format 3: any older snapshot of an enclosing volume may have such rows.
