@@ -4,6 +4,10 @@ import Testing
 
 @Suite(.serialized) struct PageCacheTests {
     /// `a` and `b` are two mounts. `cached` opens a file and tests whether its pages are resident.
+    ///
+    /// The kernel may reclaim a clean page at any time, so `pin` reads a file into pipes, which
+    /// hold references to its pages. Reclaim skips such pages, but a mount can still drop them.
+    /// `warm` repeats that until the leader has heard of the last writer's asynchronous close.
     private static let head = """
         import ctypes, fcntl, mmap, os, random, signal, subprocess, sys, threading, time
         program, cell, a, b = sys.argv[1:]
@@ -23,11 +27,22 @@ import Testing
                     start = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(view)))
                     assert libc.mincore(start, ctypes.c_size_t(len(view)), pages) == 0
                     return all(page & 1 for page in pages.raw)
-        def eventually(true):
+        def eventually(true, subject):
             end = time.monotonic() + 20
             while not true():
-                assert time.monotonic() < end, 'not in time'
+                assert time.monotonic() < end, ('not in time', subject)
                 time.sleep(0.05)
+        pipes = {}
+        def pin(path):
+            held = pipes.setdefault(path, [])
+            while held: os.close(held.pop())
+            with open(path, 'rb') as file:
+                count = 1
+                while count:
+                    out, pipe = os.pipe(); held.append(out)
+                    fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, 1 << 18)
+                    count = os.splice(file.fileno(), pipe, 1 << 18); os.close(pipe)
+        def warm(path): eventually(lambda: pin(path) or cached(path), path)
         martlet('volume', 'create', '/v', '--yes')
         os.mkdir(a + '/d'); os.mkdir(a + '/v/d')
 
@@ -49,7 +64,12 @@ import Testing
             """
             files = {'%s/%d' % (folder, size): noise(size)
                      for folder in ('', '/d', '/v/d') for size in (8192, 2 << 20)}
-            for name in files: put(a + name, files[name]); assert cached(a + name), name
+            def create(path, content):
+                if os.path.exists(path): os.unlink(path)
+                put(path, content); return cached(path)
+            for name in files:
+                # Written pages can be reclaimed before they are pinned.
+                eventually(lambda: create(a + name, files[name]), name); pin(a + name)
             martlet('snapshot', 'create', '/v', 's')
             martlet('key', 'new', 'k', '--path', '/v', '-o', cell + '/k.key')
             c = b + '-key'; os.mkdir(c)
@@ -57,10 +77,13 @@ import Testing
             paths = {b + name: files[name] for name in files}
             for top in c, c + '/.snapshots/s', b + '/v/.snapshots/s':
                 paths |= {top + name[2:]: files[name] for name in files if name[1] == 'v'}
-            for path in paths: assert not cached(path) and get(path) == paths[path], path
+            for path in paths:
+                assert not cached(path) and get(path) == paths[path], path
+                warm(path)
             # These changes recall the leases of the directories.
             for folder in '', '/d', '/v/d': put(a + folder + '/other', b'x'); os.listdir(b + folder)
             martlet('snapshot', 'create', '/v', 't')
+            # The pages must outlive the mounts' last confirmation by the leader.
             time.sleep(1)
             paths |= {a + name: files[name] for name in files}
             for path in paths:
@@ -92,12 +115,12 @@ import Testing
                 if '/v/' in path:
                     os.unlink(path); martlet('sync', a)
                     command = [program, 'deleted', 'restore', path]
-                    eventually(lambda: subprocess.run(command) and os.path.exists(path))
+                    eventually(lambda: subprocess.run(command) and os.path.exists(path), path)
             for name, size in ('/f', 8192), ('/d/f', 5 << 18), ('/v/d/f', 3 << 16):
-                put(a + name, noise(size)); os.utime(a + name, (1, 1)); get(b + name)
+                put(a + name, noise(size)); os.utime(a + name, (1, 1))
                 for change in overwrite, mapped, punch, direct, truncate, copy, put, restore:
                     new = bytes(size) if change in (punch, truncate) else noise(size)
-                    assert cached(b + name), (name, change)
+                    warm(b + name)
                     change(a + name, new); os.utime(a + name, (1, 1))
                     same = []
                     def read(): same.append(get(b + name) == new)
@@ -119,12 +142,12 @@ import Testing
         try run(
             """
             sizes = {'/small': 8192, '/large': 2 << 20, '/other': 8192}
-            for name in sizes: put(a + name, noise(sizes[name])); get(b + name)
+            for name in sizes: put(a + name, noise(sizes[name])); warm(b + name)
             held = os.open(b + '/large', os.O_RDONLY)
             for f in [os.open(a + name, os.O_WRONLY) for name in ('/small', '/large')]:
                 os.write(f, b'new!'); os.fdatasync(f)
             os.kill(int(get(cell + '/pids/mount').split()[0]), signal.SIGKILL)
-            eventually(lambda: os.pread(held, 4, 0) == get(b + '/small')[:4] == b'new!')
+            eventually(lambda: os.pread(held, 4, 0) == get(b + '/small')[:4] == b'new!', b)
             assert cached(b + '/other')
             """)
     }
