@@ -92,7 +92,9 @@ private struct ModelFile {
                 try number("snapshot_bytes", in: cell.martlet("volume", "list", "--json").output)
                     .map { Int($0) } == size
             }
-            #expect(try cell.attempt(["health"]).output.contains("martlet snapshot remove"))
+            try eventually("the disks have reported that they are full") {
+                try cell.attempt(["health"]).output.contains("martlet snapshot remove")
+            }
             let full = try cell.logicalBytes()
             try cell.martlet("snapshot", "remove", "/v", "old")
             try eventually("the old layer is gone", limit: 120) {

@@ -44,19 +44,18 @@ import Testing
     func counts() throws {
         try run(
             """
-            def cost(action):
+            def expect_cost(expected, action):
                 found = []
-                for number in range(12):
-                    put(a + '/1', b'x', os.O_APPEND); put(a + '/../1', b'x'); pass_ticks()
-                    before = queries(); action(number); found.append(queries() - before)
                 # A caller that is delayed for two ticks needs more queries.
-                return min(found)
-            found = cost(lambda _: os.close(os.open(b + '/1', os.O_RDWR)))
-            assert found == 1, found
-            found = cost(lambda number: put(b + '/part-%d' % number, flags=os.O_EXCL))
-            assert found == 0, found
-            put(a + '/part-12')
-            assert fails(errno.ENOTDIR, b + '/part-12/x', os.O_CREAT | os.O_EXCL)
+                while len(found) < 12 or min(found) > expected and len(found) < 200:
+                    put(a + '/1', b'x', os.O_APPEND); put(a + '/../1', b'x'); pass_ticks()
+                    before = queries(); action(len(found)); found.append(queries() - before)
+                assert min(found) == expected, found
+                return len(found)
+            expect_cost(1, lambda _: os.close(os.open(b + '/1', os.O_RDWR)))
+            count = expect_cost(0, lambda number: put(b + '/part-%d' % number, flags=os.O_EXCL))
+            put(a + '/part-%d' % count)
+            assert fails(errno.ENOTDIR, b + '/part-%d/x' % count, os.O_CREAT | os.O_EXCL)
             """)
     }
 

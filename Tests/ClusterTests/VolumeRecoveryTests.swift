@@ -2,6 +2,11 @@
 
 import Testing
 
+/// A command has left the phase in which the test meant to kill it.
+private struct MissedKill: Error {
+    let command: String
+}
+
 extension Cell {
     /// Expects a failure that leaves the files, the snapshots and the deleted files of a volume.
     fileprivate func expectRefusal(
@@ -25,15 +30,22 @@ extension Cell {
 
     /// Kills a command once a condition holds, and ends its session without the usual wait.
     fileprivate func kill(_ command: String, when condition: String) throws {
-        try shell(
+        let status = try shell(
             """
-            \(program) \(command) >&2 &
-            until \(condition); do kill -0 $!; sleep 0.01; done; kill -9 $!; wait $! || true
+            \(program) \(command) > killed.log 2>&1 &
+            until { \(condition); } >&2 || ! kill -0 $!; do sleep 0.01; done
+            kill -9 $! || true; wait $! || printf $?
             """)
+        if status.isEmpty { throw MissedKill(command: command) }
+        try #require(status == "137", "\(command): \(readText(folder + "/killed.log"))")
         let label = "martlet " + command.prefix { $0 != " " }
         let session = try value(
             "*(c['id'] for c in j if '\(label)' in c['client'])", of: "client list")
+        if session.isEmpty { throw MissedKill(command: command) }
         try martlet("client", "evict", session)
+        guard try shell("{ \(condition); } >&2 || echo late").isEmpty else {
+            throw MissedKill(command: command)
+        }
     }
 }
 
@@ -73,6 +85,18 @@ extension Cell {
 
     @Test("A killed restore, clone or receive finishes when repeated, within an exact quota")
     func killedCommands() throws {
+        // On a busy machine, a command can finish before the test has seen it begin.
+        for _ in 1..<5 {
+            do {
+                return try killAndRepeatCommands()
+            } catch let miss as MissedKill {
+                print("the kill of '\(miss.command)' came too late; starting again")
+            }
+        }
+        try killAndRepeatCommands()
+    }
+
+    private func killAndRepeatCommands() throws {
         try Cell.with(small) { cell in
             // Each level of directories takes a request of its own.
             try cell.shell(
