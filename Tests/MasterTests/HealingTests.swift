@@ -64,7 +64,7 @@ extension MasterGroup {
             #expect(current.members == set.members)
             if primaries.last != current.primary { primaries.append(current.primary) }
             let home = group.servers[group.place(current.primary)].id
-            group.cores[0]?.movePrimary(of: set.set, awayFrom: [home])
+            group.withCore(0) { $0?.movePrimary(of: set.set, awayFrom: [home]) }
             group.run(milliseconds: 1_000)
         }
         #expect(primaries.sorted() == set.members)
@@ -79,7 +79,7 @@ extension MasterGroup {
             #expect(current.members.count == 1)
             if homes.last != current.primary { homes.append(current.primary) }
             let home = group.servers[group.place(current.primary)].id
-            group.cores[0]?.movePrimary(of: set.set, awayFrom: [home])
+            group.withCore(0) { $0?.movePrimary(of: set.set, awayFrom: [home]) }
             group.run(milliseconds: 4_000)
         }
         #expect(homes.count == 4 && Set(homes).count == 4)

@@ -104,13 +104,15 @@ struct FakeServer {
 }
 
 final class MasterGroup {
+    /// A frame that arrives in the next millisecond.
     private struct Flight {
-        var time: Int64
         var from: Peer
         var to: Int
         var frame: Frame
     }
-    var cores: [MasterCore?]
+    private(set) var cores: [MasterCore?]
+    /// What `run` needs of each running core every millisecond. Reading a core copies all of it.
+    private var summaries: [(wakeTime: Instant, isLeading: Bool)?]
     private(set) var disks: [MemoryDisk]
     /// Changes of disks that hang wait here.
     private var hanging: [Int: [DiskEffect]] = [:]
@@ -169,6 +171,7 @@ final class MasterGroup {
         self.checkpointEntries = checkpointEntries
         self.rootModes = rootModes ?? Array(repeating: 0o755, count: masters)
         cores = Array(repeating: nil, count: masters)
+        summaries = Array(repeating: nil, count: masters)
         wallErrors = Array(repeating: .zero, count: masters)
         disks = Array(repeating: MemoryDisk(), count: masters)
         mail = Array(repeating: [], count: masters)
@@ -192,11 +195,11 @@ final class MasterGroup {
             balancePause: .seconds(1), balanceBytes: balanceBytes,
             checkpointEntries: checkpointEntries)
         adjust(&configuration)
-        cores[index] = MasterCore(configuration)
+        withCore(index) { $0 = MasterCore(configuration) }
         mail[index] = [.start(disks[index].inventory)]
         // An older program as leader would not know of newer formats.
         connect(index, index)
-        for other in cores.indices where other != index && cores[other] != nil {
+        for other in cores.indices where other != index && isRunning(other) {
             connect(index, other)
             connect(other, index)
         }
@@ -224,7 +227,7 @@ final class MasterGroup {
         for index in cores.indices { start(index) }
     }
     func crash(_ index: Int) {
-        cores[index] = nil
+        withCore(index) { $0 = nil }
         hanging[index] = nil
         mail[index] = []
         for place in servers.indices where servers[place].target == index {
@@ -235,18 +238,24 @@ final class MasterGroup {
     private func turn(_ place: Int) {
         for _ in cores {
             servers[place].target = (servers[place].target + 1) % cores.count
-            if cores[servers[place].target] != nil { return }
+            if isRunning(servers[place].target) { return }
         }
     }
-    var leader: Int? { cores.firstIndex { $0?.isLeading ?? false } }
+    var leader: Int? { summaries.firstIndex { $0?.isLeading ?? false } }
+    private func isRunning(_ index: Int) -> Bool { summaries[index] != nil }
+
+    /// Changes, starts or ends a core.
+    func withCore<Value>(_ index: Int, _ change: (inout MasterCore?) -> Value) -> Value {
+        defer { summaries[index] = cores[index].map { ($0.wakeTime, $0.isLeading) } }
+        return change(&cores[index])
+    }
 
     // MARK: Running
 
     func run(milliseconds: Int) {
         for _ in 0..<milliseconds {
             now = now + .milliseconds(1)
-            let due = flights.filter { $0.time <= now.nanoseconds }
-            flights.removeAll { $0.time <= now.nanoseconds }
+            let due = exchange(&flights, with: [])
             for flight in due {
                 if holds(flight.to, flight.frame) {
                     held.append((flight.from, flight.to, flight.frame))
@@ -276,17 +285,17 @@ final class MasterGroup {
             servers[index].report.frame(request: servers[index].reports))
     }
     private func post(from: Peer, to: Int, _ frame: Frame) {
-        flights.append(
-            Flight(time: now.nanoseconds + 1_000_000, from: from, to: to, frame: frame))
+        flights.append(Flight(from: from, to: to, frame: frame))
     }
 
     private func runCore(_ index: Int) {
-        while let wake = cores[index]?.wakeTime, !mail[index].isEmpty || wake <= now {
+        while let wake = summaries[index]?.wakeTime, !mail[index].isEmpty || wake <= now {
             let events = mail[index]
             mail[index] = []
             let wall = Timestamp(nanoseconds: now.nanoseconds) + wallErrors[index]
             let time = NodeTime(now: now, wall: wall)
-            for effect in cores[index]?.step(events, at: time) ?? [] { carryOut(effect, index) }
+            let effects = withCore(index) { $0?.step(events, at: time) }
+            for effect in effects ?? [] { carryOut(effect, index) }
             // Often enough to see a stale set before the patrol refreshes it.
             if checksIndexes, !events.isEmpty, now.nanoseconds / 1_000_000 % 13 == 0,
                 let fault = cores[index]?.indexFault
@@ -300,7 +309,7 @@ final class MasterGroup {
         switch effect {
         case .disk(let effect):
             // What else the core said in this step comes to nothing.
-            guard cores[index] != nil else { return }
+            guard isRunning(index) else { return }
             if hanging[index] != nil {
                 hanging[index]?.append(effect)
                 return
@@ -309,7 +318,7 @@ final class MasterGroup {
             mail[index].append(.disk(effect.operation, result))
         case .send(.master(let master), let frame):
             let from = MasterID(rawValue: UInt16(index + 1))
-            if cores[Int(master.rawValue) - 1] != nil {
+            if isRunning(Int(master.rawValue) - 1) {
                 post(from: .master(from), to: Int(master.rawValue) - 1, frame)
             }
         case .send(.client, let frame): replies[frame.request] = try? MetadataReply(frame)
@@ -332,7 +341,7 @@ final class MasterGroup {
             }
         case .halt(let reason):
             halts.append(reason)
-            cores[index] = nil
+            withCore(index) { $0 = nil }
         case .report(let text, let isAlarm):
             logLines.append(text)
             if isAlarm { alarms.append(text) }
@@ -408,7 +417,7 @@ final class MasterGroup {
         let connection = ConnectionID(rawValue: keyID << 48 + request.session.rawValue + 1)
         if keyID != 0 { mail[index].append(.clientKey(connection, key: keyID)) }
         deliver(request.frame(request: number), from: .client(connection), to: index)
-        _ = run { $0.replies[number] != nil || $0.cores[index] == nil }
+        _ = run { $0.replies[number] != nil || !$0.isRunning(index) }
         return replies[number]
     }
     /// Asks the leader until it answers.
