@@ -44,7 +44,7 @@ private struct Tenants {
         #expect(tenant.files.count == clones + 1)
         return tenant
     }
-    private mutating func maintain() {
+    mutating func maintain() {
         while tree.hasSteps { cell.expect(.done, .maintainVolumes(isShortOfSpace: false)) }
     }
     @discardableResult mutating func snapshot(_ tenant: Tenant) -> BarrierNumber {
@@ -150,6 +150,46 @@ extension LayerJob {
             return [write, creation, goal]
         }
         #expect(costs[0] == costs[1] && costs[1].allSatisfy { $0 < 16 }, "\(costs)")
+    }
+
+    @Test("The new goal of a large volume costs the same beside any number of files (V34)")
+    func goalCost() {
+        let costs = [64, 3_200].map { clones -> Int in
+            var own = Tenants()
+            _ = own.add("other", clones: clones)
+            let tenant = own.add("v", files: 1_100)
+            own.settle()
+            own.set(goal: 2, of: tenant)
+            defer { #expect(own.moving(tenant) == 110_000) }
+            return own.settle()
+        }
+        #expect(costs[0] == costs[1] && costs[1] < 1_200, "\(costs)")
+    }
+
+    @Test(
+        "A new goal reaches files that enter a nested volume during its sweep (V34)",
+        arguments: [false, true])
+    func goalDuringConversion(restarts: Bool) throws {
+        var own = Tenants()
+        var tenant = own.add("v", files: 1_100)
+        let inner = own.cell.create("inner", in: tenant.root, .directory)
+        for number in 0..<200 {
+            let parent = number % 2 == 0 ? inner : tenant.root
+            let file = own.cell.create("f\(number)", in: parent, set: tenant.set)
+            own.cell.extend(file, to: 100)
+            tenant.files.append(file)
+        }
+        if restarts { own.cell.replace(with: try decode(encode(own.cell.metadata))) }
+        own.settle()
+        own.set(goal: 2, of: tenant)
+        own.leader.now = own.leader.now + LayerJobs.budget.period
+        own.leader.turn(own.tree)
+        try #require(own.moving(tenant) == nil)
+        own.cell.succeeds(.volume(.create(inner)))
+        own.maintain()
+        try #require(own.tree.volume(of: tenant.files[1_298]) != tenant.id)
+        own.settle()
+        #expect(own.moving(tenant) == 130_000)
     }
 
     @Test("A new leader's sweep keeps its budget however many workers ask, and delays no change")

@@ -84,7 +84,7 @@ extension FileTree {
         case .label:
             let slot = try reader.read(UInt64.self)
             guard slot > 0, slot <= inodes.lastSlot else { return false }
-            inodes[Int(slot)].volume = try reader.get()
+            inodes.setVolume(Int(slot), to: try reader.get())
             history[Int(slot)] = Stamps(inode: try reader.get(), content: try reader.get())
         case .lease: leases.put(try reader.get(), &volumes)
         case .conversion, .pendingDirectory, .concurrentConversion, .conversionVisit, .linkConflict:

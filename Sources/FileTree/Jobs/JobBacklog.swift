@@ -161,7 +161,7 @@ extension JobBacklog {
         needsRoom: Bool = false
     ) {
         while budget > 0, !sweep.isFinished, hasRoom || !needsRoom {
-            if let head = sweep.next(inspector.tree) {
+            if let head = sweep.next(inspector.tree, &budget) {
                 review(head, inspector, &budget, now: now)
             } else {
                 budget -= 1

@@ -134,12 +134,12 @@ package struct LayerJobs: Sendable {
         retainedCount.step(inspector.tree, &budget, now: now)
         budget += quarter
         if mayRefill(now) {
-            var sweep = refill ?? LayerSweep(scanning: backlog.takeOverflowed(), allLayers: true)
+            var sweep = refill ?? LayerSweep(of: backlog.takeOverflowed(), allLayers: true)
             backlog.review(&sweep, inspector, &budget, now: now, needsRoom: true)
             (refill, nextRefill) = (sweep.isFinished ? nil : sweep, now + Self.jobTime)
         }
         budget += 2 * quarter
-        sweeps.step(inspector.tree, &budget) { backlog.review(&$0, inspector, &$1, now: now) }
+        sweeps.step(&budget) { backlog.review(&$0, inspector, &$1, now: now) }
         visits += Self.budget.visits - budget
     }
 

@@ -129,6 +129,8 @@ struct InodeTable: Sendable {
     /// The keys are identifiers because those hash faster than integers.
     private var places: [InodeID: Int]?
     private var slots: [UInt64] = [0]
+    /// Empty in a partial tree.
+    private(set) var files = VolumeFiles()
 
     /// Slot 0 stays empty: 0 means none.
     init(isPartial: Bool = false) {
@@ -178,7 +180,17 @@ struct InodeTable: Sendable {
         let generation = records[slot].generation
         records[slot] = record
         records[slot].generation = generation
+        if isIndexed(slot) { files.insert(slot, into: record.volume) }
         return slot
+    }
+    /// In a complete tree, only this method may change the volume of an inode.
+    mutating func setVolume(_ slot: Int, to volume: VolumeID) {
+        if isIndexed(slot) { files.remove(slot, from: records[slot].volume) }
+        records[slot].volume = volume
+        if isIndexed(slot) { files.insert(slot, into: volume) }
+    }
+    private func isIndexed(_ slot: Int) -> Bool {
+        records[slot].volume != .none && records[slot].kind == .file && !isPartial
     }
     /// Reserves an inode number for a later `add` or `cancelReservation`.
     mutating func reserve() -> InodeID {
@@ -240,6 +252,7 @@ struct InodeTable: Sendable {
     mutating func free(_ slot: Int) {
         precondition(records[slot].kind != nil, "an inode is freed once")
         count -= 1
+        if isIndexed(slot) { files.remove(slot, from: records[slot].volume) }
         places?[InodeID(rawValue: slots[slot])] = nil
         retire(slot)
     }
