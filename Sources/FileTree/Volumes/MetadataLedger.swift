@@ -5,7 +5,7 @@
 package import Base
 
 /// What the inodes with each volume label occupy. Nested volumes have their own accounts.
-struct MetadataLedger: Sendable {
+package struct MetadataLedger: Sendable {
     struct Account: Keyed, Equatable, Sendable {
         var key: VolumeID
         var used = VolumeUsage.zero
@@ -98,6 +98,71 @@ struct MetadataLedger: Sendable {
             accounts.insert(account)
         }
     }
+
+    // MARK: The limit
+
+    /// Whether a limit refuses the change. It never refuses what an accepted write needs, a
+    /// removal, the restore of a deleted file, or a step of a rewrite. A rewrite as a whole is
+    /// checked against the live metadata alone, so that a restore can undo a removal.
+    static func exceedsLimit(_ change: Change, by session: SessionID, _ tree: FileTree) -> Bool {
+        let need: (volume: VolumeID, inodes: UInt64)
+        switch change {
+        case .link(_, let inode, _), .setExtendedAttribute(let inode, _, _, _):
+            need = (tree.volume(of: inode), 1)
+        case .volume(.snapshot(let id, _, .manual, _)): need = (id, 1)
+        case .create(let creation)
+        where tree.volumes.metadataLimit(of: tree.volume(of: creation.parent)) == .max:
+            return false
+        case .volume(.claim(.rewrite(let id, _, _)?)):
+            let size = tree.metadata(in: id)
+            let room = VolumeMetadata(live: size.live, limit: size.limit).room
+            return (tree.charge(of: change)?.need.files ?? 0) > room
+        case .volume(.clone(let items)):
+            guard let charge = tree.charge(of: change),
+                tree.volumes.metadataLimit(of: charge.volume) != .max
+            else { return false }
+            let extra = tree.extraBytes(cloning: items) / VolumeMetadata.Cost.inode
+            need = (charge.volume, charge.need.files + extra)
+        case .create, .volume(.acquire), .volume(.claim):
+            guard let charge = tree.charge(of: change) else { return false }
+            need = (charge.volume, charge.need.files)
+        default: return false
+        }
+        guard need.inodes > tree.metadata(in: need.volume).room else { return false }
+        if case .volume(.claim) = change { return true }
+        return tree.volumes.rewriter(of: need.volume) != session
+    }
+
+    /// Whether the limit refuses the session's new metadata in the inode's volume. The session then
+    /// gets no directory delegation there, because a journal would bypass the limit.
+    package static func isAtLimit(_ inode: InodeID, for session: SessionID, _ tree: FileTree)
+        -> Bool
+    {
+        guard tree.hasVolumes else { return false }
+        let id = tree.volume(of: inode)
+        return tree.volumes.metadataLimit(of: id) != .max && tree.metadata(in: id).isAtLimit
+            && tree.volumes.rewriter(of: id) != session
+    }
+
+    /// The delegation under which an applied journal entry has added metadata to a volume that is
+    /// now at its limit. New inodes are left out, because allowances bound them.
+    package static func delegation(
+        exceedingLimitWith entry: JournalEntry, of session: SessionID, _ tree: FileTree
+    )
+        -> Delegation?
+    {
+        switch entry.change {
+        case .link(_, let inode, _), .setExtendedAttribute(let inode, _, _, _):
+            isAtLimit(inode, for: session, tree) ? tree.delegation(over: inode) : nil
+        default: nil
+        }
+    }
+
+    /// The inodes that the limit leaves for a new allowance; `.max` without a limit.
+    static func unreservedInodes(in volume: VolumeID, _ tree: FileTree) -> UInt64 {
+        let room = tree.metadata(in: volume).room
+        return room == .max ? room : room - min(room, tree.volumes.ledger[volume].reservedFiles)
+    }
 }
 
 extension VolumeMetadata.Cost {
@@ -144,64 +209,5 @@ extension FileTree {
             record.links > 0 ? .linked : isHidden(slot) ? .deleted : .orphan
         guard bytes > 0 || state == .orphan else { return nil }
         return .init(key: inode, volume: record.volume, bytes: bytes, state: state)
-    }
-
-    // MARK: The limit
-
-    /// Whether a limit refuses the change. It never refuses what an accepted write needs, a
-    /// removal, the restore of a deleted file, or a step of a rewrite. A rewrite as a whole is
-    /// checked against the live metadata alone, so that a restore can undo a removal.
-    func exceedsMetadataLimit(_ change: Change, by session: SessionID) -> Bool {
-        let need: (volume: VolumeID, inodes: UInt64)
-        switch change {
-        case .link(_, let inode, _), .setExtendedAttribute(let inode, _, _, _):
-            need = (volume(of: inode), 1)
-        case .volume(.snapshot(let id, _, .manual, _)): need = (id, 1)
-        case .create(let creation)
-        where volumes.metadataLimit(of: volume(of: creation.parent)) == .max:
-            return false
-        case .volume(.claim(.rewrite(let id, _, _)?)):
-            let size = metadata(in: id)
-            let room = VolumeMetadata(live: size.live, limit: size.limit).room
-            return (charge(of: change)?.need.files ?? 0) > room
-        case .volume(.clone(let items)):
-            guard let charge = charge(of: change), volumes.metadataLimit(of: charge.volume) != .max
-            else { return false }
-            need = (charge.volume, charge.need.files + extraBytes(cloning: items) / Cost.inode)
-        case .create, .volume(.acquire), .volume(.claim):
-            guard let charge = charge(of: change) else { return false }
-            need = (charge.volume, charge.need.files)
-        default: return false
-        }
-        guard need.inodes > metadata(in: need.volume).room else { return false }
-        if case .volume(.claim) = change { return true }
-        return volumes.rewriter(of: need.volume) != session
-    }
-
-    /// Whether the limit refuses the session's new metadata in the inode's volume. The session then
-    /// gets no directory delegation there, because a journal would bypass the limit.
-    package func isAtMetadataLimit(_ inode: InodeID, for session: SessionID) -> Bool {
-        guard hasVolumes else { return false }
-        let id = volume(of: inode)
-        return volumes.metadataLimit(of: id) != .max && metadata(in: id).isAtLimit
-            && volumes.rewriter(of: id) != session
-    }
-
-    /// The delegation under which an applied journal entry has added metadata to a volume that is
-    /// now at its limit. New inodes are left out, because allowances bound them.
-    package func delegation(exceedingLimitWith entry: JournalEntry, of session: SessionID)
-        -> Delegation?
-    {
-        switch entry.change {
-        case .link(_, let inode, _), .setExtendedAttribute(let inode, _, _, _):
-            isAtMetadataLimit(inode, for: session) ? delegation(over: inode) : nil
-        default: nil
-        }
-    }
-
-    /// The inodes that the limit leaves for a new allowance; `.max` without a limit.
-    func unreservedInodes(in volume: VolumeID) -> UInt64 {
-        let room = metadata(in: volume).room
-        return room == .max ? room : room - min(room, volumes.ledger[volume].reservedFiles)
     }
 }

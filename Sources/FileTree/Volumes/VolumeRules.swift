@@ -27,7 +27,9 @@ extension FileTree {
         case .exceeds: throw .quota
         case .blocked: return false
         }
-        if !context.isReplay, exceedsMetadataLimit(change, by: session) { throw .quota }
+        if !context.isReplay, MetadataLedger.exceedsLimit(change, by: session, self) {
+            throw .quota
+        }
         for inode in touched {
             if let slot = try? slot(inode) { preserve(slot) }
         }
@@ -139,7 +141,7 @@ extension FileTree {
         case .acquire(let volume, let number, let need):
             guard volumes[volume]?.state ?? .removed != .removed else { throw .notFound }
             guard !volumes.isReadOnly(volume, for: session) else { throw .readOnly }
-            let room = unreservedInodes(in: volume)
+            let room = MetadataLedger.unreservedInodes(in: volume, self)
             let allowance = leases.grant(
                 need, in: volume, to: session, number: number, inodeRoom: room, &volumes)
             return .leased(

@@ -139,7 +139,8 @@ struct Sharing: Sendable {
         case (.journal(let entries), _) where context.metadata.tree.hasVolumes:
             let tree = context.metadata.tree
             for entry in entries {
-                recall(tree.delegation(exceedingLimitWith: entry, of: session), context)
+                let held = MetadataLedger.delegation(exceedingLimitWith: entry, of: session, tree)
+                recall(held, context)
             }
         // Clear old recalls, so that they do not apply to the new delegation or lock.
         case (_, .delegated(let directories)): recalls.remove(directories, of: session)

@@ -196,7 +196,7 @@ extension Sharing {
         -> Bool
     {
         let tree = context.metadata.tree
-        guard !tree.isAtMetadataLimit(directory, for: session) else { return false }
+        guard !MetadataLedger.isAtLimit(directory, for: session, tree) else { return false }
         guard directory != .root, let size = try? tree.attributes(of: directory).size,
             Int(size) / (size > Limits.heldNames ? Limits.checksumsPerEntry : 1) <= names,
             !delegationPauses.isPaused(directory, now: context.now),
