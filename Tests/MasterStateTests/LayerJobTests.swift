@@ -72,6 +72,7 @@ private struct Tenants {
         var settings = VolumeSettings()
         settings.goal = goal
         #expect(cell.change(.volume(.configure(tenant.id, settings))) == .done)
+        #expect(tree.volume(ofBarrier: tree.lastBarrier) == tenant.id)
     }
     func moving(_ tenant: Tenant) -> UInt64? {
         leader.jobs.movingBytes(in: [tenant.id], tree.volumes)[tenant.id]

@@ -17,6 +17,8 @@ struct VolumeIndex: Sendable {
         case goal
         /// The session that receives into a mirror.
         case receiver
+        /// The volume's last barrier.
+        case barrier
     }
     private struct Mark: Keyed, Comparable, Sendable {
         var topic: Topic
@@ -64,6 +66,7 @@ struct VolumeIndex: Sendable {
             found.append(Mark(topic: topic, value: UInt64(clamping: value), volume: volume.id))
         }
         if volume.parent != .none { add(.nested, volume.parent.rawValue) }
+        if volume.barrier != .none { add(.barrier, volume.barrier.rawValue) }
         guard volume.state != .removed else {
             add(.removed, volume.parent.rawValue)
             return found

@@ -221,7 +221,8 @@ extension FileTree {
     package var lastBarrier: BarrierNumber { volumes.counters.barrier }
     /// The volume that has just passed a barrier.
     package func volume(ofBarrier number: BarrierNumber) -> VolumeID? {
-        snapshots[number]?.volume ?? volumes.entries.first { $0.volume.barrier == number }?.key
+        let value = UInt64(number.rawValue)
+        return snapshots[number]?.volume ?? volumes.index.volumes(.barrier, in: value...value).first
     }
     /// The distinct goals of volumes, in ascending order.
     package var volumeGoals: [UInt8] {
