@@ -213,6 +213,12 @@ package struct ClusterView: Hashable, Sendable {
     /// Whether the disk's flushes take much longer than those of most disks.
     package func isSlow(_ disk: Disk) -> Bool { disk.delayClass > slowestUsual }
 
+    /// Whether a few new chunks could fill the disk while the cell still has room: it has less than
+    /// 1 GiB free, and its free share is below three quarters of the cell's.
+    package func isFillingEarly(_ disk: Disk) -> Bool {
+        disk.free < 1 << 30 && (100 - disk.usedPercent) * 4 < (100 - usedPercent) * 3
+    }
+
     /// What speaks against the disk; nil: it may be used. `isBack`: for a set that it left.
     package func obstacle(_ id: DiskID, isBack: Bool = false) -> DiskObstacle? {
         guard let index = position(of: id) else { return .unknown }

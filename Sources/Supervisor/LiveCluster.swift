@@ -84,6 +84,12 @@ package struct LiveCluster: Sendable {
         return full > 0 && context.goal.isShort(max(reports.count, disks.count) - full)
     }
 
+    /// Whether writers need new sets before they ask for them, because a disk is filling early.
+    /// A large cell has too many writers for that.
+    package func steersWriters(_ context: MasterContext) -> Bool {
+        context.isSmallCell && disks.contains { !$0.hasFailed && views.cell.isFillingEarly($0) }
+    }
+
     // MARK: Sets
 
     package var openSets: [SetID] { Array(sets.open) }

@@ -8,6 +8,22 @@ import Wire
 @Suite struct SharedSpaceTests {
     private let gib: UInt64 = 1 << 30
 
+    @Test("A writer gets other sets as soon as one disk is nearly full")
+    func steering() throws {
+        let group = MasterGroup(masters: 1, servers: 2, goal: 1)
+        group.run(milliseconds: 1_000)
+        let session = try #require(group.openSession(1))
+        func offeredDisks() -> Set<DiskID>? {
+            let reply = group.query(.report(ClientReport(wantedBytes: 1 << 20)), session)
+            guard case .spaceReserved(let space) = reply else { return nil }
+            return Set(space.sets.flatMap(\.configuration.members))
+        }
+        #expect(offeredDisks() == [])
+        group.servers[0].used = 100 * gib - gib / 2
+        group.run(milliseconds: 300)
+        #expect(offeredDisks() == [group.servers[1].disk])
+    }
+
     @Test("What is free on a file system that several disks share is counted once")
     func shared() throws {
         let group = MasterGroup(masters: 1, servers: 4)

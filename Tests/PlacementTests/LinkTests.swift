@@ -86,6 +86,20 @@ private func cell(
         #expect(count > 700)
     }
 
+    @Test("A nearly full disk gets new chunks only if the others are as full, or are not enough")
+    func fillingEarly() {
+        func chosen(used: [UInt64], sets: [[Int]]) -> Int {
+            var random = SeededRandom(seed: 1)
+            let (view, goal) = (cell(used: used, sets: sets), Redundancy(members: sets[0].count))
+            return (0..<1_000).count { _ in
+                PlacementPolicy.chooseSet(for: goal, in: view, random: &random)?.set.rawValue == 0
+            }
+        }
+        #expect(chosen(used: [250, 100, 180, 120], sets: [[0], [1], [2], [3]]) == 0)
+        #expect(chosen(used: [250, 250, 250, 250], sets: [[0], [1], [2], [3]]) > 200)
+        #expect(chosen(used: [250, 100], sets: [[0, 1]]) == 1_000)
+    }
+
     @Test("The smallest automatic plan follows the capacity of the disks")
     func smallCell() {
         func balance(_ view: ClusterView, mebibytes: UInt64) -> AutomaticBalance {

@@ -64,7 +64,9 @@ struct SessionRegistry: Sendable {
             space = reports.reserve(
                 to: session, on: supervisor.cluster.disks, headroom: headroom, now: now)
         }
-        if report.wantsSets { space.sets = supervisor.reserveSets(avoiding: unreachable, &context) }
+        if report.wantsSets || report.wantedBytes > 0 && supervisor.cluster.steersWriters(context) {
+            space.sets = supervisor.reserveSets(avoiding: unreachable, &context)
+        }
         return space
     }
 

@@ -18,6 +18,8 @@ package import Base
 package enum PlacementPolicy {
     /// A disk that is this many points fuller than the cell is no preferred repair target.
     private static let crowdedMargin = 10
+    /// The most draws to replace a set with a disk that is filling early.
+    private static let redraws = 32
 
     /// Members of a new set, `goal` of them (1 to `Limits.members`) or as many as there are
     /// places for, and its primary; nil if that is fewer than `minimum`. `first` is a disk that
@@ -205,16 +207,15 @@ package enum PlacementPolicy {
             guard let server = view.disk(set.primary)?.server else { return false }
             return !avoiding.contains(server) && !view.isIsolated(server)
         }
+        func draw(_ random: inout SeededRandom) -> SetReason? {
+            let set = view.sets[random.below(view.sets.count)]
+            guard isReachable(set), !goal.isShort(set.members.count) else { return nil }
+            return assess(set, goal, view).flatMap { $0.isSlow ? nil : $0 }
+        }
         var found: [SetReason] = []
         // A few draws are enough where most sets are well: no look at thousands of them.
         for _ in 0..<8 where found.count < 2 {
-            let set = view.sets[random.below(view.sets.count)]
-            guard isReachable(set) else { continue }
-            if !goal.isShort(set.members.count), let reason = assess(set, goal, view),
-                !reason.isSlow
-            {
-                found.append(reason)
-            }
+            if let reason = draw(&random) { found.append(reason) }
         }
         if found.isEmpty {
             let usable = view.sets.compactMap { set in
@@ -233,6 +234,10 @@ package enum PlacementPolicy {
         {
             best = other
         }
+        // A chunk cannot change its set, so its writes fail once one member is full.
+        for _ in 0..<redraws where best.isFillingEarly {
+            if let next = draw(&random), !next.isFillingEarly { best = next }
+        }
         let rejected = best.set == other.set ? found[0].set : other.set
         best.preferredTo = rejected == best.set ? nil : rejected
         return SetChoice(set: best.set, reason: best)
@@ -245,6 +250,7 @@ package enum PlacementPolicy {
     ) -> SetID? {
         view.sets.filter { $0.primary == primary }.compactMap { assess($0, goal, view) }.filter {
             !$0.isSlow && $0.members >= choice.reason.members
+                && (!$0.isFillingEarly || choice.reason.isFillingEarly)
                 && $0.usedPercent <= choice.reason.usedPercent + 10
         }.min { $0.usedPercent < $1.usedPercent }?.set
     }
@@ -263,6 +269,7 @@ package enum PlacementPolicy {
             reason.lowestPercent = min(reason.lowestPercent, disk.usedPercent)
             reason.loadClass = max(reason.loadClass, disk.loadClass)
             if view.isSlow(disk) { reason.isSlow = true }
+            if view.isFillingEarly(disk) { reason.isFillingEarly = true }
         }
         return reason
     }

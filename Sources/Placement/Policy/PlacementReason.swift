@@ -79,6 +79,8 @@ package struct SetReason: Hashable, Sendable, CustomStringConvertible {
     package var loadClass: Int
     /// A member is much slower than most disks.
     package var isSlow = false
+    /// A member will be full well before the cell is.
+    var isFillingEarly = false
     /// The other set of the draw, if it was another one.
     package var preferredTo: SetID?
 
