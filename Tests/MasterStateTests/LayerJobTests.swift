@@ -153,7 +153,7 @@ extension LayerJob {
         #expect(costs[0] == costs[1] && costs[1].allSatisfy { $0 < 16 }, "\(costs)")
     }
 
-    @Test("The new goal of a large volume costs the same beside any number of files (V34)")
+    @Test("The new goal of a large volume costs the same beside any number of files (V33)")
     func goalCost() {
         let costs = [64, 3_200].map { clones -> Int in
             var own = Tenants()
@@ -168,7 +168,7 @@ extension LayerJob {
     }
 
     @Test(
-        "A new goal reaches files that enter a nested volume during its sweep (V34)",
+        "A new goal reaches files that enter a nested volume during its sweep (V33)",
         arguments: [false, true])
     func goalDuringConversion(restarts: Bool) throws {
         var own = Tenants()

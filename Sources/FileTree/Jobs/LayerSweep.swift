@@ -1,4 +1,4 @@
-// A pass over chains that may need work although they have not changed (V29, V34).
+// A pass over chains that may need work although they have not changed (V29, V33).
 //
 // The tree may change between two steps. A sweep finds every chain that exists throughout, because
 // it follows keys that never change. `LayerChanges` records the other chains.

@@ -1,4 +1,4 @@
-// The inode slots of the regular files with each volume label, as sparse bitmaps (V34).
+// The inode slots of the regular files with each volume label, as sparse bitmaps (V33).
 //
 // This index is derived, and a checkpoint omits it. No rule of the state machine reads it.
 
