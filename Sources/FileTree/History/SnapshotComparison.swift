@@ -77,9 +77,11 @@ package struct SnapshotComparison: Sendable {
         -> (changes: [NameChange], next: UInt64?)
     {
         let (before, after) = (old?.version(directory), new.version(directory))
-        let sides = [(old, before), (new, after)].compactMap { view, version in
+        let present = [(old, before), (new, after)].compactMap { view, version in
             view.flatMap { view in version.map { (view: view, version: $0) } }
-        }.filter { $0.version.record.kind == .directory }.sorted { $0.view.id < $1.view.id }
+        }
+        let directories = present.filter { $0.version.record.kind == .directory }
+        let sides = directories.sorted { $0.view.id < $1.view.id }
         guard let later = sides.last, cookie < .max else { return ([], nil) }
         let earlier = sides.count > 1 ? sides[0] : nil
         // An entry of the earlier snapshot differs only if it has a row. Other entries are new.

@@ -69,10 +69,11 @@ package enum Amounts {
 
     /// `1 h 5 min`: the two largest parts.
     package static func duration(_ seconds: UInt64) -> String {
-        let parts = [
+        let all: [(UInt64, String)] = [
             (seconds / 86_400, "d"), (seconds / 3_600 % 24, "h"), (seconds / 60 % 60, "min"),
             (seconds % 60, "s"),
-        ].drop { $0.0 == 0 }.prefix(2).filter { $0.0 > 0 }
+        ]
+        let parts = all.drop { $0.0 == 0 }.prefix(2).filter { $0.0 > 0 }
         return parts.isEmpty ? "0 s" : parts.map { "\($0.0) \($0.1)" }.joined(separator: " ")
     }
 

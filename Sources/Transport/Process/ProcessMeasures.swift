@@ -10,8 +10,9 @@ extension Measure {
     package static var ofProcess: [Measure] {
         var usage = rusage()
         getrusage(__rusage_who_t(RUSAGE_SELF.rawValue), &usage)
-        let times = [usage.ru_utime, usage.ru_stime].map { time in
-            UInt64(time.tv_sec) * 1_000_000_000 + UInt64(time.tv_usec) * 1_000
+        let times = [usage.ru_utime, usage.ru_stime].map { time -> UInt64 in
+            let (seconds, microseconds) = (UInt64(time.tv_sec), UInt64(time.tv_usec))
+            return seconds * 1_000_000_000 + microseconds * 1_000
         }
         return [
             Measure(.processTime, times.reduce(0, +)), Measure(.memory, residentBytes),

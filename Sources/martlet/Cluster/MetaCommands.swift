@@ -140,9 +140,9 @@ struct MetaLoad: ParsableCommand {
         let (places, masters, target, size) = try plan()
         startLogging(to: nil)
         try restore.load(places, masters: masters, target, segmentSize: size)
+        let restored = places.map { "master \($0.id)" }.joined(separator: ", ")
         print(
-            "restored " + places.map { "master \($0.id)" }.joined(separator: ", ")
-                + " from slot \(restore.slot)"
+            "restored \(restored) from slot \(restore.slot)"
                 + "\nnext: restore and start all masters, start every chunk server, and make sure "
                 + "that no old master is running; then run martlet meta adopt")
     }
