@@ -19,7 +19,8 @@ extension VolumeID: Spillable {}
 extension UInt64: Spillable {}
 extension Attributes: Spillable {}
 extension [UInt8]: Spillable {
-    package var heapBytes: Int { isEmpty ? 0 : 48 + capacity }
+    /// The real capacity depends on the allocator, and would make batch sizes differ between runs.
+    package var heapBytes: Int { isEmpty ? 0 : 48 + count }
 }
 extension NamePlace: Spillable {
     package var heapBytes: Int { name.heapBytes }
