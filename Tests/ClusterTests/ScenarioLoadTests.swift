@@ -19,10 +19,12 @@ import Testing
                         "\(cell.mount)/\(round)-\(file)", noise(64 << 10, seed: UInt64(file)),
                         sync: true)
                 }
-                return try (0..<files).count { file in
+                let isOnDisk = try (0..<files).map { file in
                     let place = try cell.place(of: "/\(round)-\(file)")
                     return ([place.primary] + place.backups).contains("chunkserver-4")
                 }
+                print("    avoid-slow-disk: \(round) \(String(isOnDisk.map { $0 ? "x" : "." }))")
+                return isOnDisk.count { $0 }
             }
             // A slow sync during its restart can make the disk look slow for a while.
             var (before, round) = (0, 0)
@@ -33,8 +35,12 @@ import Testing
             }
             try cell.tellDisk(of: "chunkserver-4", "rate 5000000")
             try scenario.workload.progress(syncs: 20, limit: 60)
+            // The leader must first learn of the delay, and the mount must renew its reserved sets.
+            try eventually("the placement reacts", limit: 120) {
+                round += 1
+                return try share("early\(round)") * 2 < before
+            }
             let slow = try share("slow")
-            print("    avoid-slow-disk: \(before) of \(files) files, and \(slow) when slow")
             #expect(slow * 2 < before)
             try cell.tellDisk(of: "chunkserver-4", "rate 0")
         }
