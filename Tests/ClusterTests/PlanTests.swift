@@ -27,6 +27,8 @@ import Testing
     @Test("a plan of another cell, an altered, a senseless and an old one are refused")
     func plans() throws {
         try Cell.with(["--capacity", "256MiB"], mounted: false) { cell in
+            // An automatic plan would move the replicas that this test expects to stay.
+            try cell.martlet("settings", "balance", "off")
             // Many files, so that many sets have something.
             for number in 0..<12 {
                 let file = "\(cell.folder)/data-\(number)"
@@ -70,7 +72,6 @@ import Testing
             #expect(status.contains("no plan has been applied"))
             // Without a file, the plan is new and continues until no move helps. With three
             // empty disks, that needs more than one move of a set.
-            try cell.martlet("settings", "balance", "off")
             try cell.up(["--chunkservers", "6"])
             try cell.settled()
             try eventually("copies can be moved") {
