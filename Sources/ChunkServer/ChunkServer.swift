@@ -6,6 +6,7 @@ package import Logging
 package import Node
 import Storage
 package import Store
+import Synchronization
 import Transport
 import Wire
 
@@ -39,7 +40,18 @@ package final class ChunkServer: Sendable {
         }
     }
 
+    /// What the route /ready needs to know of a disk.
+    package struct Standing: Sendable {
+        package fileprivate(set) var contact = DiskContact.recovering
+        /// Counts the changes of `contact`.
+        package fileprivate(set) var changes: UInt64 = 0
+        package fileprivate(set) var recoveredEpochs: [SetID: Epoch] = [:]
+    }
+    private final class SharedStanding: Sendable { let value = Mutex(Standing()) }
+
+    package let id: ServerID
     private let loop: NodeLoop
+    private let shared: SharedStanding
 
     /// Opens the disk's folder, listens, and serves. `halted` is called once, on another thread,
     /// when the core gives up: it should be stopped, though its last messages may still go out.
@@ -51,6 +63,8 @@ package final class ChunkServer: Sendable {
         volumesEnabled: @escaping @Sendable () -> Void = {},
         halted: @escaping @Sendable (String) -> Void
     ) throws(NodeError) {
+        let shared = SharedStanding()
+        (self.shared, id) = (shared, ServerID(rawValue: server.identity.node))
         loop = try NodeLoop.start(server, logger: logger, halted: halted) { address in
             var configuration = ChunkServerConfiguration(
                 cell: server.identity.cell, server: ServerID(rawValue: server.identity.node),
@@ -60,14 +74,26 @@ package final class ChunkServer: Sendable {
                 index: options.index)
             configuration.laterDisks = options.laterDisks
             var core = ChunkServerCore(configuration)
+            var standing = Standing()
             return HostedCore(
-                step: { core.turn($0, $1) }, validKeys: { core.clients.permits.validKeys },
+                step: { events, time in
+                    let turn = core.turn(events, time)
+                    if core.contact != standing.contact {
+                        standing = Standing(
+                            contact: core.contact, changes: standing.changes + 1,
+                            recoveredEpochs: core.recoveredEpochs)
+                        shared.value.withLock { [standing] in $0 = standing }
+                    }
+                    return turn
+                }, validKeys: { core.clients.permits.validKeys },
                 hasVolumes: {
                     if core.hasVolumes { volumesEnabled() }
                     return core.hasVolumes
                 })
         }
     }
+
+    package var standing: Standing { shared.value.withLock { $0 } }
 
     /// Where it listens, the real port included.
     package var address: PeerAddress { loop.address }

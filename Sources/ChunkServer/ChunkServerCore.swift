@@ -61,6 +61,14 @@ package struct ChunkServerConfiguration: Hashable, Sendable {
     }
 }
 
+/// Whether the leader hears from a disk.
+package enum DiskContact: Sendable {
+    case recovering
+    /// No leader answers the disk's reports.
+    case searching
+    case reporting
+}
+
 /// The parts of one disk. Each part owns its state, and the core passes results between them.
 package struct ChunkServerCore: NodeCore {
     enum Phase: Hashable, Sendable { case recovering, serving, failed }
@@ -89,6 +97,9 @@ package struct ChunkServerCore: NodeCore {
     var load = DiskLoad()
     /// The leader has sent a `VolumeNotice`, which precedes its orders in a cell with volumes.
     package internal(set) var hasVolumes = false
+    /// The last epoch of each set that was on the disk at the start. A set has taken the restarted
+    /// disk back when the disk is a member in a later epoch.
+    package internal(set) var recoveredEpochs: [SetID: Epoch] = [:]
 
     private(set) var now = Instant.zero
     var effects: [NodeEffect] = []
@@ -135,6 +146,13 @@ package struct ChunkServerCore: NodeCore {
         if let start = backfills.wakeTime(peers) { first = min(first, max(start, now)) }
         if fences.hasDueSets { first = min(first, now) }
         return first
+    }
+
+    /// The getter is mutating because a nonmutating one would copy the whole core in every turn.
+    package var contact: DiskContact {
+        @inline(never) mutating get {
+            phase != .serving ? .recovering : reporter.hasLeader ? .reporting : .searching
+        }
     }
 
     private mutating func take(_ event: NodeEvent) {

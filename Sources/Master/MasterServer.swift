@@ -24,7 +24,8 @@ package final class MasterServer: Sendable {
                 step: { events, time in
                     let wall = time.wall + (wallError?() ?? .zero)
                     return core.turn(events, NodeTime(now: time.now, wall: wall))
-                }, validKeys: { core.validKeys }, hasVolumes: { core.hasVolumes })
+                }, validKeys: { core.validKeys }, hasVolumes: { core.hasVolumes },
+                readiness: { core.readiness })
         }
         return MasterServer(loop)
     }

@@ -478,6 +478,12 @@ extension NodeLoop {
     private func answer(
         _ request: WebRequest, _ pages: WebPages?, _ reply: @escaping @Sendable (WebReply) -> Void
     ) {
+        if request.path == "/ready" {
+            guard let core else {
+                return reply(Readiness.waiting(for: "the server to start").reply)
+            }
+            if let readiness = core.readiness { return reply(readiness().reply) }
+        }
         guard request.path != "/metrics" else {
             return measure(.all) { measures in
                 let own = Array(Measures(measures).text.utf8)

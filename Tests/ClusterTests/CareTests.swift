@@ -83,6 +83,36 @@ import Testing
         return try run(["bash", "-c", script]).output
     }
 
+    @Test("/ready succeeds when a restarted server has rejoined, and says what it waits for")
+    func readiness() throws {
+        try Cell.with(mounted: false) { cell in
+            func ready(_ name: String) throws -> String {
+                try page(try #require(cell.address(of: name)), "/ready")
+            }
+            func awaitReady(_ names: String...) throws {
+                for name in names {
+                    try eventually("\(name) is ready", limit: 60) {
+                        try ready(name).contains(" 200 ")
+                    }
+                }
+            }
+            try awaitReady("master-1", "chunkserver-1", "chunkserver-2", "chunkserver-3")
+            try cell.kill("chunkserver-1")
+            try cell.martlet("put", cell.path + "/cell.json", "/file")
+            try cell.up()
+            try awaitReady("chunkserver-1")
+            try cell.martlet("chunkserver", "can-stop", "chunkserver-2")
+
+            try cell.kill("master-2", "master-3")
+            for (name, cause) in [("master-1", "a leader"), ("chunkserver-1", "a leading master")] {
+                try eventually("\(name) is not ready", limit: 60) {
+                    let reply = try ready(name)
+                    return reply.contains(" 503 ") && reply.contains("waiting for \(cause)")
+                }
+            }
+        }
+    }
+
     @Test("top and Prometheus see who does what")
     func measures() throws {
         try Cell.with(["-o", "metrics=127.0.0.1:0"]) { cell in

@@ -12,7 +12,9 @@ extension ChunkServerCore {
         disk = superblock.disk
         incarnation = superblock.incarnation
         for set in store.sets {
-            addSet(set)
+            let index = addSet(set)
+            let epoch = sets[index].replica.adopted
+            recoveredEpochs[set] = epoch
             let damaged = store.rot(set).reduce(0) {
                 $0 + $1.upperBound.rawValue - $1.lowerBound.rawValue + 1
             }
@@ -21,7 +23,6 @@ extension ChunkServerCore {
         phase = .serving
     }
 
-    @discardableResult
     private mutating func addSet(_ set: SetID) -> Int {
         let index = sets.add(
             SetReplica(

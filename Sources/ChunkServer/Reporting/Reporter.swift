@@ -42,6 +42,8 @@ package struct Reporter: Sendable {
     package init(masters: [MasterID]) { contact = LeaderContact(masters: masters) }
 
     package var target: MasterID { contact.target }
+    /// Whether a leader answers the reports.
+    var hasLeader: Bool { leader != nil }
     var voters: [MasterID] { contact.voters }
     package var wakeTime: Instant { schedule.next }
 

@@ -42,6 +42,32 @@ extension MasterCore {
         return ValidKeys(ids: context.metadata.keys.list.ids, isCurrent: hasCaughtUp)
     }
 
+    /// A master is ready if it can vote and has applied the chosen entries. Another master can then
+    /// be stopped.
+    package var readiness: Readiness {
+        guard let paxos, !local.checkpoints.pausesPaxos else {
+            return .waiting(for: "the checkpoint and the log to be loaded")
+        }
+        if paxos.hasRot { return .waiting(for: "the repair of this master's log") }
+        if paxos.isOldCopy {
+            return .waiting(for: "martlet master replace: the directory is an outdated copy")
+        }
+        guard !paxos.isRemoved, paxos.membership[paxos.id]?.isVoter == true else {
+            return .waiting(for: "a vote: this master is not a voter (martlet master list)")
+        }
+        guard isLeading || local.log.hasCaughtUp(context.now) else {
+            let known = paxos.peers(now: context.now).filter(\.isUp).map(\.chosen).max() ?? .none
+            return .waiting(
+                for: known > applied
+                    ? "\(known.rawValue - applied.rawValue) log entries"
+                    : "a leader, which needs a majority of the masters")
+        }
+        // In a new cell, every decision needs all masters until their disks are registered (M18).
+        guard !paxos.isStranger, !paxos.membership.voters.contains(where: { $0.disk == .none })
+        else { return .waiting(for: "the masters to register a new disk") }
+        return .ready
+    }
+
     /// The metrics of this master. Only the leader adds those of the cell.
     func measures(_ scope: MeasureScope) -> [Measure] {
         let own = [

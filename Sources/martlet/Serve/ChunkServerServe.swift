@@ -109,10 +109,10 @@ struct ChunkServerServe: ParsableCommand {
             memory.map { IndexConfiguration(memory: $0) }
             ?? IndexConfiguration(sharedBy: disks.count)
         let targets = masters.map { MasterTarget(id: $0.id, address: $0.address) }
-        let worker = WorkerThread(
-            target: CellTarget(cell: cell, keys: keys, masters: targets), name: name, logger: logger
-        )
+        let target = CellTarget(cell: cell, keys: keys, masters: targets)
+        let worker = WorkerThread(target: target, name: name, logger: logger)
         let running = DiskLoops(count: disks.count - absent.count, worker: worker, logger: logger)
+        let readiness = ReadinessCheck(of: running, in: target)
         for (position, disk) in disks.enumerated() {
             guard !absent.contains(disk.path) else {
                 // As one that failed: the others go on.
@@ -131,6 +131,7 @@ struct ChunkServerServe: ParsableCommand {
             var configuration = server.configuration(
                 identity, keys, masters, disk: disk.path, position: position, told: address)
             configuration.host = host
+            configuration.pages = { $0.path == "/ready" ? readiness.answer($1) : $1(.notFound) }
             try running.start(configuration, options, Logger(label: disk.name))
         }
         waitForEndingSignal(logger)

@@ -156,15 +156,20 @@ final class DiskLoops: Sendable {
         if let server { NamedThread.detach("disk-stop") { server.stop() } }
     }
 
+    /// The disks that have not failed, and whether every disk has been started.
+    var running: (servers: [ChunkServer], isComplete: Bool) {
+        states.withLock { states in
+            let servers: [ChunkServer] = states.compactMap { state in
+                if case .serving(let server) = state { server } else { nil }
+            }
+            return (servers, servers.count + states.count(where: \.isFailed) == count)
+        }
+    }
+
     /// Ends them all.
     func stop() {
         worker.stop()
-        let servers = states.withLock { states in
-            states.compactMap { state in
-                if case .serving(let server) = state { server } else { nil }
-            }
-        }
-        for server in servers { server.stop() }
+        for server in running.servers { server.stop() }
     }
 }
 
