@@ -100,6 +100,18 @@ extension Cell {
                 m snapshot release /v one; m snapshot remove /v one; m volume remove /v
                 [[ $(m volume list) == "no volumes" ]]
                 """)
+            try cell.shell(
+                """
+                m mkdir /team; m key new driver --path /team --manage-volumes
+                m key list | grep 'driver .*all+volumes *root'
+                k() { m "$@" --key driver.key; }
+                k volume create /a --size 1M --goal 1; k put guest.key /a/f; k snapshot create /a s
+                test "$(k volume list | awk 'NR > 1 { print $1 }')" = /a
+                k rm /a/f; k deleted purge /a; k snapshot remove /a s
+                """)
+            try cell.expect("m volume create / --key driver.key", 7, "below its directory")
+            try cell.expect("m volume set /a --metadata 1M --key driver.key", 7, "cell's key")
+            try cell.expect("m key new x --manage-volumes --read-only", 2, "cannot be combined")
         }
     }
 

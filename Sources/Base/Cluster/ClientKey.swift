@@ -15,6 +15,8 @@ package struct ClientKey: Hashable, Listed {
     package var isReadOnly: Bool
     /// Root of the client's host is nobody here.
     package var squashesRoot: Bool
+    /// The key manages the volumes strictly below `root`. Such a key never squashes root.
+    package var managesVolumes: Bool
     /// The key opens nothing from then on; zero: it does for ever.
     package var until: Timestamp
     /// Of a token: the cell's key, sealed with the token's. Empty: it is a client's key.
@@ -25,15 +27,16 @@ package struct ClientKey: Hashable, Listed {
     /// All fields at once; a client's key unless something is sealed.
     package init(
         id: UInt64, name: String, root: InodeID = .root, path: String = "/",
-        isReadOnly: Bool = false, squashesRoot: Bool = true, until: Timestamp = .zero,
-        sealed: [UInt8] = [], user: SessionID = .none
+        isReadOnly: Bool = false, squashesRoot: Bool = true, managesVolumes: Bool = false,
+        until: Timestamp = .zero, sealed: [UInt8] = [], user: SessionID = .none
     ) {
         self.id = id
         self.name = name
         self.root = root
         self.path = path
         self.isReadOnly = isReadOnly
-        self.squashesRoot = squashesRoot
+        self.squashesRoot = squashesRoot && !managesVolumes
+        self.managesVolumes = managesVolumes
         self.until = until
         self.sealed = sealed
         self.user = user
@@ -59,13 +62,36 @@ package struct ClientKey: Hashable, Listed {
     /// User and group that root of a client's host is.
     package static let nobody: UInt32 = 65_534
 
+    /// The byte for `squashesRoot` and `managesVolumes`. It is a flag in all released formats.
+    private enum RootAccess: UInt8, CaseIterable {
+        case root, nobody
+        /// Requires `Feature.volumeKeys`.
+        case volumes
+
+        static var coder: Coder<Self> {
+            Coder(shape: .flag, write: Coder<Self>.code.write, read: Coder<Self>.code.read)
+        }
+    }
+    private var rootAccess: RootAccess {
+        managesVolumes ? .volumes : squashesRoot ? .nobody : .root
+    }
+
     package static let fields = Fields(
         "client key",
-        Self.init(id:name:root:path:isReadOnly:squashesRoot:until:sealed:user:),
+        {
+            (
+                id: UInt64, name: String, root: InodeID, path: String, isReadOnly: Bool,
+                access: RootAccess, until: Timestamp, sealed: [UInt8], user: SessionID
+            ) -> ClientKey in
+            ClientKey(
+                id: id, name: name, root: root, path: path, isReadOnly: isReadOnly,
+                squashesRoot: access == .nobody, managesVolumes: access == .volumes, until: until,
+                sealed: sealed, user: user)
+        },
         Field("number", \.id, .integer), Field("name", \.name, .text(atMost: nameLength)),
         Field("directory", \.root, .id), Field("its path", \.path, .text(atMost: pathLength)),
         Field("read only", \.isReadOnly, .flag),
-        Field("root is nobody", \.squashesRoot, .flag),
+        Field("root is nobody", \.rootAccess, RootAccess.coder),
         Field("until", \.until, .other("time")),
         Field("sealed key of the cell", \.sealed, .list(.integer, atMost: sealedLength)),
         Field("session of a token", \.user, .id))

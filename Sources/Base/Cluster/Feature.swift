@@ -16,7 +16,7 @@ package enum Feature: Sendable {
     case sharedWriters, fileDelegations, orphanOwners, keyRenewal, restoreAudit
     // Protocol 7, log format 4.
     case archive, deletedOrigins, eventAuthors, relay, reachSurvey, faultHistory, pathProbes
-    case mirrorClaims, retention, goalChecks, spaceReserve, cloneFlags, futureTimes
+    case mirrorClaims, retention, goalChecks, spaceReserve, cloneFlags, futureTimes, volumeKeys
     case sessionGrace, orphanHandover, repeatedRestores, metadataLimits, keyLists, sessionShares
     case leaderLease, keptPages, nameLeases, overlays, snapshotListings, footprints,
         checkpointRequests
@@ -38,7 +38,7 @@ package enum Feature: Sendable {
             .keyLists,
             .sessionShares:
             4
-        case .checkpointRequests: 4
+        case .checkpointRequests, .volumeKeys: 4
         case .leaderLease, .keptPages, .nameLeases, .overlays, .snapshotListings, .footprints: 4
         case .concurrentConversions: 4
         }

@@ -24,7 +24,8 @@ package enum VolumeChange: Hashable, Coded {
     /// Sets, replaces or ends the session's claim (V20). -> done or refused
     case claim(VolumeClaim?)
 
-    // The remaining changes require the cell key.
+    // The remaining changes require the cell key. A key that manages volumes may make some of them
+    // (MasterState/Auth/VolumeRight.swift).
 
     /// Removes merged layers from a chain (V6). -> done or refused
     case bypass(LayerBypass)

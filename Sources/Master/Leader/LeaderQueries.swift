@@ -116,6 +116,7 @@ extension Leader {
                 }
             }
         }
+        KeyCheck.downgrade(&reply, for: address.peer, context)
         if address.key != 0 {
             reply = permits.attach(to: reply, for: session, address.key, context)
         }
@@ -177,7 +178,8 @@ extension Leader {
         case .downgrade(let leases, let term):
             return .outcome(sharing.downgrade(leases, term: term, of: session, context))
         case .volume(let query):
-            return try volumes.answer(query, by: session, supervisor.cluster, context)
+            let key = context.metadata.keys.key(queued.address.key)
+            return try volumes.answer(query, by: session, key, supervisor.cluster, context)
         case .statistics:
             let statistics = supervisor.cluster.servers.statistics(context)
             return statistics.map { .statistics($0) } ?? .outcome(.retry)

@@ -5,6 +5,7 @@
 //   with a key that the log lacks        sessionDead, or accessDenied without a session
 //   in the session of another key        accessDenied
 //   about the whole cell                 notPermitted
+//   a list of volumes or snapshots       notPermitted, unless the key manages volumes
 //   about an inode outside the key's     stale, as if the inode did not exist
 //   directory
 //
@@ -117,6 +118,23 @@ enum KeyCheck {
         return older.min().map { .refused(Refusal(.olderServer, UInt64($0.rawValue))) }
     }
 
+    /// A release without `Feature.volumeKeys` cannot decode that right. It gets such a key as an
+    /// ordinary one.
+    static func downgrade(_ reply: inout MetadataReply, for peer: Peer, _ context: MasterContext) {
+        func ordinary(_ key: ClientKey) -> ClientKey {
+            var key = key
+            key.managesVolumes = false
+            return key
+        }
+        switch reply {
+        case .keys(let keys) where context.isOlder(peer, than: .volumeKeys):
+            reply = .keys(keys.map(ordinary))
+        case .cell(.expiredKeys(let keys)) where context.isOlder(peer, than: .volumeKeys):
+            reply = .cell(.expiredKeys(keys.map(ordinary)))
+        default: break
+        }
+    }
+
     static func countDenial(_ outcome: Outcome, of change: Change, _ context: inout MasterContext) {
         guard case .failed(let error) = outcome,
             [.accessDenied, .notPermitted, .readOnly, .stale].contains(error)
@@ -197,6 +215,12 @@ extension MasterState {
         case .status, .map, .operations, .clients, .order, .checkpoint, .part, .facts, .events,
             .cell:
             return .notPermitted
+        // `VolumeReport` omits the volumes that the key does not manage.
+        case .volume(.volumes), .volume(.volumeDetails), .volume(.volumeAt):
+            return key.managesVolumes ? nil : .notPermitted
+        case .volume(.snapshots(let id)) where key.managesVolumes,
+            .volume(.snapshotDetails(let id)) where key.managesVolumes:
+            return tree.isManaged(id, by: key) ? nil : .stale
         case .volume(let query) where query.needsCellKey: return .notPermitted
         // Without a session, the answer would not be limited to the key's directory.
         case .volume(.deleted) where session == .none,

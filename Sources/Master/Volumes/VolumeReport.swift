@@ -21,11 +21,16 @@ struct VolumeReport {
     private let jobs: LayerJobs
     private let servers: ServerMonitor
     private let context: MasterContext
+    /// The client key that asks; nil for the cell key.
+    private let key: ClientKey?
     private var metadata: MasterState { context.metadata }
     private var logTime: Timestamp { context.logTime }
 
-    init(_ jobs: LayerJobs, _ servers: ServerMonitor, _ context: MasterContext) {
-        (self.jobs, self.servers, self.context) = (jobs, servers, context)
+    init(
+        _ jobs: LayerJobs, _ servers: ServerMonitor, _ context: MasterContext,
+        for key: ClientKey? = nil
+    ) {
+        (self.jobs, self.servers, self.context, self.key) = (jobs, servers, context, key)
     }
 
     func answer(_ query: VolumeQuery, by session: SessionID) throws(FileError) -> MetadataReply {
@@ -77,19 +82,24 @@ struct VolumeReport {
             }
             return .shortfalls(page.files, next: page.next)
         case .volumes(let last), .volumeDetails(let last):
-            let rest = tree.volumes.all(after: last, limit: Self.volumePage + 1)
+            let limit = key == nil ? Self.volumePage + 1 : Int.max
+            let rest = Array(
+                tree.volumes.all(after: last, limit: limit).lazy.filter(isVisible)
+                    .prefix(Self.volumePage + 1))
             let page = statuses(of: Array(rest.prefix(Self.volumePage)))
             let reply =
                 query == .volumes(after: last) ? VolumeReply.volumes : VolumeReply.volumeDetails
             return reply(
                 page, rest.count > page.count ? page.last?.volume.id : nil, tree.hasVolumes,
-                tree.volumes.conflict)
+                tree.volumes.conflict.flatMap { visible([$0])[0] })
         case .volumeAt(let directory):
+            let found = [tree.volume(at: directory)].compactMap(\.self).filter(isVisible)
+            let conflict =
+                context.isEnabled(.concurrentConversions)
+                ? tree.conversions.conflict(at: directory) : tree.volumes.conflict
             return .volumeDetails(
-                statuses(of: tree.volume(at: directory).map { [$0] } ?? []), next: nil,
-                isEnabled: tree.hasVolumes,
-                conflict: context.isEnabled(.concurrentConversions)
-                    ? tree.conversions.conflict(at: directory) : tree.volumes.conflict)
+                statuses(of: found), next: nil, isEnabled: tree.hasVolumes,
+                conflict: conflict.flatMap { visible([$0])[0] })
         case .staleMirrors:
             let stale = tree.volumes.all.filter { volume in
                 let limit = UInt64(volume.schedule.maxAgeSeconds)
@@ -139,9 +149,23 @@ struct VolumeReport {
         return space
     }
 
+    private func isVisible(_ volume: Volume) -> Bool {
+        key.map { metadata.tree.isManaged(volume.id, by: $0) } ?? true
+    }
+
+    /// The paths below the key's directory; nil for those outside it.
+    private func visible(_ paths: [[UInt8]]) -> [[UInt8]?] {
+        guard let key, key.root != .root else { return paths }
+        let root = metadata.tree.paths(of: [key.root], limit: Limits.symlinkTarget)[0]
+        return paths.map { path in
+            !root.isEmpty && path.starts(with: root + [UInt8(ascii: "/")])
+                ? Array(path.dropFirst(root.count)) : nil
+        }
+    }
+
     private func paths(of volumes: [Volume]) -> [[UInt8]] {
-        metadata.tree.paths(of: volumes.map(\.root), limit: Limits.symlinkTarget)
-            .map { $0.isEmpty ? [UInt8(ascii: "/")] : $0 }
+        visible(metadata.tree.paths(of: volumes.map(\.root), limit: Limits.symlinkTarget))
+            .map { path in path.flatMap { $0.isEmpty ? nil : $0 } ?? [UInt8(ascii: "/")] }
     }
 
     private func statuses(of volumes: [Volume]) -> [VolumeStatus] {
@@ -149,6 +173,7 @@ struct VolumeReport {
         let moving = jobs.movingBytes(in: volumes.map(\.id), tree.volumes)
         return zip(volumes, paths(of: volumes)).map { volume, path in
             var status = VolumeStatus(volume, path: path)
+            if let key, !tree.isManaged(volume.parent, by: key) { status.volume.parent = .none }
             (status.used, status.deleted) = (
                 tree.volumes.used(in: volume.id), tree.deleted.usage(in: volume.id)
             )

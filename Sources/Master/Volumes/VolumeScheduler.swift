@@ -26,7 +26,7 @@ struct VolumeScheduler: Sendable {
     // MARK: Requests
 
     mutating func answer(
-        _ query: VolumeQuery, by session: SessionID, _ cluster: LiveCluster,
+        _ query: VolumeQuery, by session: SessionID, _ key: ClientKey?, _ cluster: LiveCluster,
         _ context: MasterContext
     ) throws(FileError) -> MetadataReply {
         switch query {
@@ -34,7 +34,9 @@ struct VolumeScheduler: Sendable {
             barriers.confirmFlush(of: volume, by: session, context.metadata.tree)
             return .outcome(.done)
         case .jobs(let declined): return .volume(jobs.answer(declined: declined, cluster, context))
-        default: return try VolumeReport(jobs, cluster.servers, context).answer(query, by: session)
+        default:
+            return try VolumeReport(jobs, cluster.servers, context, for: key)
+                .answer(query, by: session)
         }
     }
 
@@ -58,8 +60,12 @@ struct VolumeScheduler: Sendable {
             queued.session, queued.request.message.number, context.metadata.tree
         )
         if change.needsCellKey {
-            // Start no barrier for a client key, because the state machine will refuse the change.
-            guard queued.address.key == 0 else { return nil }
+            // Start no barrier for a change that the state machine will refuse to a client key.
+            if queued.address.key != 0 {
+                guard let key = context.metadata.keys.key(queued.address.key),
+                    tree.refusal(ofManagement: change, with: key) == nil
+                else { return nil }
+            }
             if let refusal = refusal(of: change, sessions, context) { return .refuse(refusal) }
             if case .claim = change { return checkQuota(queued, context) }
             guard let volume = tree.barrier(of: change, by: session),

@@ -31,7 +31,9 @@ extension FileTree {
         case .openSession, .renewSession, .closeSession, .releaseOrphans, .unlock: return change
         case .volume(.release), .volume(.refreshed): return change
         case .operate: throw .notPermitted
-        case .volume(let change) where change.needsCellKey: throw .notPermitted
+        case .volume(let inner) where inner.needsCellKey:
+            if let error = refusal(ofManagement: inner, with: key) { throw error }
+            return change
         case .reserve(let count): return .reserve(writes ? count : 0)
         case .access(let accesses):
             let own = accesses.filter { writes && reaches($0.inode, with: key, by: session) }

@@ -160,6 +160,8 @@ package struct KeyTable: Sendable {
         guard (1...ClientKey.nameLength).contains(key.name.utf8.count), key.id != 0,
             key.path.utf8.count <= ClientKey.pathLength, key.user == .none,
             key.sealed.count <= ClientKey.sealedLength,
+            !key.managesVolumes
+                || format >= Feature.volumeKeys.format && !key.isReadOnly && !key.isToken,
             !key.hasEnded(at: time)
         else { throw Refusal(.badSetting, 0) }
         guard !keys.contains(key.id), !names.contains(key.name) else {

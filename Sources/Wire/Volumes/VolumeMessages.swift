@@ -22,7 +22,8 @@ package enum VolumeQuery: Hashable, Coded {
     /// descendants, as far as they fit. -> listings
     case listings([InodeID], after: UInt64, isWalk: Bool)
 
-    // The remaining queries require the cell key.
+    // The remaining queries require the cell key. A key that manages volumes may list volumes and
+    // snapshots.
 
     /// -> volumes
     case volumes(after: VolumeID)

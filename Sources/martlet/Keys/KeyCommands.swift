@@ -82,6 +82,12 @@ struct KeyNew: ParsableCommand {
     var readOnly = false
     @Flag(help: "Do not map root on the client to nobody.")
     var noRootSquash = false
+    @Flag(
+        help: """
+            Also allow the management of volumes, snapshots and deleted files strictly below \
+            --path. Implies --no-root-squash.
+            """)
+    var manageVolumes = false
     @Option(
         name: .customLong("for"),
         help: .init("The lifetime of the key, such as 12h or 30d.", valueName: "time"))
@@ -103,6 +109,9 @@ struct KeyNew: ParsableCommand {
             throw ValidationError(
                 "--path must be absolute and at most \(ClientKey.pathLength) bytes long")
         }
+        guard !(manageVolumes && readOnly) else {
+            throw ValidationError("--manage-volumes cannot be combined with --read-only")
+        }
     }
 
     mutating func run() throws {
@@ -117,7 +126,7 @@ struct KeyNew: ParsableCommand {
         }
         let key = ClientKey(
             id: .random(in: 1 ... .max), name: name, root: directory.inode, path: path,
-            isReadOnly: readOnly, squashesRoot: !noRootSquash,
+            isReadOnly: readOnly, squashesRoot: !noRootSquash, managesVolumes: manageVolumes,
             until: try admin.end(after: time))
         let file = output ?? "\(name).key"
         guard !LocalFile.exists(file) else {
@@ -132,8 +141,9 @@ struct KeyNew: ParsableCommand {
             throw error
         }
         print(
-            "\(file) grants \(readOnly ? "read-only " : "")access to \(path.shown): copy it "
-                + "to the client")
+            "\(file) grants \(readOnly ? "read-only " : "")access to \(path.shown)"
+                + (manageVolumes ? " and manages the volumes below it" : "")
+                + ": copy it to the client")
         if !readOnly, !key.rights(on: directory).contains(.write) {
             write(
                 error: "martlet: note: only root may write to \(path.shown), but root on the "
@@ -184,13 +194,15 @@ struct KeyList: ParsableCommand {
             "id": String(key.id, radix: 16), "name": key.name,
             "kind": key.isToken ? "token" : "client", "path": key.path,
             "read_only": key.isReadOnly, "root_squash": key.squashesRoot,
+            "manage_volumes": key.managesVolumes,
             "until": key.until == .zero ? nil : Amounts.time(key.until),
         ])
     }
     private static func row(_ key: ClientKey, note: String = "") -> [String] {
         [
             key.name, key.isToken ? "(join token)" : key.path.shown,
-            key.isReadOnly ? "read" : "all", key.squashesRoot ? "nobody" : "root",
+            key.isReadOnly ? "read" : key.managesVolumes ? "all+volumes" : "all",
+            key.squashesRoot ? "nobody" : "root",
             key.until == .zero ? "-" : Amounts.local(key.until) + note,
         ]
     }

@@ -27,7 +27,7 @@ struct CloneCommand: ParsableCommand {
     mutating func run() throws {
         let (source, target) = (try PathArgument(source), try PathArgument(target))
         let start = BootClock.now()
-        let summary = try cell.runTool("clone", forFiles: true) {
+        let summary = try cell.runTool("clone", needs: .client) {
             try TreeClone.clone(source.resolve($0), to: target.resolve($0, .creating), $0, $1)
         }
         let seconds = (BootClock.now() - start).seconds

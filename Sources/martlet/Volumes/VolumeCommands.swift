@@ -50,13 +50,21 @@ struct VolumeOptions: ParsableArguments {
     }
 
     /// Warns of valid settings that are probably not what the operator means.
-    func warn(_ service: VolumeService) throws(MartletError) {
+    /// Refuses those that the key cannot change.
+    func review(_ service: VolumeService) throws(MartletError) {
+        guard metadata == nil || service.fileSystem.ownKey == nil else {
+            throw MartletError(
+                .denied, "--metadata protects the masters' memory, so it needs the cell's key")
+        }
         if let seconds = keepDeleted.flatMap({ UInt32($0) }), seconds > 0 {
             Warnings.report(
                 "--keep-deleted \(seconds) has no unit, so it means \(seconds) seconds; "
                     + "for days, use \(seconds)d")
         }
-        guard let goal = goal.flatMap({ Int($0) }).map(Redundancy.init(members:)) else { return }
+        // A client key cannot list the chunk servers.
+        guard let goal = goal.flatMap({ Int($0) }).map(Redundancy.init(members:)),
+            service.fileSystem.ownKey == nil
+        else { return }
         let servers = try attempt("status") { () throws(FileError) in
             try service.fileSystem.admin.status().servers.count
         }
@@ -186,11 +194,14 @@ struct VolumeCreate: ParsableCommand {
         }
         try cell.withVolumes("volume create") { service in
             let path = try path.resolve(service, .creating)
+            guard !path.names.isEmpty || service.fileSystem.ownKey == nil else {
+                throw MartletError(.denied, "a client key manages only volumes below its directory")
+            }
             if !yes, try !service.list(at: .root).isEnabled {
                 try confirm(
                     "after its first volume, the cell refuses older releases of Martlet for good")
             }
-            try options.warn(service)
+            try options.review(service)
             let conversion = try begin(path, service)
             if wait.detach {
                 let started = try conversion.status().map { [$0] } ?? []
@@ -251,7 +262,7 @@ struct VolumeSet: ParsableCommand {
             // A shorter time purges deleted files.
             let use: PathArgument.Use = options.keepDeleted == nil ? .existing : .destroying
             let volume = try service.volume(at: path.resolve(service, use))
-            try options.warn(service)
+            try options.review(service)
             try service.configure(volume, options, asJSON: json)
         }
     }

@@ -7,23 +7,37 @@ import MartletKit
 import Platform
 import VolumeTools
 
+/// The least privileged key with which a command works.
+enum RequiredKey {
+    case client
+    /// A client key that was created with `--manage-volumes`.
+    case volumes
+    case cell
+}
+
 extension CellOptions {
-    /// Connects, runs `body` and disconnects. With `forFiles`, a client key is sufficient.
+    /// Connects, runs `body` and disconnects.
     func withVolumes<Value>(
-        _ label: String, forFiles: Bool = false, _ body: (VolumeService) throws -> Value
+        _ label: String, needs key: RequiredKey = .volumes, _ body: (VolumeService) throws -> Value
     ) throws -> Value {
-        let admin = try admin(label, forFiles: forFiles)
+        let admin = try admin(label, forFiles: key != .cell)
         defer { admin.close() }
+        if key == .volumes, let own = admin.fileSystem.ownKey, !own.managesVolumes {
+            throw MartletError(
+                .denied,
+                "\(own.name) is a client key, which gives access to files only; this command needs "
+                    + "the cell's key, or a key that was created with --manage-volumes")
+        }
         return try body(VolumeService(admin.fileSystem))
     }
 
     /// The same for a command that reports progress and can be interrupted.
     func runTool<Value>(
-        _ label: String, forFiles: Bool = false,
+        _ label: String, needs key: RequiredKey = .cell,
         _ body: (VolumeService, ToolProgress) throws -> Value
     ) throws -> Value {
         try withProgress { progress in
-            try withVolumes(label, forFiles: forFiles) { try body($0, progress) }
+            try withVolumes(label, needs: key) { try body($0, progress) }
         }
     }
 }

@@ -1,0 +1,175 @@
+// What a key with the right to manage volumes can see and change (S12).
+
+import Base
+import Master
+import Node
+import Testing
+import Wire
+
+/// The volumes /volume, /volume/home (the key's directory), /volume/home/own and /other.
+private final class ManagedCell {
+    let cell: VolumeGroup
+    let key: ClientKey
+    private(set) var home = VolumeID.none
+    private(set) var own = VolumeID.none
+    private(set) var other = VolumeID.none
+    private(set) var session = SessionID.none
+    private var number: UInt64 = 0
+
+    init(managesVolumes: Bool = true) throws {
+        cell = try VolumeGroup(hasReceipts: true)
+        let root = try cell.create("home", in: cell.directory, kind: .directory).attributes.inode
+        key = ClientKey(
+            id: 5, name: "driver", root: root, squashesRoot: false, managesVolumes: managesVolumes)
+        home = try convert(root)
+        own = try convert(cell.create("own", in: root, kind: .directory).attributes.inode)
+        other = try convert(cell.create("other", in: .root, kind: .directory).attributes.inode)
+        try #require(cell.change(.operate(.allow(key))) == .done)
+        session = try #require(withKey { cell.group.openSession(2) })
+    }
+
+    private func convert(_ directory: InodeID) throws -> VolumeID {
+        try #require(cell.change(.volume(.create(directory))) == .done)
+        cell.group.run(milliseconds: 1_000)
+        return try #require(volumes(cell.group.query(.volume(.volumeAt(directory))))?.first)
+            .volume.id
+    }
+    private func withKey<Value>(_ body: () -> Value) -> Value {
+        cell.group.keyID = key.id
+        defer { cell.group.keyID = 0 }
+        return body()
+    }
+
+    func change(_ change: VolumeChange) -> Outcome? {
+        number += 1
+        return withKey { cell.group.change(session, number, .volume(change)) }
+    }
+    /// A query without a session must be restricted too.
+    func ask(_ query: MetadataQuery) -> MetadataReply? { withKey { cell.group.query(query) } }
+
+    /// Takes a snapshot with the cell key.
+    func snapshot(of volume: VolumeID) throws -> BarrierNumber {
+        try #require(
+            cell.change(.volume(.snapshot(volume, name: "s", .manual, identity: 1))) == .done)
+        guard case .volume(.snapshots(let all))? = cell.group.query(.volume(.snapshots(volume)))
+        else { throw FileError.io }
+        return try #require(all.first).id
+    }
+
+    func changes(of volume: VolumeID, _ snapshot: BarrierNumber) -> [VolumeChange] {
+        var settings = VolumeSettings()
+        (settings.quota.bytes, settings.goal) = (1 << 20, 2)
+        return [
+            .configure(volume, settings), .snapshot(volume, name: "t", .manual, identity: 2),
+            .hold(snapshot, tag: "h", isHeld: true), .hold(snapshot, tag: "h", isHeld: false),
+            .removeSnapshot(snapshot), .purge([DeletedKey(volume: volume, number: 1)]),
+            .reapplyGoal(volume),
+        ]
+    }
+}
+
+private func volumes(_ reply: MetadataReply?) -> [VolumeStatus]? {
+    switch reply {
+    case .volume(.volumes(let all, _, _, _))?, .volume(.volumeDetails(let all, _, _, _))?: all
+    default: nil
+    }
+}
+
+@Suite struct VolumeKeyTests {
+    @Test("The key manages the volumes strictly below its directory, and no others")
+    func scope() throws {
+        let managed = try ManagedCell()
+        for volume in [managed.cell.volume, managed.home, managed.other] {
+            let changes = managed.changes(of: volume, try managed.snapshot(of: volume))
+            for change in changes + [.remove(volume)] {
+                #expect(managed.change(change) == .failed(.stale), "\(change)")
+            }
+            #expect(managed.ask(.volume(.snapshotDetails(volume))) == .outcome(.failed(.stale)))
+        }
+        for change in managed.changes(of: managed.own, try managed.snapshot(of: managed.own)) {
+            #expect(managed.change(change) == .done, "\(change)")
+        }
+        let mixed = [managed.own, managed.other].map { DeletedKey(volume: $0, number: 1) }
+        #expect(managed.change(.purge(mixed)) == .failed(.stale))
+        let reserved: [VolumeChange] = [
+            .limitMetadata(managed.own, .max), .mirror(managed.own, MirrorState()),
+            .claim(.rewrite(managed.own)),
+        ]
+        for change in reserved {
+            #expect(managed.change(change) == .failed(.notPermitted), "\(change)")
+        }
+        let (inside, outside) = (
+            try managed.cell.create("new", in: managed.key.root, kind: .directory),
+            try managed.cell.create("new", in: .root, kind: .directory)
+        )
+        #expect(managed.change(.create(managed.key.root)) == .failed(.stale))
+        #expect(managed.change(.create(outside.attributes.inode)) == .failed(.stale))
+        #expect(managed.change(.create(inside.attributes.inode)) == .done)
+    }
+
+    @Test("Listings have only the key's volumes, with paths below its directory")
+    func listings() throws {
+        let managed = try ManagedCell()
+        for query in [VolumeQuery.volumes(after: .none), .volumeDetails(after: .none)] {
+            let listed = try #require(volumes(managed.ask(.volume(query))))
+            #expect(listed.map(\.path) == [Array("/own".utf8)])
+            #expect(listed.map(\.volume.parent) == [.none])
+        }
+        for directory in [managed.key.root, managed.cell.directory] {
+            #expect(volumes(managed.ask(.volume(.volumeAt(directory)))) == [])
+        }
+        for query in [MetadataQuery.status, .volume(.staleMirrors), .volume(.shortfalls(from: 0))] {
+            #expect(managed.ask(query) == .outcome(.failed(.notPermitted)))
+        }
+    }
+
+    @Test("A key without the right manages nothing")
+    func ordinaryKey() throws {
+        let managed = try ManagedCell(managesVolumes: false)
+        for change in managed.changes(of: managed.own, try managed.snapshot(of: managed.own)) {
+            #expect(managed.change(change) == .failed(.notPermitted), "\(change)")
+        }
+        for query in [VolumeQuery.volumeDetails(after: .none), .snapshots(managed.own)] {
+            #expect(managed.ask(.volume(query)) == .outcome(.failed(.notPermitted)))
+        }
+    }
+
+    @Test("The right needs log format 4, and changes one byte of a key's released encoding")
+    func format() throws {
+        let key = ClientKey(id: 5, name: "driver", managesVolumes: true)
+        let ordinary = ClientKey(id: 5, name: "driver", squashesRoot: false)
+        func bytes(_ key: ClientKey) -> [UInt8] {
+            var writer = ByteWriter(capacity: 64)
+            key.encode(into: &writer)
+            return writer.bytes
+        }
+        var reader = ByteReader(bytes(key))
+        #expect(try ClientKey(from: &reader) == key)
+        #expect(zip(bytes(key), bytes(ordinary)).filter { $0 != $1 }.map(\.0) == [2])
+
+        let newest = Hello.versions.upperBound
+        let group = MasterGroup(
+            masters: 3, servers: 3, versions: [newest, newest, Feature.volumes.version])
+        let session = try #require(group.openSession(1))
+        group.run(milliseconds: 2_000)
+        #expect(
+            group.change(session, 1, .operate(.allow(key))) == .refused(Refusal(.olderMaster, 3)))
+        group.upgrade(2)
+        group.run(milliseconds: 5_000)
+        var reading = key
+        reading.isReadOnly = true
+        #expect(
+            group.change(session, 2, .operate(.allow(reading))) == .refused(Refusal(.badSetting, 0))
+        )
+        #expect(group.change(session, 3, .operate(.allow(key))) == .done)
+        #expect(group.query(.keys) == .keys([key]))
+
+        // A client of an older release gets a key that it can decode.
+        let (leader, older) = (try #require(group.leader), Peer.client(ConnectionID(rawValue: 99)))
+        group.deliver(.connected(older, version: Feature.volumes.version), to: leader)
+        let request = MetadataRequest(session: .none, query: .keys).frame(request: 9_999)
+        group.deliver(request, from: older, to: leader)
+        group.run(milliseconds: 100)
+        #expect(group.replies[9_999] == .keys([ordinary]))
+    }
+}
