@@ -39,6 +39,8 @@ public struct MartletError: Error, CustomStringConvertible, Sendable {
     public package(set) var message: String
     /// The POSIX error number, if a file operation or a system call failed.
     public private(set) var errno: Int32?
+    /// Why the masters refused a change, if they did.
+    package var refusal: Refusal.Cause?
     private var isAfterClose = false
 
     public var description: String { message }

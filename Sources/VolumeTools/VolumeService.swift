@@ -175,7 +175,10 @@ package struct VolumeService: Sendable {
         let note =
             refusal.cause == .metadataLimit ? "; the snapshots of enclosing volumes count too" : ""
         let text = refusal.text(naming: try? fileSystem.admin.status().servers)
-        return MartletError(isUnknown ? .notFound : .refusedAsUnsafe, "\(what): \(text)\(note)")
+        var error = MartletError(
+            isUnknown ? .notFound : .refusedAsUnsafe, "\(what): \(text)\(note)")
+        error.refusal = refusal.cause
+        return error
     }
 
     private func refusal(of change: VolumeChange, _ what: String) throws(MartletError) -> Refusal? {
@@ -279,7 +282,7 @@ package struct VolumeService: Sendable {
 
 extension FileSystem {
     /// The object that a name refers to; nil if there is none, or only a list of snapshots.
-    func find(_ name: [UInt8], in parent: InodeID) throws(FileError) -> Attributes? {
+    package func find(_ name: [UInt8], in parent: InodeID) throws(FileError) -> Attributes? {
         do throws(FileError) {
             let found = try lookup(parent, name)
             return found.inode.isSnapshotList ? nil : found
@@ -290,7 +293,7 @@ extension FileSystem {
     }
 
     /// Clears the immutable and append-only flags, if the inode has any.
-    func clearFlags(of object: Attributes) throws(FileError) {
+    package func clearFlags(of object: Attributes) throws(FileError) {
         guard object.isFlagged else { return }
         var changes = AttributeChanges()
         changes.flags = []

@@ -23,6 +23,17 @@ package enum Amounts {
             .usage, "\(option) '\(text)': the minimum is \(human(UInt64(least)))")
     }
 
+    /// Reads a positive number such as `50000`, `50k` or `1M` (decimal).
+    package static func count(_ text: String, of option: String) throws(MartletError) -> UInt64 {
+        let units: [Character: UInt64] = ["k": 1_000, "m": 1_000_000, "g": 1_000_000_000]
+        let unit = text.lowercased().last.flatMap { units[$0] }
+        guard let number = UInt32(unit == nil ? text : String(text.dropLast())), number > 0 else {
+            throw MartletError(
+                .usage, "\(option) '\(text)': expected a number such as 50000, 50k or 1M, or none")
+        }
+        return UInt64(number) * (unit ?? 1)
+    }
+
     /// Reads the size of a segment: whole pages, from 1 MiB to 1 GiB; nil for anything else.
     package static func segment(_ text: String) -> Int? {
         guard let size = bytes(text), size >= 1 << 20, size <= 1 << 30,
@@ -88,19 +99,7 @@ package enum Amounts {
     }
 
     /// RFC 3339, UTC, with nanoseconds if there are any.
-    package static func time(_ time: Timestamp) -> String {
-        let (quotient, rest) = time.nanoseconds.quotientAndRemainder(dividingBy: 1_000_000_000)
-        var seconds = time_t(rest < 0 ? quotient - 1 : quotient)
-        let fraction = rest < 0 ? rest + 1_000_000_000 : rest
-        var parts = tm()
-        gmtime_r(&seconds, &parts)
-        func two(_ value: Int32) -> String { value < 10 ? "0\(value)" : "\(value)" }
-        let date = "\(parts.tm_year + 1_900)-\(two(parts.tm_mon + 1))-\(two(parts.tm_mday))"
-        let clock = "\(two(parts.tm_hour)):\(two(parts.tm_min)):\(two(parts.tm_sec))"
-        guard fraction != 0 else { return "\(date)T\(clock)Z" }
-        let digits = String(fraction)
-        return "\(date)T\(clock).\(String(repeating: "0", count: 9 - digits.count))\(digits)Z"
-    }
+    package static func time(_ time: Timestamp) -> String { time.rfc3339 }
 
     /// `-rwxr-xr-x`
     package static func mode(_ attributes: Attributes) -> String {

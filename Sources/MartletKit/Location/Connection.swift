@@ -1,12 +1,12 @@
 // The client that a `Cell`, its other users and its open files share.
 
-import Base
-import Client
+package import Base
+package import Client
 import Platform
 import Synchronization
 
-final class Connection: Sendable {
-    let fileSystem: FileSystem
+package final class Connection: Sendable {
+    package let fileSystem: FileSystem
     private let state = CloseGuard("the connection")
     private let keyWatcher: KeyWatcher?
 
@@ -15,7 +15,7 @@ final class Connection: Sendable {
         keyWatcher = nil
     }
 
-    init(to address: CellAddress, label: String, deadline: Interval) throws(MartletError) {
+    package init(to address: CellAddress, label: String, deadline: Interval) throws(MartletError) {
         let target = try address.target()
         try address.resolveHosts(within: deadline)
         guard !target.masters.isEmpty else { throw MartletError(.usage, "the cell has no master") }

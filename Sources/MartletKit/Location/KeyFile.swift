@@ -40,8 +40,14 @@ package struct KeyFile: Sendable {
     }
     private func warnIfReadable(_ path: String) {
         guard let mode = LocalFile.status(path)?.st_mode, mode & S_IFMT == S_IFREG,
-            mode & 0o044 != 0, !Self.hasWarned.exchange(true, ordering: .relaxed)
+            mode & 0o044 != 0
         else { return }
+        // Kubernetes gives a Secret to the pod's group, on a mount where chmod cannot work.
+        var system = statvfs()
+        if mode & 0o004 == 0, statvfs(path, &system) == 0, system.f_flag & UInt(ST_RDONLY) != 0 {
+            return
+        }
+        guard !Self.hasWarned.exchange(true, ordering: .relaxed) else { return }
         let danger =
             keyID == nil
             ? "the cell's key, which gives full access to all data" : "this client key"

@@ -30,10 +30,11 @@ package struct TreeClone {
         (unfinished, clones) = (SpillList(service.spill), SpillTable(service.spill))
     }
 
-    /// A live source is cloned from a temporary snapshot of its volume.
+    /// A live source is cloned from a temporary snapshot of its volume. `checkSource` runs when
+    /// that snapshot exists, and can cancel the clone.
     package static func clone(
         _ source: RemotePath, to target: RemotePath, _ service: VolumeService,
-        _ progress: ToolProgress
+        _ progress: ToolProgress, checkSource: () throws -> Void = {}
     ) throws(MartletError) -> Summary {
         let found = try service.resolve(source)
         var clone = TreeClone(of: found, service, progress)
@@ -45,7 +46,7 @@ package struct TreeClone {
         try describing(what) { try clone.checkSquash(found) }
         var volume: VolumeStatus?
         if !found.inode.isHistorical {
-            guard service.fileSystem.ownKey == nil else {
+            guard service.fileSystem.ownKey?.managesVolumes ?? true else {
                 throw MartletError(
                     .denied, "\(what): a client key can clone only from a path in a snapshot")
             }
@@ -58,6 +59,7 @@ package struct TreeClone {
         func withSource(_ body: (Attributes) throws -> Void) throws {
             guard let volume else { return try body(found) }
             try service.withTemporarySnapshot(of: volume) {
+                try checkSource()
                 try body(try service.fileSystem.attributes(found.inode.inSnapshot($0)))
             }
         }
@@ -84,10 +86,14 @@ package struct TreeClone {
         return clone.summary
     }
 
+    /// The temporary name of a tree that will be named `target`.
+    package static func temporaryName(for target: [UInt8]) -> [UInt8] {
+        let number = Digest(sha256: target).bytes.prefix(8).reduce(0) { $0 << 8 | UInt64($1) }
+        return Array(".martlet-clone-\(String(number, radix: 16))".utf8)
+    }
+
     private static func staging(for target: NamePlace) -> NamePlace {
-        let number = Digest(sha256: target.name).bytes.prefix(8).reduce(0) { $0 << 8 | UInt64($1) }
-        let name = ".martlet-clone-" + String(number, radix: 16)
-        return NamePlace(parent: target.parent, name: Array(name.utf8))
+        NamePlace(parent: target.parent, name: temporaryName(for: target.name))
     }
 
     /// The target must be free, or be the tree that a killed clone of the same source has renamed.

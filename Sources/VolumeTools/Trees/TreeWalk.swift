@@ -1,6 +1,6 @@
 // Reads a directory tree in rounds of parallel requests, and measures or removes it.
 
-import Base
+package import Base
 import Client
 import Wire
 
@@ -70,11 +70,17 @@ extension VolumeService {
     /// Removes a staging directory with its content, if it exists.
     func removeStaging(_ place: NamePlace) throws {
         guard let top = try fileSystem.find(place.name, in: place.parent) else { return }
-        let walk = try TreeWalk(below: top.inode, self)
+        try empty(top.inode, ToolProgress())
+        try fileSystem.removeDirectory(place.parent, place.name)
+    }
+
+    /// Removes the content of a directory, including immutable and append-only objects.
+    package func empty(_ top: InodeID, _ progress: ToolProgress) throws {
+        let walk = try TreeWalk(below: top, self)
         let directories = SpillList<AtDepth<NamePlace>>(spill)
         var round = 0
-        try directories.append(AtDepth(round, place))
         while let entries = try walk.next() {
+            try progress.check()
             try concurrently(entries) { entry in
                 try fileSystem.clearFlags(of: entry.attributes)
                 guard entry.attributes.kind != .directory else { return }

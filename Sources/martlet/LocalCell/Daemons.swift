@@ -195,13 +195,6 @@ func spawn(
     return pid
 }
 
-/// The path of this program; where it was replaced meanwhile, the kernel still has this one.
-func ownProgram() -> String {
-    guard let path = realpath("/proc/self/exe", nil) else { return "/proc/self/exe" }
-    defer { free(path) }
-    return String(cString: path)
-}
-
 /// A daemon must not hold a pipe or lock of whoever called us.
 private func keepFilesFromChildren() {
     guard case .success(let names) = LocalFile.names(in: Array("/proc/self/fd".utf8)) else {

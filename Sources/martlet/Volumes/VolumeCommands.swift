@@ -89,7 +89,9 @@ struct VolumeOptions: ParsableArguments {
             settings.quota.bytes =
                 size == "none" ? .max : UInt64(try Amounts.size(size, of: "--size", atLeast: 1))
         }
-        if let files { settings.quota.files = files == "none" ? .max : try Self.count(files) }
+        if let files {
+            settings.quota.files = files == "none" ? .max : try Amounts.count(files, of: "--files")
+        }
         if let goal {
             settings.goal = UInt8(goal)
             guard goal == "inherit" || (1...Limits.volumeGoal).contains(settings.goal ?? 0) else {
@@ -113,16 +115,6 @@ struct VolumeOptions: ParsableArguments {
         guard let metadata, metadata != "inherit" else { return nil }
         return metadata == "none"
             ? .max : UInt64(try Amounts.size(metadata, of: "--metadata", atLeast: 1))
-    }
-
-    private static func count(_ text: String) throws(MartletError) -> UInt64 {
-        let units: [Character: UInt64] = ["k": 1_000, "m": 1_000_000, "g": 1_000_000_000]
-        let unit = text.lowercased().last.flatMap { units[$0] }
-        guard let number = UInt32(unit == nil ? text : String(text.dropLast())), number > 0 else {
-            throw MartletError(
-                .usage, "--files '\(text)': expected a number such as 50000, 50k or 1M, or none")
-        }
-        return UInt64(number) * (unit ?? 1)
     }
 }
 

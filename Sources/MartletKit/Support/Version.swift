@@ -1,13 +1,13 @@
 // What `--version` says.
 
 import Base
-import MartletKit
+import Glibc
 import Wire
 
-enum Version {
-    static let release = "0.2.0"
+package enum Version {
+    package static let release = "0.2.0"
 
-    static var text: String {
+    package static var text: String {
         """
         martlet \(release) (\(commit))
         formats: cell \(CellDescription.format), protocol \(Hello.versions.upperBound)
@@ -20,4 +20,11 @@ enum Version {
         let text = bytes?.text.split(separator: "\n").first.map(String.init)
         return text.map { "commit \($0)" } ?? "unknown commit"
     }
+}
+
+/// The path of this program, or /proc/self/exe if its file has been replaced.
+package func ownProgram() -> String {
+    guard let path = realpath("/proc/self/exe", nil) else { return "/proc/self/exe" }
+    defer { free(path) }
+    return String(cString: path)
 }

@@ -8,7 +8,6 @@
 import Base
 import Glibc
 import Logging
-import MartletAdmin
 import Platform
 import Synchronization
 
@@ -80,7 +79,7 @@ private struct LineHandler: LogHandler {
 
     func log(event: LogEvent) {
         let milliseconds = WallClock.now().nanoseconds / 1_000_000
-        let time = Amounts.time(Timestamp(nanoseconds: milliseconds * 1_000_000))
+        let time = Timestamp(nanoseconds: milliseconds * 1_000_000).rfc3339
         var line = "\(time) \(event.level) \(label): \(event.message)"
         let all = metadata.merging(event.metadata ?? [:]) { _, new in new }
         for (key, value) in all.sorted(by: { $0.key < $1.key }) { line += " \(key)=\(value)" }
@@ -92,10 +91,10 @@ private let current = Mutex<LogFile?>(nil)
 
 /// The log's file was renamed or removed: it is made anew. From any thread; nothing happens where
 /// lines go to standard error.
-func reopenLog() { current.withLock { $0 }?.reopen() }
+package func reopenLog() { current.withLock { $0 }?.reopen() }
 
 /// Sends all loggers of the process to a file, or to standard error.
-func startLogging(to path: String?) {
+package func startLogging(to path: String?) {
     let name = getenv("MARTLET_LOG_LEVEL").map { String(cString: $0) } ?? "info"
     let level = Logger.Level(rawValue: name) ?? .info
     let file = LogFile(path: path)
