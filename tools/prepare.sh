@@ -90,3 +90,8 @@ build_product() { # build_product NAME: release, if a source is newer than it
     git -C "$root" rev-parse --short HEAD >"$root/.build/release/$1.commit" 2>/dev/null || :
     mv "$stamp.new" "$stamp"
 }
+
+build_driver() { # Package.swift declares martlet-csi and its dependencies only with MARTLET_CSI.
+    install_packages zlib1g-dev
+    MARTLET_CSI=1 build_product martlet-csi
+}
