@@ -1,0 +1,64 @@
+{{/* The prefix of all names. It leaves room for the suffixes of a StatefulSet's labels. */}}
+{{- define "martlet.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-martlet" .Release.Name) (contains "martlet" .Release.Name) -}}
+{{- if or (gt (len $name) 40) (not (regexMatch "^[a-z][a-z0-9-]*$" $name)) -}}
+{{- fail (printf "the release name '%s' must start with a letter, and have at most 32 letters, digits and hyphens" .Release.Name) -}}
+{{- end -}}
+{{- $name -}}
+{{- end }}
+
+{{/* The prefix of objects that belong to no namespace. */}}
+{{- define "martlet.clusterName" -}}
+{{ include "martlet.name" . }}.{{ .Release.Namespace }}
+{{- end }}
+
+{{/* The following templates take (list $ COMPONENT). */}}
+{{- define "martlet.selector" -}}
+app.kubernetes.io/name: martlet
+app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+app.kubernetes.io/component: {{ last . }}
+{{- end }}
+
+{{- define "martlet.labels" -}}
+{{ include "martlet.selector" . }}
+app.kubernetes.io/version: {{ (first .).Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
+{{- end }}
+
+{{- define "martlet.metadata" -}}
+name: {{ include "martlet.name" (first .) }}-{{ last . }}
+namespace: {{ (first .).Release.Namespace | quote }}
+labels: {{- include "martlet.labels" . | nindent 2 }}
+{{- end }}
+
+{{/* The name of the Secret of "cell", "controller" or "node". */}}
+{{- define "martlet.secret" -}}
+{{- $default := printf "%s-%s-key" (include "martlet.name" (first .)) (last .) -}}
+{{ get (first .).Values.keys (printf "%sSecret" (last .)) | default $default }}
+{{- end }}
+
+{{/* The domain of the pods of "master" or "chunkserver". */}}
+{{- define "martlet.domain" -}}
+{{- $ := first . -}}
+{{ include "martlet.name" $ }}-{{ last . }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}
+{{- end }}
+
+{{/* HOST:PORT,... of the masters. */}}
+{{- define "martlet.masters" -}}
+{{- $hosts := .Values.masters -}}
+{{- if .Values.cell.enabled -}}
+{{- range until (int .Values.cell.masters.replicas) -}}
+{{- $domain := include "martlet.domain" (list $ "master") -}}
+{{- $hosts = append $hosts (printf "%s-master-%d.%s:7420" (include "martlet.name" $) (add1 .) $domain) -}}
+{{- end -}}
+{{- end -}}
+{{ join "," $hosts }}
+{{- end }}
+
+{{/* Not empty if snapshots are enabled. */}}
+{{- define "martlet.snapshots" -}}
+{{- $wanted := toString .Values.snapshots.enabled -}}
+{{- if or (eq $wanted "true") (and (eq $wanted "auto") (.Capabilities.APIVersions.Has "snapshot.storage.k8s.io/v1")) -}}
+true
+{{- end -}}
+{{- end }}

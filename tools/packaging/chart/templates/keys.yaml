@@ -1,0 +1,73 @@
+{{- /*
+The Secrets do not belong to the release, so an uninstallation keeps them. The Job is no hook:
+servers wait for the cell key, and the other keys need running servers.
+*/ -}}
+{{- if or .Values.cell.enabled .Values.keys.cellSecret -}}
+{{- $component := list . "keys" -}}
+{{- $name := printf "%s-keys" (include "martlet.name" .) -}}
+apiVersion: v1
+kind: ServiceAccount
+metadata: {{- include "martlet.metadata" $component | nindent 2 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {{- include "martlet.metadata" $component | nindent 2 }}
+rules:
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [create]
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [get]
+    resourceNames:
+      {{- range list "cell" "controller" "node" }}
+      - {{ include "martlet.secret" (list $ .) | quote }}
+      {{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {{- include "martlet.metadata" $component | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
+subjects:
+  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace | quote }}}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- /* A Job is immutable, so each revision has its own. `helm template` knows no revisions. */}}
+  name: {{ $name }}-{{ list .Release.Revision .Chart.Version .Values | toJson | sha256sum | trunc 8 }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "martlet.labels" $component | nindent 4 }}
+spec:
+  backoffLimit: 8
+  template:
+    metadata:
+      labels: {{- include "martlet.labels" $component | nindent 8 }}
+    spec:
+      {{- include "martlet.placement" (list . .Values.controller .Values.controller.priorityClassName) | nindent 6 }}
+      restartPolicy: Never
+      serviceAccountName: {{ $name }}
+      securityContext: {{- include "martlet.user" . | nindent 8 }}
+      containers:
+        - name: keys
+          {{- include "martlet.image" . | nindent 10 }}
+          command:
+            - sh
+            - -c
+            - | {{- .Files.Get "files/keys.sh" | replace "$" "$$" | nindent 14 }}
+          env:
+            - {name: MARTLET_CELL, value: {{ include "martlet.masters" . | quote }}}
+            - {name: CREATES_CELL, value: {{ .Values.cell.enabled | quote }}}
+            - {name: ROOT, value: {{ .Values.root | quote }}}
+            - {name: KEY_PREFIX, value: {{ trimPrefix "/" .Values.root | replace "/" "-" | quote }}}
+            {{- range list "cell" "controller" "node" }}
+            - {name: {{ upper . }}_SECRET, value: {{ include "martlet.secret" (list $ .) | quote }}}
+            {{- end }}
+          securityContext: {{- include "martlet.confined" . | nindent 12 }}
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+          volumeMounts:
+            - {name: scratch, mountPath: /tmp}
+      volumes:
+        - {name: scratch, emptyDir: {medium: Memory}}
+{{- end }}

@@ -1,0 +1,45 @@
+{{- /* The rules that values.schema.json cannot state. This file renders no object. */ -}}
+{{- $cell := .Values.cell -}}
+{{- $class := .Values.storageClass -}}
+
+{{- if and $cell.enabled .Values.masters -}}
+{{- fail "masters names an existing cell, but cell.enabled creates one: set only one of them" -}}
+{{- else if not (or $cell.enabled .Values.masters) -}}
+{{- fail "no cell is selected: use --set cell.enabled=true to create one, or --set 'masters={HOST,HOST,HOST}' for an existing one" -}}
+{{- end -}}
+
+{{- $secrets := list -}}
+{{- range list "cell" "controller" "node" -}}
+{{- $secrets = append $secrets (include "martlet.secret" (list $ .)) -}}
+{{- end -}}
+{{- if ne (len (uniq $secrets)) 3 -}}
+{{- fail "keys.cellSecret, keys.controllerSecret and keys.nodeSecret must differ: the driver's pods must not hold the cell key" -}}
+{{- end -}}
+
+{{- with $class.parameters.goal -}}
+{{- if not (regexMatch "^([1-7]|inherit)$" (toString .)) -}}
+{{- fail "storageClass.parameters.goal must be from 1 to 7, or inherit" -}}
+{{- end -}}
+{{- end -}}
+
+{{- if $cell.enabled -}}
+{{- if lt (int $cell.chunkservers.replicas) (int $cell.goal) -}}
+{{- fail (printf "cell.goal is %d, so cell.chunkservers.replicas must be at least that" (int $cell.goal)) -}}
+{{- end -}}
+
+{{- range $role := list "masters" "chunkservers" -}}
+{{- $name := (get $cell $role).storageClass -}}
+{{- $isOwn := and $class.create (ternary (eq $name $class.name) $class.default (ne $name "")) -}}
+{{- $existing := and $name (lookup "storage.k8s.io/v1" "StorageClass" "" $name) -}}
+{{- if or $isOwn (and $existing (eq $existing.provisioner $.Values.driverName)) -}}
+{{- fail (printf "the cell cannot store its data in itself: set cell.%s.storageClass to a class of local or block storage" $role) -}}
+{{- end -}}
+{{- end -}}
+
+{{- $count := int $cell.masters.replicas -}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-master" (include "martlet.name" .)) -}}
+{{- $founders := dig "metadata" "annotations" "martlet/masters" (toString $count) $running -}}
+{{- if ne $founders (toString $count) -}}
+{{- fail (printf "cell.masters.replicas cannot change: the cell was created with %s masters" $founders) -}}
+{{- end -}}
+{{- end -}}

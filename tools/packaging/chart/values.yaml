@@ -1,0 +1,98 @@
+# docs/KUBERNETES.md explains these values. Set either `masters` or `cell.enabled`.
+
+# The masters of an existing cell, as HOST or HOST:PORT.
+masters: []
+# The directory in the cell that has the volumes. Each installation needs its own.
+root: /kubernetes
+# The name of the CSI driver. Existing volumes refer to it.
+driverName: csi.martlet
+clusterDomain: cluster.local
+
+image:
+  repository: localhost/martlet
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Each Secret has one item, named `key`. Empty names mean RELEASE-cell-key, RELEASE-controller-key
+# and RELEASE-node-key.
+keys:
+  # With an existing cell, name a Secret with its key here, and a Job creates the other two.
+  # Leave it empty if you create them yourself.
+  cellSecret: ""
+  controllerSecret: ""
+  nodeSecret: ""
+
+storageClass:
+  create: true
+  name: martlet
+  default: false
+  reclaimPolicy: Delete
+  # goal, files and keepDeleted
+  parameters: {}
+  mountOptions: []
+
+snapshots:
+  # true, false, or auto: if the cluster has the API snapshot.storage.k8s.io/v1.
+  enabled: auto
+  className: martlet
+  deletionPolicy: Delete
+
+controller:
+  extraArgs: []
+  priorityClassName: system-cluster-critical
+  resources:
+    requests: {cpu: 10m, memory: 64Mi}
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+
+sidecars:
+  provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.1.1
+  resizer: registry.k8s.io/sig-storage/csi-resizer:v2.0.0
+  snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.4.0
+  resources:
+    requests: {cpu: 10m, memory: 32Mi}
+
+# The plugin and the holder. They have no limits, because all mounts of a node run in the plugin.
+node:
+  kubeletDirectory: /var/lib/kubelet
+  # The holder aborts the mounts after this time without a plugin.
+  abortAfter: 10m
+  priorityClassName: system-node-critical
+  requests: {cpu: 50m, memory: 256Mi}
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations:
+    - operator: Exists
+
+cell:
+  enabled: false
+  # The replicas of each chunk in a new cell.
+  goal: 3
+  # With `required`, no two servers of a role share a node. Use it in production.
+  antiAffinity: preferred
+  priorityClassName: system-cluster-critical
+  masters:
+    # 1, 3, 5 or 7. It cannot change after the installation.
+    replicas: 3
+    # The default class of the cluster if empty. It must not be a class of Martlet.
+    storageClass: ""
+    size: 10Gi
+    extraArgs: []
+    resources:
+      requests: {cpu: 100m, memory: 256Mi}
+    podAnnotations: {}
+    nodeSelector: {}
+    tolerations: []
+  chunkservers:
+    replicas: 3
+    storageClass: ""
+    size: 100Gi
+    extraArgs: []
+    resources:
+      requests: {cpu: 100m, memory: 256Mi}
+    podAnnotations: {}
+    nodeSelector: {}
+    tolerations: []
