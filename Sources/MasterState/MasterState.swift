@@ -24,6 +24,7 @@ package struct MasterState: Sendable {
 
     package internal(set) var tree: FileTree
     package internal(set) var sessions = SessionTable()
+    package internal(set) var predecessors = Predecessors()
     package internal(set) var keys = KeyTable()
     package internal(set) var cluster = ClusterMap()
     package internal(set) var rebalancer = Rebalancer()
@@ -110,7 +111,7 @@ package struct MasterState: Sendable {
         case .maintainScope(let scope, let isShort): maintainVolumes(scope, isShortOfSpace: isShort)
         case .freeLeases(let version): freeLeases(through: version)
         case .freeLease(let session, let volume): tree.freeLease(of: session, in: volume)
-        case .freeLocks(let session): tree.freeLocks(of: session, at: time)
+        case .freeLocks(let session): confirmFence(of: session)
         case .exemptSessions(let number, let ids): tree.noteRefreshed(Set(ids), after: number)
         case .archive(let step): return apply(step)
         case .skipRestore(let number): return skipRestore(number)

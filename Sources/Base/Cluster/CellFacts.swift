@@ -177,13 +177,17 @@ package struct CellEvent: Hashable, Listed {
         case snapshotCreated = 48
         case snapshotRemoved = 49
         case snapshotMissed = 50
+        /// A new process took over a mount. The subject is the old session; the name is its label.
+        case clientRestarted = 51
+        case clientCrashed = 52
 
         /// The log format that introduced this kind.
         package var format: UInt16 {
             switch rawValue {
             case ..<Self.keyMade.rawValue: Feature.events.format
             case ..<Self.masterDown.rawValue: Feature.clientKeys.format
-            default: Feature.diagnostics.format
+            case ..<Self.clientRestarted.rawValue: Feature.diagnostics.format
+            default: Feature.successions.format
             }
         }
     }

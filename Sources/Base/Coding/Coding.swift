@@ -38,6 +38,8 @@ package struct ByteWriter: Sendable {
     }
     /// How many bytes were written.
     package var count: Int { bytes.count }
+    /// Empties the writer, and keeps its memory.
+    package mutating func reset() { bytes.removeAll(keepingCapacity: true) }
 
     /// Writes an integer, little endian.
     @inlinable package mutating func write<Value: FixedWidthInteger>(_ value: Value) {

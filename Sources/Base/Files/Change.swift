@@ -61,6 +61,8 @@ package enum Change: Hashable, Sendable {
     /// to `names` entries; the others are optional. Requires log format 3. -> delegated
     case delegate([InodeID], names: UInt32)
     indirect case volume(VolumeChange)
+    /// Requires log format 4.
+    case succeed(Succession)
 
     /// As the size of `truncate`: keeps the size and the times, and discards any data that lost
     /// writes have left beyond the end of the file (K21). Requires log format 3.

@@ -94,6 +94,7 @@ extension Change {
             writer.writeList(directories) { $0.write($1) }
             writer.write(names)
         case .volume(let change): writer.put(tag: 25, change)
+        case .succeed(let step): writer.put(tag: 27, step)
         case .journal(let entries):
             writer.write(Self.journalTag)
             writer.writeList(entries) {
@@ -182,6 +183,7 @@ extension Change {
                 })
         case 24: self = .delegate(try reader.readNames(), names: try reader.read())
         case 25: self = try .volume(reader.get())
+        case 27: self = try .succeed(reader.get())
         default: throw .invalid(field: "change", value: UInt64(tag))
         }
     }

@@ -17,6 +17,8 @@ package enum LockFlavour: UInt8, Hashable, Sendable, CaseIterable {
 
     /// A client that has a file for itself decides it, and tells of it afterwards.
     package var isForJournals: Bool { self != .append && self != .names }
+    /// Whether a program requests it, rather than the client itself.
+    package var isOfApplications: Bool { self == .posix || self == .flock }
 }
 
 /// A lock, asked for or held.

@@ -15,6 +15,7 @@ package enum MetadataItem: UInt8, Comparable {
     case volumeSupplement, snapshotOrigin, claim
     case archive, pinnedLayer, discardedSet
     case concurrentConversion, conversionVisit, linkConflict
+    case predecessor
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 }

@@ -55,7 +55,8 @@ struct VolumeItemEncoder: Sendable {
         case .head, .inode, .directory, .name, .target, .attributes, .place, .cuts, .session,
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
-            .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .discardedSet, nil:
+            .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .predecessor,
+            .discardedSet, nil:
             preconditionFailure("not an item of volumes")
         }
     }
@@ -117,7 +118,8 @@ extension FileTree {
         case .head, .inode, .directory, .name, .target, .attributes, .place, .cuts, .session,
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
-            .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .discardedSet:
+            .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .predecessor,
+            .discardedSet:
             return false
         }
         return true

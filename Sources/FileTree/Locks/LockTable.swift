@@ -75,8 +75,10 @@ package struct LockTable: Sendable {
     package func counts(of session: SessionID) -> (directories: Int, locks: Int) {
         usage[session].map { ($0.directories, $0.total - $0.directories - $0.ends) } ?? (0, 0)
     }
-    func hasRoom(for session: SessionID) -> Bool {
-        (usage[session]?.total ?? 0) < Limits.locksPerSession
+    /// A client that journals a lock cannot count its locks outside the delegation, so a replay has
+    /// twice the room.
+    func hasRoom(for session: SessionID, count: Int = 1, isReplay: Bool = false) -> Bool {
+        (usage[session]?.total ?? 0) + count <= Limits.locksPerSession * (isReplay ? 2 : 1)
     }
 
     /// The session's lock with the same inode, flavour, owner and first byte.
@@ -194,9 +196,7 @@ package struct LockTable: Sendable {
         if isHeld { left.append(new) }
         let growth = left.count - gone.count
         if growth > 0 {
-            // A client that journals a lock cannot count its locks outside the delegation.
-            let bound = Limits.locksPerSession * (isReplay ? 2 : 1)
-            guard (usage[session]?.total ?? 0) + growth <= bound,
+            guard hasRoom(for: session, count: growth, isReplay: isReplay),
                 heldLocks(of: request.inode).count + growth <= Limits.locksPerFile
             else { throw .noLocks }
         }

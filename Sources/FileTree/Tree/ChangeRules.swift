@@ -51,9 +51,11 @@ extension Change {
         case .journal(let entries):
             return entries.isEmpty ? .invalid : listFault(entries.count, Limits.journalBatch)
         case .volume(let change): return change.fault
+        case .succeed(.claim(let owners)): return inheritanceFault(owners)
+        case .succeed(.replay(let changes)): return inheritanceFault(changes.map(\.range))
         // Opening a session is a separate command.
         case .openSession: return .invalid
-        case .releaseOrphans, .renewSession, .closeSession, .operate: return nil
+        case .releaseOrphans, .renewSession, .closeSession, .operate, .succeed: return nil
         }
     }
 }
@@ -85,6 +87,10 @@ func nameFault(_ name: [UInt8]) -> FileError? {
 private func attributeNameFault(_ name: [UInt8]) -> FileError? {
     guard !name.isEmpty, name.count <= Limits.attributeName else { return .range }
     return name.contains(0) ? .invalid : nil
+}
+
+private func inheritanceFault(_ locks: [FileLock]) -> FileError? {
+    locks.allSatisfy { $0.flavour.isOfApplications && $0.fault == nil } ? nil : .invalid
 }
 
 private func listFault(_ count: Int, _ bound: Int) -> FileError? {

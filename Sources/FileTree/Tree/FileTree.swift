@@ -130,7 +130,8 @@ package struct FileTree: Sendable {
         case .delegate(let directories, _): return try delegate(directories, to: session)
         case .reserve(let count): return reserve(count, for: session)
         case .volume(let change): return try perform(change, by: session)
-        case .openSession, .renewSession, .closeSession, .operate, .journal: throw .invalid
+        case .openSession, .renewSession, .closeSession, .operate, .journal, .succeed:
+            throw .invalid
         }
     }
 

@@ -99,7 +99,7 @@ extension FileTree {
             allows(names, parent)
         case .rename(let parent, _, let newParent, _, _, _, _, _):
             allows(names, parent) && allows(names, newParent)
-        case .lock(let request, _) where request.flavour == .posix || request.flavour == .flock:
+        case .lock(let request, _) where request.flavour.isOfApplications:
             allows(.read, request.inode) || allows(.write, request.inode)
         case .setAttributes(_, let changes) where !changes.isTouch: true
         case .unlock: true

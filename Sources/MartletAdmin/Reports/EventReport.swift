@@ -59,6 +59,8 @@ extension CellEvent {
         case .copyAbandoned: "a copy to \(name) made no progress and was abandoned"
         case .clientLost:
             "the session of client \(subject) (\(show(name))) was ended by the masters"
+        case .clientRestarted: "client \(subject) (\(show(name))) was restarted"
+        case .clientCrashed: "client \(subject) (\(show(name))) crashed and was replaced"
         case .clientEvicted: "client \(subject) was evicted"
         case .drained: "the drain of \(name) started"
         case .undrained: "the drain of \(name) was cancelled"

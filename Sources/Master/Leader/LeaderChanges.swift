@@ -224,6 +224,12 @@ extension Leader {
         case .closeSession:
             sharing.recordExpiries(sessions, context)
             end(session)
+        case .succeed(.supersede(let old, _, _))
+        where context.metadata.predecessors.of(session).contains(old):
+            sharing.recordExpiries(sessions, context)
+            sharing.supersede(old, by: session)
+            end(old)
+            supervisor.requestRound()
         case .operate(.evict): sharing.recordExpiries(sessions, context)
         case .volume(let change): volumes.didApply(change, number, of: session, context)
         case .operate(.revoke): supervisor.announceKeys(context)

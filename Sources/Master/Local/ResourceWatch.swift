@@ -71,6 +71,7 @@ extension Change {
         switch self {
         case .openSession, .renewSession, .releaseOrphans, .closeSession, .unlock, .operate: true
         case .volume(.release), .volume(.refreshed), .volume(.removeSnapshot), .volume(.purge): true
+        case .succeed: true
         default: false
         }
     }

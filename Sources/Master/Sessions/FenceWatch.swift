@@ -27,6 +27,7 @@ struct FenceWatch: Sendable {
     static func isWaiting(_ context: MasterContext) -> Bool {
         context.metadata.tree.leases.expiredCount > 0
             || !context.metadata.tree.locks.awaitingFence.isEmpty
+            || !context.metadata.awaitingFence.isEmpty
     }
 
     /// Proposes to free what the sets have confirmed. The leader calls this in every round.
@@ -71,7 +72,7 @@ struct FenceWatch: Sendable {
                 actions.append(.freeLease(lease.session, lease.volume))
             }
         }
-        for session in tree.locks.awaitingFence where tree.hasLocksToFree(of: session) {
+        for session in context.metadata.awaitingFence {
             // A lock can protect any file. After a conversion, the lease of a later session stands
             // for this one in the new volume.
             let version = sessions.fenceVersion(of: session)

@@ -77,6 +77,10 @@ struct DirectoryLeases: Sendable {
     func isCurrent(for session: SessionID) -> Bool { holders[session]?.isCurrent ?? false }
     /// The sessions that have polled, in ascending order.
     var sessions: [SessionID] { holders.keys.sorted() }
+    /// The kernel of a restarted mount may still rely on a lease from an earlier leader.
+    mutating func supersede(_ old: SessionID, by session: SessionID) {
+        if inherited.contains(old), !isCurrent(for: session) { inherited.insert(session) }
+    }
     /// Removes all leases of a session that has ended.
     mutating func end(_ session: SessionID) {
         inherited.remove(session)
@@ -126,6 +130,8 @@ struct DirectoryLeases: Sendable {
         if leases[directory]?.isEmpty ?? false { leases[directory] = nil }
     }
 
+    /// The sessions that have not returned their leases of a directory, expired or not.
+    func holders(of directory: InodeID) -> [SessionID] { leases[directory]?.map(\.session) ?? [] }
     func isLeased(_ directory: InodeID, to session: SessionID) -> Bool {
         holders[session]?.directories.contains(directory) ?? false
     }

@@ -19,6 +19,8 @@ struct OpenFiles: Sendable {
     /// reported all their open files.
     private var older: [SessionID]
     private var registered: Set<SessionID> = []
+    /// The sessions that are reopening the files of a predecessor, in ascending order.
+    private var successors: [SessionID] = []
     private let since: Instant
 
     init(older: [SessionID], now: Instant) {
@@ -31,10 +33,14 @@ struct OpenFiles: Sendable {
             older.removeAll(where: registered.contains)
             registered = []
         }
-        return older
+        return successors.isEmpty ? older : older + successors
+    }
+    mutating func expectRegistration(of session: SessionID) {
+        successors = Set(successors + [session]).sorted()
     }
     /// Registers files opened under an earlier leader. `isAll` marks the session's last batch.
     mutating func reopen(_ inodes: [InodeID], isAll: Bool, of session: SessionID) {
+        if isAll { successors.removeAll { $0 == session } }
         guard older.contains(session) else { return }
         // Files that the session has opened under this leader are already counted.
         for inode in inodes where files[session]?.contains(inode) != true {
@@ -76,6 +82,7 @@ struct OpenFiles: Sendable {
         for inode in (files[session] ?? []).sorted() { forget(inode, session) }
         drop(session)
         older.removeAll { $0 == session }
+        successors.removeAll { $0 == session }
     }
     func inodes(of session: SessionID) -> Set<InodeID> { files[session] ?? [] }
     func isOpen(_ inode: InodeID) -> Bool { holders[inode] != nil }

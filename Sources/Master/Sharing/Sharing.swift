@@ -57,6 +57,12 @@ struct Sharing: Sendable {
         lost.end(session)
     }
 
+    /// A successor stands for the open files and the kernel leases of its predecessor (K32).
+    mutating func supersede(_ old: SessionID, by session: SessionID) {
+        files.expectRegistration(of: session)
+        leases.supersede(old, by: session)
+    }
+
     mutating func forget(_ connection: ConnectionID, now: Instant) {
         _ = locks.remove { $0.address.peer == .client(connection) }
         recalls.forget(connection)
@@ -144,7 +150,7 @@ struct Sharing: Sendable {
             }
         // Clear old recalls, so that they do not apply to the new delegation or lock.
         case (_, .delegated(let directories)): recalls.remove(directories, of: session)
-        case (.lock(let lock, _), .opened) where lock.flavour != .posix && lock.flavour != .flock:
+        case (.lock(let lock, _), .opened) where !lock.flavour.isOfApplications:
             recalls.remove([lock.inode], of: session)
         default: break
         }
@@ -182,6 +188,8 @@ struct Sharing: Sendable {
         let (inode, now) = (context.metadata.tree.child(place.parent, place.name), context.now)
         var found = Set(lookups.sessions(.name(place), now: now))
         if let inode { found.formUnion(lookups.sessions(.inode(inode), now: now)) }
+        // A client that has not returned its lease is silent, and may have opened the file under it.
+        found.formUnion(leases.holders(of: place.parent))
         if retains { found.insert(remover) } else { found.remove(remover) }
         found.formUnion(files.unknown(now: now))
         if requests.isChanging(place) {

@@ -29,7 +29,7 @@ extension FileTree {
         var touched = touched(by: change)
         switch change {
         case .openSession, .renewSession, .closeSession, .releaseOrphans, .unlock: return change
-        case .volume(.release), .volume(.refreshed): return change
+        case .volume(.release), .volume(.refreshed), .succeed: return change
         case .operate: throw .notPermitted
         case .volume(let inner) where inner.needsCellKey:
             if let error = refusal(ofManagement: inner, with: key) { throw error }
@@ -39,8 +39,7 @@ extension FileTree {
             let own = accesses.filter { writes && reaches($0.inode, with: key, by: session) }
             // A read must not fail because its access time cannot be stored.
             return own.isEmpty ? .unlock([]) : .access(own)
-        case .lock(let request, _) where request.flavour == .posix || request.flavour == .flock:
-            break
+        case .lock(let request, _) where request.flavour.isOfApplications: break
         case _ where !writes: throw .readOnly
         case .extend(let files, let numbers):
             return .extend(

@@ -104,6 +104,7 @@ package struct CheckpointDecoder: Sendable {
         case .archive: try state.archive.read(&reader, of: state.cluster)
         case .pinnedLayer: try state.archive.readPin(&reader)
         case .discardedSet: try state.restore.readDiscardedSet(&reader)
+        case .predecessor: try state.predecessors.read(&reader, state.sessions)
         case .planThreshold: try state.rebalancer.readThreshold(&reader)
         }
     }

@@ -42,6 +42,7 @@ extension MasterState {
         if archive.isEnabled { sum.add(archive.encode) }
         for pin in archive.pins { sum.add(pin.encode) }
         for set in restore.discarded { sum.add { $0.write(set.key) } }
+        for predecessor in predecessors.records { sum.add(predecessor.encode) }
         return sum.finish()
     }
 }

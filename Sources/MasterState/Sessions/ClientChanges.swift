@@ -62,6 +62,7 @@ extension MasterState {
         case .closeSession:
             if endSession(session, retainsLocks: false) { sessions.fence(session) }
             return .done
+        case .succeed(let step): return try perform(step, by: session)
         case .operate(let operation): return operate(operation)
         case .journal(let entries): return replay(entries, by: session)
         case .create(var creation) where creation.kind == .file:
@@ -114,7 +115,8 @@ extension MasterState {
         _ context: ChangeContext, _ change: ([SessionID]) -> Change
     ) throws(FileError) -> Outcome {
         let file = tree.child(directory, name)
-        let eligible = holders.filter { holder in
+        // The leader may have chosen a holder before that was superseded.
+        let eligible = holders.map { predecessors.successor(of: $0) ?? $0 }.filter { holder in
             guard let key = keys.key(of: holder) else { return sessions.contains(holder) }
             return tree.mayOpenFiles(in: directory, with: key, by: holder)
                 || file.map { tree.orphans.isHeld($0, by: holder) } ?? false
@@ -185,6 +187,7 @@ extension MasterState {
     @discardableResult mutating func endSession(_ id: SessionID, retainsLocks: Bool) -> Bool {
         sessions.remove(id)
         keys.unbind(id)
+        predecessors.remove(of: id)
         return tree.endSession(id, retainsLocks: retainsLocks)
     }
 
@@ -196,10 +199,14 @@ extension MasterState {
 
     /// Frees the locks of the sessions that every set now fences, up to a version of the list.
     mutating func confirmFences(through version: UInt64) {
-        for session in tree.locks.awaitingFence where sessions.fenceVersion(of: session) <= version
-        {
-            tree.freeLocks(of: session, at: time)
+        for session in awaitingFence where sessions.fenceVersion(of: session) <= version {
+            confirmFence(of: session)
         }
+    }
+
+    /// Frees the locks of a fenced session, unless a successor is about to claim them (K31).
+    mutating func confirmFence(of session: SessionID) {
+        if !predecessors.markFenced(session) { tree.freeLocks(of: session, at: time) }
     }
 
     /// Frees the write leases of the sessions that every set fences, up to a version of the list.
@@ -222,12 +229,15 @@ extension MasterState {
         tree.fenceableLeaseHolders.map { sessions.fenceVersion(of: $0) }.min()
     }
 
-    /// The lowest version of the fence list that a lock waits for.
-    package var owedFence: UInt64? {
-        tree.locks.awaitingFence.filter { tree.hasLocksToFree(of: $0) }.map {
-            sessions.fenceVersion(of: $0)
-        }.min()
+    /// The ended sessions for whose fence a lock or a successor waits.
+    package var awaitingFence: [SessionID] {
+        tree.locks.awaitingFence.filter {
+            predecessors.successor(of: $0) == nil && tree.hasLocksToFree(of: $0)
+        } + predecessors.unfenced
     }
+
+    /// The lowest version of the fence list that one of those waits for.
+    package var owedFence: UInt64? { awaitingFence.map { sessions.fenceVersion(of: $0) }.min() }
 
     /// The recorded ends of at most `limit` files that expired sessions may have extended. Covers
     /// the sessions up to a version of the fence list, and the sets for which `isWanted` holds.

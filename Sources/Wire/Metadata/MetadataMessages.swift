@@ -172,6 +172,7 @@ package struct MetadataRequest: Message {
             Feature.fileDelegations.version
         case .query(.volume(let query)): query.version
         case .query(.resolve): Feature.nameLeases.version
+        case .change(.succeed): Feature.successions.version
         case .change(.volume(let change)): Feature.version(ofFormat: change.format)
         case .change(.operate(let operation)): Feature.version(ofFormat: operation.format)
         default: Hello.versions.lowerBound

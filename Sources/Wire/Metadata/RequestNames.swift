@@ -17,7 +17,7 @@ package enum RequestNames {
         "", "create", "link", "unlink", "removeDirectory", "rename", "setAttributes", "truncate",
         "", "allocate", "setExtendedAttribute", "removeExtendedAttribute", "renewSession",
         "releaseOrphans", "closeSession", "operate", "extend", "lock", "unlock", "openSession", "",
-        "reserve", "journal", "access", "delegate", "volumeChange",
+        "reserve", "journal", "access", "delegate", "volumeChange", "", "succeed",
     ]
     /// Of all requests; the number of one is its place here.
     package static let all = ["other", "read", "write", "copy"] + queries + changes

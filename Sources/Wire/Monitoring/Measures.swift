@@ -78,6 +78,7 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
     case calls = "martlet_mount_call_seconds"
     case unsent = "martlet_mount_unsent_changes"
     case lost = "martlet_mount_lost_changes_total"
+    case restarts = "martlet_mount_restarts_total"
     // Of single clients: not for Prometheus, which would remember each for ever
     case clientRequests = "martlet_client_requests_total"
     case clientBytes = "martlet_client_bytes_total"
@@ -162,6 +163,7 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
         case .damaged: "Records that are damaged now."
         case .disputed: "Blocks whose replicas differ, with no way to choose the correct one."
         case .calls: "Time of calls to the mounted file system, by operation."
+        case .restarts: "Times that a new process has taken over this mount, by cause."
         case .unsent: "Journalled metadata changes that the masters have not committed yet."
         case .lost: "Changes that were lost with a session."
         case .clientRequests: "Requests of a client."
