@@ -48,6 +48,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case overlays
     /// One tenant is in trouble for good, and must not delay another.
     case tenants
+    /// A mount process is restarted or crashes while programs use it.
+    case restarts
     /// Recovery of the metadata from the chunk servers. The seed selects one of five stories.
     case archive
 }
@@ -120,6 +122,7 @@ package func simulate(
         case .trees: TreesScenario(seed: seed, random: &random)
         case .overlays: OverlaysScenario(seed: seed, random: &random)
         case .tenants: TenantsScenario(seed: seed, random: &random)
+        case .restarts: RestartsScenario(seed: seed, random: &random)
         case .archive: ArchiveScenario(seed: seed, random: &random)
         case .keys where seed % 4 == 0: RightsScenario(withKeys: true, random: &random)
         case .keys: FilesScenario(withKeys: true, random: &random)

@@ -7,10 +7,10 @@ import Client
 final class SimKernel: KernelNotifier, @unchecked Sendable {
     struct Handle {
         let file: OpenFile
-        let decision: PageKeeper.Decision
+        let decision: PageKeeper.Decision?
     }
 
-    private let program: PromisesProgram
+    private var program: PromisesProgram
     private var pages: [InodeID: [UInt8]] = [:]
     /// The files whose pages are locked by a read.
     private var reading: Set<InodeID> = []
@@ -22,6 +22,12 @@ final class SimKernel: KernelNotifier, @unchecked Sendable {
 
     init(_ program: PromisesProgram) { self.program = program }
     func mount() { program.process.start { [self] in order.run() } }
+    /// A successor takes over, and the kernel keeps its pages.
+    func remount(_ successor: PromisesProgram, _ inherited: [OpenFile]) {
+        program = successor
+        inherited.forEach(order.inherit)
+        mount()
+    }
 
     // MARK: Notifications
 

@@ -26,8 +26,9 @@ final class SimProcess: SimClient, @unchecked Sendable {
     /// The stored bytes in requests and replies.
     var payloadBytes = 0
     var chunkServerVersion = Hello.versions.upperBound
-    /// Faults of a story: a change to each request, and the replies that never arrive.
+    /// Faults of a story: a change to each request, and the messages that never arrive.
     var rewrite: (Frame) -> Frame = { $0 }
+    var losesRequest: (Frame) -> Bool = { _ in false }
     var losesReply: (Frame) -> Bool = { _ in false }
     /// The number of writes to the network in which a real connection would send the read requests.
     var readBatches = 0
@@ -132,7 +133,7 @@ final class SimProcess: SimClient, @unchecked Sendable {
         plan(after: timeout) { [unowned self] in
             requests.removeValue(forKey: request)?.receive(.failure(.timedOut))
         }
-        world.send(frame, fromClient: place, to: connection.node)
+        if !losesRequest(frame) { world.send(frame, fromClient: place, to: connection.node) }
     }
     func received(_ frame: Frame, from node: Int) {
         guard let request = requests[frame.request], request.connection.node == node else { return }

@@ -34,6 +34,12 @@ struct ChangeJournal: Sendable {
     var isUrgent: Bool { awaited > confirmed || entries.count >= Limits.journalBatch }
     var hasBatch: Bool { inFlight == 0 && !entries.isEmpty }
 
+    /// An unconfirmed change, and the inode that it affects.
+    subscript(number: UInt64) -> (change: Change, affected: InodeID?) {
+        let index = Int(number - confirmed - 1)
+        return (entries[index].change, affected[index])
+    }
+
     mutating func hurry() { awaited = made }
 
     mutating func append(

@@ -395,13 +395,15 @@ package struct DelegatedTree: Sendable {
     package var isUrgent: Bool { journal.isUrgent }
     /// The number of changes that the masters have not confirmed.
     package var untold: Int { journal.count }
-    /// The inodes that would lose a change if the session ended now. A file that was created and
-    /// removed again loses nothing.
+    /// An unconfirmed change, and the inode whose owner would notice its loss.
+    package func entry(_ number: UInt64) -> (change: Change, affected: InodeID?) { journal[number] }
+    /// The inodes that would lose a change if the session ended now.
     package var unconfirmed: [InodeID] {
-        journal.affectedInodes.filter { inode in
-            let isRemoved = ((try? tree.attributes(of: inode))?.links ?? 0) == 0
-            return !isRemoved || journal.births[inode] == nil
-        }.sorted()
+        journal.affectedInodes.filter { !isTransient($0) }.sorted()
+    }
+    /// Whether the journal both creates and removes the inode, so that its loss costs nothing.
+    package func isTransient(_ inode: InodeID) -> Bool {
+        journal.births[inode] != nil && ((try? tree.attributes(of: inode))?.links ?? 0) == 0
     }
     private var needsInodes: Bool {
         !isOff && !isReserving && tree.delegations.reservations.count < Self.fewInodes

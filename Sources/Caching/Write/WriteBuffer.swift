@@ -316,6 +316,10 @@ extension WriteBuffer {
     package mutating func date(_ time: Timestamp) { if modified != nil { modified = time } }
     /// What the masters were told of the file is lost.
     package mutating func noteLoss() { fail(.io, losing: 0) }
+    /// Continues the count of errors that an earlier process has begun.
+    package mutating func inherit(failures count: UInt64, _ error: FileError) {
+        if count > failures { (failures, lastFailure) = (count, error) }
+    }
 
     /// Gives up all of it, because it must never be written, and notes the error; nil: nobody will
     /// miss it. What is flying is no longer seen, and is dropped when it is answered.

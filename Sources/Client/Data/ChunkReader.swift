@@ -150,7 +150,7 @@ final class ChunkReader: Sendable {
         }
         if let ahead {
             let blocks = FileBlock.spans(at: ahead.lowerBound, count: ahead.count).map(\.block)
-            let origin: Fetch.Origin = share ?? 0 > 0 ? .stream(file.stream) : .read
+            let origin: Fetch.Origin = share ?? 0 > 0 ? .stream(file.number) : .read
             fetcher.fetchAhead(blocks, of: node, origin, deadline)
         }
         try read(spans, of: node, into: buffer, mode, deadline)

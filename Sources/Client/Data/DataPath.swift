@@ -6,10 +6,11 @@ import Platform
 import Wire
 
 final class DataPath: Sendable {
-    let names = NameHints()
+    let names: NameHints
+    let recovery: RecoveryLog?
     let flushList = FlushList()
     let invalidations = InvalidationQueue()
-    let locks = HeldLocks()
+    let locks: HeldLocks
     let cache: Monitor<BlockCache>
     let routes: SetRoutes
     let pool: ConnectionPool
@@ -27,12 +28,16 @@ final class DataPath: Sendable {
     let flusher: Flusher
     let copier: ChunkCopier
 
-    init(metadata: MetadataClient, routes: SetRoutes, pool: ConnectionPool, options: ClientOptions)
-    {
+    init(
+        metadata: MetadataClient, routes: SetRoutes, pool: ConnectionPool, names: NameHints,
+        options: ClientOptions
+    ) {
+        (self.names, recovery) = (names, options.recovery)
+        locks = HeldLocks(recovery: recovery)
         cache = Monitor(BlockCache(bound: options.cacheBytes))
         self.routes = routes
         self.pool = pool
-        losses = LossLog(names: names)
+        losses = LossLog(names: names, recovery: recovery)
         budget = WriteBudget(bound: options.writeBufferBytes)
         layers = Layers(metadata: metadata, routes: routes, pool: pool)
         gate = WriteGate(metadata: metadata, routes: routes, layers: layers)

@@ -20,11 +20,13 @@ import Platform
 final class HeldLocks: Sendable {
     /// An owner holds, or may hold, a lock that it requested through this handle.
     struct Hold {
-        let file: ObjectIdentifier
+        /// The number of the handle.
+        let file: UInt64
         let node: OpenInode
         let session: ClientSession
         let flavour: LockFlavour
         let owner: UInt64
+        var record = RecoveryLog.Entry.none
 
         var whole: FileLock { FileLock(inode: node.inode, flavour: flavour, owner: owner) }
         func isOf(_ lock: FileLock) -> Bool { flavour == lock.flavour && owner == lock.owner }
@@ -57,6 +59,9 @@ final class HeldLocks: Sendable {
     }
 
     private let state = Monitor(State(), rank: .fileLocks)
+    private let recovery: RecoveryLog?
+
+    init(recovery: RecoveryLog?) { self.recovery = recovery }
 
     // MARK: Locks of applications
 
@@ -65,7 +70,7 @@ final class HeldLocks: Sendable {
     func hasLost(_ file: OpenFile) -> Bool {
         state.withLock { state in
             guard !state.holds.isEmpty, let holds = state.holds[file.inode] else { return false }
-            return holds.contains { $0.file == ObjectIdentifier(file) && $0.session.isDead }
+            return holds.contains { $0.file == file.number && $0.session.isDead }
         }
     }
 
@@ -95,7 +100,7 @@ final class HeldLocks: Sendable {
                 return nil
             }
             state.pendingUnlocks.removeAll(where: isPending)
-            return Self.add(hold, to: &state)
+            return add(hold, to: &state)
         }
     }
 
@@ -103,10 +108,13 @@ final class HeldLocks: Sendable {
     func didAcquire(_ hold: Hold, isRemote: Bool) -> Bool {
         let tag = hold.node.state.withLock { $0.validity.tag }
         return state.withLock { state in
-            _ = Self.add(hold, to: &state)
+            _ = add(hold, to: &state)
             return isRemote && state.tags.updateValue(tag, forKey: hold.node.inode) != tag
         }
     }
+
+    /// Records a lock of an earlier process.
+    func inherit(_ hold: Hold) { state.withLock { _ = add(hold, to: &$0) } }
 
     /// Returns the owner's hold, and removes it if `range` is the whole file.
     func willRelease(_ range: FileLock) -> Hold? {
@@ -114,32 +122,37 @@ final class HeldLocks: Sendable {
             let hold = state.holds[range.inode]?.first { $0.isOf(range) }
             guard range.isWhole else { return hold }
             // A lost lock stays recorded until its file is closed.
-            _ = Self.remove(range.inode, in: &state) { $0.isOf(range) && !$0.session.isDead }
+            _ = remove(range.inode, in: &state) { $0.isOf(range) && !$0.session.isDead }
             return hold
         }
     }
 
     @discardableResult func remove(_ inode: InodeID, where isGone: (Hold) -> Bool) -> [Hold] {
-        state.withLock { Self.remove(inode, in: &$0, where: isGone) }
+        state.withLock { remove(inode, in: &$0, where: isGone) }
     }
 
-    private static func add(_ hold: Hold, to state: inout State) -> Bool {
+    private func add(_ hold: Hold, to state: inout State) -> Bool {
         let known = state.holds[hold.node.inode] ?? []
         let isNew = !known.contains {
             $0.file == hold.file && $0.isOf(hold.whole) && $0.session === hold.session
         }
-        if isNew { state.holds[hold.node.inode] = known + [hold] }
-        return isNew
+        guard isNew else { return false }
+        var hold = hold
+        recovery?.set(&hold.record, to: .hold(handle: hold.file, hold.session.id, hold.whole))
+        state.holds[hold.node.inode] = known + [hold]
+        return true
     }
 
-    private static func remove(
+    private func remove(
         _ inode: InodeID, in state: inout State, where isGone: (Hold) -> Bool
     ) -> [Hold] {
         guard let holds = state.holds[inode] else { return [] }
         let left = holds.filter { !isGone($0) }
         state.holds[inode] = left.isEmpty ? nil : left
         if left.isEmpty { state.tags[inode] = nil }
-        return holds.filter(isGone)
+        let gone = holds.filter(isGone)
+        for hold in gone { recovery?.remove(hold.record) }
+        return gone
     }
 
     // MARK: Pending unlocks

@@ -43,6 +43,7 @@ struct InodeState {
     var writes = WriteState()
     var reads = ReadState()
     var handles = HandleCounts()
+    var records = FileRecords()
     var validity: CacheValidity
     var pages: PageCacheState
 

@@ -13,21 +13,52 @@ package final class OpenFile: Sendable {
     /// The number of the file's errors that flush or sync, and that write, have returned (K6).
     private let reported: Mutex<(flush: UInt64, write: UInt64)>
     private let readAhead = Mutex(ReadAhead())
-    private static let streams = Atomic<UInt64>(0)
-    /// Names the handle in the `ReadAheadBudget`.
-    let stream = OpenFile.streams.add(1, ordering: .relaxed).newValue
+    /// Identifies the handle, also to the successors of this process. It is never reused.
+    package let number: UInt64
+    private let recorded = Mutex<(record: HandleRecord, entry: RecoveryLog.Entry)?>(nil)
     /// The last close that its overwrites follow, and the file's directory at that time (K19).
     private let ordered = Mutex<(close: UInt64, directory: InodeID)?>(nil)
     /// The `DelegationCache` counts this open, not the leader.
     let isLocal: Bool
 
-    init(node: OpenInode, options: OpenOptions, isLocal: Bool) {
-        self.isLocal = isLocal
+    init(number: UInt64, node: OpenInode, options: OpenOptions, isLocal: Bool) {
+        (self.number, self.isLocal) = (number, isLocal)
         inode = node.inode
         self.node = node
         self.options = options
         let heard = node.state.withLock { $0.writes.reportedFailures }
         reported = Mutex((heard, heard))
+    }
+    /// Replaces a handle that was just opened with one of an earlier process.
+    convenience init(inheriting record: HandleRecord, _ new: OpenFile) {
+        self.init(number: record.number, node: new.node, options: new.options, isLocal: new.isLocal)
+        // The record of the file's errors can be gone once every handle has reported them.
+        let count = node.state.withLock { $0.buffer.failures }
+        reported.withLock {
+            $0 = (min(record.flushReported, count), min(record.writeReported, count))
+        }
+    }
+
+    /// Adds the handle to the recovery log.
+    func record(isDirect: Bool, request: UInt64, in log: RecoveryLog) {
+        let (flush, write) = reported.withLock { $0 }
+        let record = HandleRecord(
+            number: number, inode: inode, options: options, isDirect: isDirect, request: request,
+            flushReported: flush, writeReported: write)
+        recorded.withLock { $0 = (record, log.add(.handle(record))) }
+    }
+    /// The errors that the handle has taken so far have reached its program.
+    func confirmReports(in log: RecoveryLog) {
+        node.confirmReports()
+        recorded.withLock { recorded in
+            guard var (record, entry) = recorded else { return }
+            (record.flushReported, record.writeReported) = reported.withLock { $0 }
+            log.set(&entry, to: .handle(record))
+            recorded = (record, entry)
+        }
+    }
+    func removeRecord(from log: RecoveryLog) {
+        log.remove(recorded.withLock { $0.take()?.entry } ?? .none)
     }
 
     /// The error that a write must return, if the file had one since this handle's last report.

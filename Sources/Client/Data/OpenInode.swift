@@ -21,6 +21,8 @@ final class OpenInode: Sendable {
     /// Weak, because the list retains dirty files.
     private weak let flushList: FlushList?
     private let losses: LossLog
+    private let names: NameHints
+    private let recovery: RecoveryLog?
 
     init(
         _ attributes: Attributes, _ layout: Layout, session: ClientSession, epoch: Int,
@@ -29,7 +31,7 @@ final class OpenInode: Sendable {
         inode = attributes.inode
         budget = data.budget
         flushList = data.flushList
-        losses = data.losses
+        (losses, names, recovery) = (data.losses, data.names, data.recovery)
         state = Monitor(
             InodeState(attributes, layout, session, epoch: epoch), rank: .inode)
     }
@@ -53,6 +55,7 @@ final class OpenInode: Sendable {
                 budget.noteLoss()
                 report(lostBytes: after.lost - before.lost, state, wasDeferred: wasDeferred)
             }
+            record(&state)
             if wasDeferred != state.buffer.isDeferred {
                 flushList?.countDeferred(wasDeferred ? -1 : 1)
             }
@@ -61,6 +64,27 @@ final class OpenInode: Sendable {
         if delta != 0 { budget.adjust(inode, by: delta) }
         if mustList { flushList?.add(self) }
         return result
+    }
+
+    /// Brings the recovery log up to date with the write buffer.
+    func record(_ state: inout InodeState) {
+        if let recovery { state.records.update(inode, state.buffer, recovery, names) }
+    }
+    /// The errors that handles have taken so far have reached their programs.
+    func confirmReports() {
+        guard let recovery else { return }
+        state.withLock {
+            $0.records.noteReported($0.writes.reportedFailures, of: inode, $0.buffer, recovery)
+        }
+    }
+    /// Continues with the errors that the file had in an earlier process.
+    func inherit(_ count: UInt64, reported: UInt64, _ error: FileError) {
+        state.withLock { state in
+            state.buffer.inherit(failures: count, error)
+            state.writes.noteReported(reported)
+            record(&state)
+        }
+        confirmReports()
     }
 
     private func report(lostBytes count: Int, _ state: InodeState, wasDeferred: Bool) {

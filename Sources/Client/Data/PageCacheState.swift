@@ -40,6 +40,13 @@ struct PageCacheState {
     mutating func inherit(_ trust: PageRetention.Trust) {
         (retention, isCached) = (PageRetention(trust), true)
     }
+    /// The kernel has the file open from an earlier process, with any pages and any size (K34).
+    mutating func distrust() {
+        inherit(.diverged)
+        order.noteEarlierSize(.max)
+        order.noteGrowth()
+        invalidate()
+    }
     /// The kernel drops the pages of a file that it empties.
     mutating func markEmptied() { isCached = false }
 
@@ -78,7 +85,8 @@ struct PageCacheState {
 /// The files whose invalidations are due.
 final class InvalidationQueue: Sendable {
     private struct State {
-        var nodes: [OpenInode] = []
+        var nodes: ArraySlice<OpenInode> = []
+        var queued: Set<ObjectIdentifier> = []
         var isFollowed = false
         var checkedAt = Instant.zero
         var writerLostAt = Instant.zero
@@ -88,6 +96,8 @@ final class InvalidationQueue: Sendable {
 
     /// Whether a mount consumes the queue.
     var isFollowed: Bool { state.withLock { $0.isFollowed } }
+
+    func follow() { state.withLock { $0.isFollowed = true } }
 
     /// When the last complete check of all files in the kernel's cache began.
     var checkedAt: Instant { state.withLock { $0.checkedAt } }
@@ -108,16 +118,21 @@ final class InvalidationQueue: Sendable {
     }
     func add(_ node: OpenInode) {
         state.update { state in
-            guard state.isFollowed, !state.nodes.contains(where: { $0 === node }) else { return }
+            guard state.isFollowed, state.queued.insert(ObjectIdentifier(node)).inserted else {
+                return
+            }
             state.nodes.append(node)
         }
     }
     /// Waits for the next file. Returns nil after `close`.
     func next() -> OpenInode? {
-        state.withLock { $0.isFollowed = true }
+        follow()
         return state.wait { state -> OpenInode?? in
             if state.isClosed { return .some(nil) }
-            return state.nodes.isEmpty ? nil : .some(state.nodes.removeFirst())
+            guard let node = state.nodes.popFirst() else { return nil }
+            state.queued.remove(ObjectIdentifier(node))
+            if state.nodes.isEmpty { state.nodes = [] }
+            return node
         }
     }
 

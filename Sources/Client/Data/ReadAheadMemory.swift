@@ -34,15 +34,15 @@ final class ReadAheadMemory: Sendable {
         let (share, isChanged) = state.withLock { state -> (UInt64?, Bool) in
             let before = state.budget.used
             let share = state.budget.resize(
-                file.stream, wanted: wanted, outstanding: outstanding, at: now)
-            let isNew = share != nil && state.holders[file.stream] == nil
-            if isNew { state.holders[file.stream] = Holder(node: file.node) }
+                file.number, wanted: wanted, outstanding: outstanding, at: now)
+            let isNew = share != nil && state.holders[file.number] == nil
+            if isNew { state.holders[file.number] = Holder(node: file.node) }
             return (share, isNew || state.budget.used != before)
         }
         guard let share, isChanged else { return share }
         // The reads in progress hold up to another standard window.
         let window = share + 2 * ReadAhead.standard
-        file.node.state.withLock { $0.reads.setWindow(window, of: file.stream) }
+        file.node.state.withLock { $0.reads.setWindow(window, of: file.number) }
         resizeCache()
         return share
     }
@@ -65,10 +65,10 @@ final class ReadAheadMemory: Sendable {
     /// The stream has reached the end of its file.
     func release(_ file: OpenFile) {
         state.withLock { state in
-            state.budget.release(file.stream)
-            state.holders[file.stream] = nil
+            state.budget.release(file.number)
+            state.holders[file.number] = nil
         }
-        file.node.state.withLock { $0.reads.setWindow(nil, of: file.stream) }
+        file.node.state.withLock { $0.reads.setWindow(nil, of: file.number) }
         resizeCache()
     }
 

@@ -13,7 +13,7 @@ final class FileLocks: Sendable {
     private let metadata: MetadataClient
     private let data: DataPath
     private let recalls: RecallListener
-    private let inSnapshots = SnapshotLocks()
+    private let inSnapshots: SnapshotLocks
     private var delegations: DelegationCache { metadata.delegations }
     private var held: HeldLocks { data.locks }
 
@@ -21,6 +21,17 @@ final class FileLocks: Sendable {
         self.metadata = metadata
         self.data = data
         self.recalls = recalls
+        inSnapshots = SnapshotLocks(recovery: data.recovery)
+    }
+
+    /// Records that an owner may have held locks in an earlier process. They are lost if `session`
+    /// has ended.
+    func inherit(_ lock: FileLock, through file: OpenFile, in session: ClientSession) {
+        if file.inode.isHistorical { return inSnapshots.inherit(lock, through: file) }
+        held.inherit(
+            HeldLocks.Hold(
+                file: file.number, node: file.node, session: session, flavour: lock.flavour,
+                owner: lock.owner))
     }
 
     /// Requests a lock, repeatedly if `waits`. Each request has its own deadline, because another
@@ -83,7 +94,7 @@ final class FileLocks: Sendable {
         let node = file.node
         try data.files.reopenIfExpired(node, deadline())
         let hold = HeldLocks.Hold(
-            file: ObjectIdentifier(file), node: node, session: node.session,
+            file: file.number, node: node, session: node.session,
             flavour: wish.flavour, owner: wish.owner)
         // A shared lock can replace an exclusive one, which lets other clients read the range.
         if !wish.isExclusive, held.holds(wish), !delegations.serves(node.inode) {
@@ -138,8 +149,7 @@ final class FileLocks: Sendable {
     /// Releases the locks of a handle at its last close.
     func released(_ file: OpenFile) {
         if file.inode.isHistorical { return inSnapshots.released(file) }
-        let id = ObjectIdentifier(file)
-        drop(held.remove(file.inode) { $0.file == id })
+        drop(held.remove(file.inode) { $0.file == file.number })
     }
 
     private func drop(_ holds: [HeldLocks.Hold]) {

@@ -39,7 +39,7 @@ package final class FileSystem: Sendable {
     let locks: FileLocks
     let accesses: AccessTimes
     let storedSizes = StoredSizes()
-    let references = InodeReferences()
+    let references: InodeReferences
     let closes = CloseLog()
     let reporter: Reporter
     private let recalls: RecallListener
@@ -70,17 +70,23 @@ package final class FileSystem: Sendable {
     /// Creates a client that connects through `connector`, as the simulator does.
     package init(masters: [MasterTarget], options: ClientOptions, connector: any ServerConnector) {
         precondition(!masters.isEmpty, "a cell without masters")
-        let masters = MasterSession(masters: masters, label: options.label, connector: connector)
+        let masters = MasterSession(
+            masters: masters, label: options.label, connector: connector, recovery: options.recovery
+        )
+        let names = NameHints(recovery: options.recovery)
+        references = InodeReferences(recovery: options.recovery)
         let reachability = Reachability(connector: connector)
         let routes = SetRoutes(masters: masters, reachability: reachability)
         let pool = ConnectionPool(connector: connector, reachability: reachability)
         let delegations = DelegationCache(
-            masters: masters, routes: routes, isEnabled: options.usesJournal)
+            masters: masters, routes: routes, names: names, isEnabled: options.usesJournal)
         metadata = MetadataClient(masters: masters, routes: routes, delegations: delegations)
         accesses = AccessTimes(options.accessRule)
-        data = DataPath(metadata: metadata, routes: routes, pool: pool, options: options)
+        data = DataPath(
+            metadata: metadata, routes: routes, pool: pool, names: names, options: options)
         reporter = Reporter(metadata: metadata, data: data, connector: connector)
-        table = OpenTable(leases: metadata.leases, references: references)
+        table = OpenTable(
+            leases: metadata.leases, references: references, recovery: options.recovery)
         directoryReleaser = DirectoryReleaser(metadata: metadata, data: data, table: table)
         prefetcher = FilePrefetcher(metadata: metadata, data: data, table: table)
         fileReleaser = FileReleaser(metadata: metadata, data: data, table: table)
@@ -166,9 +172,10 @@ package final class FileSystem: Sendable {
 
     /// Unconfirmed changes to these inodes were lost with their session.
     private func reportJournalLoss(_ inodes: [InodeID]) {
-        for inode in inodes {
-            data.losses.record(inode, .io, "unconfirmed changes are lost with the session")
-        }
+        reportLoss(of: inodes, "unconfirmed changes are lost with the session")
+    }
+    func reportLoss(of inodes: [InodeID], _ description: String) {
+        for inode in inodes { data.losses.record(inode, .io, description) }
         table.noteLoss(of: inodes)
         data.budget.noteLoss()
     }
@@ -226,6 +233,9 @@ package final class FileSystem: Sendable {
         let list = (paths + (count > paths.count ? ["…"] : [])).joined(separator: ", ")
         return "changes to \(count) file\(count == 1 ? "" : "s") were lost: \(list)"
     }
+
+    /// Where a mount keeps the state that its successor needs.
+    package var recovery: RecoveryLog? { masters.recovery }
 
     /// The client's restricted key, or nil if it uses the cell key.
     package var ownKey: ClientKey? { masters.ownKey }

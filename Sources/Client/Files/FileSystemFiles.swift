@@ -110,6 +110,24 @@ extension FileSystem {
         }
     }
 
+    /// Opens a file for a handle of an earlier process, whose permissions were checked then.
+    func reopen(_ inode: InodeID, _ options: OpenOptions, _ deadline: Deadline) throws(FileError)
+        -> OpenFile
+    {
+        try table.keeping(inode) { () throws(FileError) in try open(inode, options, deadline).0 }
+    }
+
+    /// Makes a handle survive this process. `request` is the kernel's number of the open.
+    package func keep(_ file: OpenFile, isDirect: Bool, request: UInt64) {
+        if let log = data.recovery { file.record(isDirect: isDirect, request: request, in: log) }
+    }
+    /// Follows a reply with an error. Until then, a successor would report the error again (K33).
+    package func confirmReports(of file: OpenFile) {
+        if let log = data.recovery { file.confirmReports(in: log) }
+    }
+    /// The same for the sync of a directory.
+    package func confirmReports(in directory: InodeID) { data.losses.confirmReport(in: directory) }
+
     private func open(
         _ inode: InodeID, _ options: OpenOptions, _ deadline: Deadline
     ) throws(FileError) -> (OpenFile, Attributes) {
@@ -207,7 +225,7 @@ extension FileSystem {
             return (state.shown, isCounted)
         }
         if !isCounted { metadata.leases.close(attributes.inode, in: session) }
-        return (OpenFile(node: node, options: options, isLocal: isLocal), shown)
+        return (table.makeHandle(node, options, isLocal: isLocal), shown)
     }
 
     /// Reads; 0 bytes at the end of the file. With `isDirect` (O_DIRECT), a random read fetches no
@@ -544,6 +562,7 @@ extension FileSystem {
     /// The last close of a handle, which must not be used afterwards. Write-back continues with its
     /// unsettled data.
     package func release(_ file: OpenFile) {
+        if let log = data.recovery { file.removeRecord(from: log) }
         locks.released(file)
         if file.options.write { releaseWriter(file) }
         table.close(file.node)
@@ -614,10 +633,10 @@ extension FileSystem {
     /// the mode has changed.
     @discardableResult package func dropPrivileges(
         _ inode: InodeID, _ known: Attributes? = nil, _ cancellation: Cancellation? = nil,
-        isMember: (UInt32) -> Bool
+        isPrivileged: () -> Bool = { false }, isMember: (UInt32) -> Bool
     ) throws(FileError) -> Bool {
         guard let file = known ?? table.node(inode)?.state.withLock({ $0.attributes }),
-            file.mode & 0o6000 != 0
+            file.mode & 0o6000 != 0, !isPrivileged()
         else { return false }
         // Set-gid without group execution is a privilege only for users outside the group.
         let keepsGroup = file.mode & 0o2010 == 0o2000 && isMember(file.group)

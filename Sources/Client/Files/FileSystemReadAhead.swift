@@ -32,6 +32,6 @@ extension FileSystem {
             node.state.withLock { $0.validity.renew(at: confirmed) }
             return node
         }
-        return (OpenFile(node: node, options: options, isLocal: false), entry.attributes)
+        return (table.makeHandle(node, options, isLocal: false), entry.attributes)
     }
 }

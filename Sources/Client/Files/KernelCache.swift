@@ -45,6 +45,8 @@ package final class KernelCache: Sendable {
     private let references: InodeReferences
     /// The number of threads that are prefilling.
     private let prefills = Mutex(0)
+    private let allowsTTLs = Atomic(true)
+    private let lastTTLEnd = Atomic<Int64>(0)
 
     init(
         metadata: MetadataClient, data: DataPath, table: OpenTable, references: InodeReferences,
@@ -77,10 +79,18 @@ package final class KernelCache: Sendable {
     package func withCacheTTL<Value>(_ inode: InodeID, _ reply: (Interval?) -> Value) -> Value {
         // The content of a snapshot never changes, but the list of snapshots does.
         if inode.isHistorical { return reply(inode.isSnapshotList ? nil : Limits.kernelTTL) }
-        guard let (directory, ttl) = delegations.enterWithTTL(inode) else { return reply(nil) }
-        defer { delegations.leave(directory, ttl: ttl) }
+        guard allowsTTLs.load(ordering: .acquiring),
+            let (directory, ttl) = delegations.enterWithTTL(inode)
+        else { return reply(nil) }
+        defer {
+            lastTTLEnd.max((BootClock.now() + ttl * 21 / 20).nanoseconds, ordering: .releasing)
+            delegations.leave(directory, ttl: ttl)
+        }
         return reply(ttl)
     }
+    /// When the kernel's cache of delegated directories expires, as of the finished replies.
+    var cachedUntil: Instant { Instant(nanoseconds: lastTTLEnd.load(ordering: .acquiring)) }
+    func allowTTLs(_ isAllowed: Bool) { allowsTTLs.store(isAllowed, ordering: .releasing) }
 
     /// Whether the file has been delegated to this client since its creation.
     package func isExclusive(_ file: OpenFile) -> Bool { delegations.isAlone(file.inode) }

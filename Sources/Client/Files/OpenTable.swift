@@ -25,24 +25,35 @@ final class OpenTable: Sendable {
         /// The number of lookups in progress that may open a file.
         var lookups = 0
         /// Closed files with an unreported loss, oldest first.
-        var lost: [InodeID] = []
-
-        /// Removes a file from `lost`. Returns whether it was there.
-        mutating func takeLoss(of inode: InodeID) -> Bool {
-            guard let index = lost.firstIndex(of: inode) else { return false }
-            lost.remove(at: index)
-            return true
-        }
+        var lost: LostFiles
     }
-    private static let mostLost = 4_096
     private static let mostDeparted = 4_096
     private let departures = Atomic(0)
     private let leases: LeaseCache
+    private let recovery: RecoveryLog?
     private let known: Monitor<State>
+    private let lastHandle: Atomic<UInt64>
+    private let isInheriting: Atomic<Bool>
 
-    init(leases: LeaseCache, references: InodeReferences) {
-        self.leases = leases
-        known = Monitor(State(pages: PageLedger(references)), rank: .table)
+    init(leases: LeaseCache, references: InodeReferences, recovery: RecoveryLog?) {
+        (self.leases, self.recovery) = (leases, recovery)
+        let generation = recovery?.generation ?? 0
+        // Each process numbers its handles in a range of its own.
+        lastHandle = Atomic(generation &<< 40)
+        isInheriting = Atomic(generation > 0)
+        known = Monitor(
+            State(pages: PageLedger(references), lost: LostFiles(recovery)), rank: .table)
+    }
+
+    /// False until the files of an earlier process have been opened again (K32).
+    var isComplete: Bool { !isInheriting.load(ordering: .acquiring) }
+    func endTakeover() { isInheriting.store(false, ordering: .releasing) }
+
+    /// Makes a handle for a reference that `open` has added.
+    func makeHandle(_ node: OpenInode, _ options: OpenOptions, isLocal: Bool) -> OpenFile {
+        OpenFile(
+            number: lastHandle.add(1, ordering: .relaxed).newValue, node: node, options: options,
+            isLocal: isLocal)
     }
 
     var count: Int { known.withLock { $0.nodes.count } }
@@ -81,24 +92,30 @@ final class OpenTable: Sendable {
     /// Returns whether a file has an unreported loss, and marks it as reported.
     func reportLoss(of inode: InodeID) -> Bool {
         known.withLock { state in
-            if state.takeLoss(of: inode) { return true }
-            return state.nodes[inode]?.state.withLock { state in
+            if state.lost.take(inode, then: {}) { return true }
+            guard let node = state.nodes[inode] else { return false }
+            defer { node.confirmReports() }
+            return node.state.withLock { state in
                 defer { state.writes.noteReported(state.buffer.failures) }
                 return state.hasUnreportedLoss
-            } ?? false
+            }
         }
     }
 
     /// Changes of these files were lost. Their present or next handles report the error.
     func noteLoss(of inodes: [InodeID]) {
         known.withLock { known in
-            for inode in inodes { known.nodes[inode]?.state.update { $0.buffer.noteLoss() } }
+            for node in inodes.compactMap({ known.nodes[$0] }) {
+                node.state.update { state in
+                    state.buffer.noteLoss()
+                    node.record(&state)
+                }
+            }
             for inode in inodes {
                 known.nodes[inode]?.state.withLock { $0.pages.retention.markDiverged() }
                 known.pages.discard(inode)
             }
-            known.lost += inodes.filter { known.nodes[$0] == nil }
-            known.lost.removeFirst(max(0, known.lost.count - Self.mostLost))
+            for inode in inodes where known.nodes[inode] == nil { known.lost.add(inode) }
         }
     }
     /// Marks the kernel's pages of some files as stale. Returns the open ones among those files.
@@ -168,10 +185,12 @@ final class OpenTable: Sendable {
                 return (node, false)
             }
             let node = make()
-            let hasLoss = known.takeLoss(of: inode)
             node.state.withLock { state in
                 state.handles.retain()
-                if hasLoss { state.buffer.noteLoss() }
+                known.lost.take(inode) {
+                    state.buffer.noteLoss()
+                    node.record(&state)
+                }
                 known.pages.restore(inode, &state)
             }
             known.nodes[inode] = node
@@ -205,10 +224,8 @@ final class OpenTable: Sendable {
                         let number = departures.add(1, ordering: .releasing).newValue
                         known.departed.set(node.inode, to: (number, state.attributes))
                     }
-                    if state.hasUnreportedLoss {
-                        known.lost.append(node.inode)
-                        known.lost.removeFirst(max(0, known.lost.count - Self.mostLost))
-                    }
+                    if state.hasUnreportedLoss { known.lost.add(node.inode) }
+                    if let recovery { state.records.end(recovery) }
                 }
                 return state.handles.takeOpens()
             }
@@ -219,5 +236,31 @@ final class OpenTable: Sendable {
             isUrgent
             || node.state.withLock { $0.writes.hasCommitted && $0.size > PageKeeper.largeFile }
         for _ in 0..<opens { leases.close(node.inode, in: node.session, isUrgent: isUrgent) }
+    }
+}
+
+/// The most recently closed files that have an unreported loss, oldest first.
+private struct LostFiles {
+    private static let most = 4_096
+    private let recovery: RecoveryLog?
+    private var files: [(inode: InodeID, record: RecoveryLog.Entry)] = []
+
+    init(_ recovery: RecoveryLog?) { self.recovery = recovery }
+
+    mutating func add(_ inode: InodeID) {
+        guard !files.contains(where: { $0.inode == inode }) else { return }
+        files.append((inode, recovery?.add(.failures(inode, count: 1, reported: 0, .io)) ?? .none))
+        guard files.count > Self.most else { return }
+        let oldest = files.removeFirst()
+        recovery?.remove(oldest.record)
+    }
+
+    /// If the file is listed, calls `report`, removes the file and returns true.
+    @discardableResult mutating func take(_ inode: InodeID, then report: () -> Void) -> Bool {
+        guard let index = files.firstIndex(where: { $0.inode == inode }) else { return false }
+        report()
+        let file = files.remove(at: index)
+        recovery?.remove(file.record)
+        return true
     }
 }

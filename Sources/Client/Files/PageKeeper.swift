@@ -102,8 +102,10 @@ package final class PageKeeper: Sendable {
     }
 
     /// A program has read or written through a handle, so the kernel has finished its open.
-    package func didUse(_ file: OpenFile, _ decision: Decision) {
-        if let drop = decision.drop { file.node.state.withLock { $0.pages.retention.finish(drop) } }
+    package func didUse(_ file: OpenFile, _ decision: Decision?) {
+        if let drop = decision?.drop {
+            file.node.state.withLock { $0.pages.retention.finish(drop) }
+        }
     }
 
     /// A call may have changed only the kernel's pages, or only the file.

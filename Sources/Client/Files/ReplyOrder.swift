@@ -175,6 +175,21 @@ package final class ReplyOrder: Sendable {
         didExtend(node, to: size)
     }
 
+    /// Counts a handle that the kernel has from an earlier process, and queues the invalidation of
+    /// its file (K34). `didClose` must follow.
+    package func inherit(_ file: OpenFile) {
+        let shown = file.node.state.withLock { state in
+            state.pages.distrust()
+            return state.shown
+        }
+        if !references.contains(file.inode) {
+            references.add(file.inode, named: nil, InodeReferences.Copy(shown)) { _ in }
+        }
+        references.update(file.inode) { $0.handles += 1 }
+        queue.follow()
+        queue.request(file.node)
+    }
+
     /// Whether another client is resizing the file, so that a new handle must read past the page
     /// cache (K26). The kernel takes a page and the size in two steps, which no reply can order.
     package func hasUnstableSize(_ file: OpenFile) -> Bool {

@@ -21,7 +21,9 @@ struct SessionKeeper: Sendable {
     /// Orphans that the kernel has forgotten, but whose writes or sizes are still being committed.
     private var unsettled: [InodeID] = []
     /// The value of `leaderChanges` when all open files were last registered.
-    private var registeredLeader = 0
+    private var registeredLeader: Int?
+    /// The leader keeps every removed file for a successor until that has registered (K32).
+    private var awaitsTakeover: Bool
     private var masters: MasterSession { metadata.masters }
     private var delegations: DelegationCache { metadata.delegations }
 
@@ -34,6 +36,8 @@ struct SessionKeeper: Sendable {
         self.table = table
         self.references = references
         self.accesses = accesses
+        awaitsTakeover = metadata.masters.recovery?.hasPredecessor ?? false
+        registeredLeader = awaitsTakeover ? nil : 0
     }
 
     /// Runs until `threads` closes.
@@ -41,6 +45,7 @@ struct SessionKeeper: Sendable {
         var due = BootClock.now() + Limits.sessionRenewal
         while threads.pause(.untilPoll) {
             releaseForgotten()
+            if awaitsTakeover, table.isComplete { (due, awaitsTakeover) = (.zero, false) }
             guard BootClock.now() >= due else { continue }
             let isRenewed = renew()
             due = BootClock.now() + (isRenewed ? Limits.sessionRenewal : Limits.retryLast)
@@ -76,11 +81,13 @@ struct SessionKeeper: Sendable {
                     "the session was not renewed: no master answers a large probe (MTU?)")
                 return false
             }
-            try registerOpenFiles(session)
+            // During a takeover, the table lacks files that the kernel has open (K32).
+            let isComplete = table.isComplete
+            if isComplete { try registerOpenFiles(session) }
             let orphans = try masters.renew(session, Deadline(Limits.sessionRenewal))
                 .filter { inode in
                     // A file that was linked locally stops being an orphan once that is committed.
-                    !table.isOpen(inode) && !references.isRetained(inode)
+                    isComplete && !table.isOpen(inode) && !references.isRetained(inode)
                         && !delegations.knows(inode)
                 }
             let released = Array(orphans.filter(Set(suspects).contains).prefix(Self.releases))

@@ -5,8 +5,11 @@ import Base
 import Platform
 
 final class SnapshotLocks: Sendable {
-    private typealias Hold = (lock: FileLock, file: ObjectIdentifier)
+    private typealias Hold = (lock: FileLock, file: UInt64, record: RecoveryLog.Entry?)
     private let holds = Monitor<[InodeID: [Hold]]>([:])
+    private let recovery: RecoveryLog?
+
+    init(recovery: RecoveryLog?) { self.recovery = recovery }
 
     /// As on Linux, a conversion first releases the old lock. Errors: busy, interrupted, timedOut.
     func lock(_ wish: FileLock, through file: OpenFile, waits: Bool, _ deadline: Deadline)
@@ -22,20 +25,33 @@ final class SnapshotLocks: Sendable {
             if others.contains(where: { $0.lock.isExclusive || wish.isExclusive }) {
                 return waits || BootClock.now() < end ? nil : false
             }
-            holds[wish.inode] = others + [(wish, ObjectIdentifier(file))]
+            add(wish, through: file, to: &holds)
             return true
         }
         guard isGranted else { throw .busy }
+    }
+    func inherit(_ lock: FileLock, through file: OpenFile) {
+        holds.withLock { add(lock, through: file, to: &$0) }
     }
     func unlock(_ range: FileLock) {
         if range.flavour == .flock { remove(from: range.inode) { $0.lock.owner == range.owner } }
     }
     func released(_ file: OpenFile) {
-        remove(from: file.inode) { $0.file == ObjectIdentifier(file) }
+        remove(from: file.inode) { $0.file == file.number }
     }
 
+    private func add(_ lock: FileLock, through file: OpenFile, to holds: inout [InodeID: [Hold]]) {
+        guard holds[lock.inode]?.contains(where: { $0.lock.owner == lock.owner }) != true else {
+            return
+        }
+        let record = recovery?.add(.hold(handle: file.number, .none, lock))
+        holds[lock.inode, default: []].append((lock, file.number, record))
+    }
     private func remove(from inode: InodeID, where isGone: (Hold) -> Bool) {
         holds.update { holds in
+            for hold in holds[inode] ?? [] where isGone(hold) {
+                if let record = hold.record { recovery?.remove(record) }
+            }
             holds[inode]?.removeAll(where: isGone)
             if holds[inode]?.isEmpty == true { holds[inode] = nil }
         }

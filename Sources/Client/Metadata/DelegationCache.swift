@@ -33,6 +33,7 @@ final class DelegationCache: Sendable {
         var isAcquiring = false
         /// The locks for which local threads are waiting.
         var waits: [FileLock] = []
+        var records: JournalRecords?
     }
     /// Journal entries are batched for this long, unless a call waits for them.
     private static let pace = Interval.milliseconds(50)
@@ -41,13 +42,15 @@ final class DelegationCache: Sendable {
 
     private let masters: MasterSession
     private let routes: SetRoutes
-    private let state = Monitor(State(), rank: .table)
+    private let state: Monitor<State>
     private let ending = Cancellation()
     /// Whether the client uses delegations.
     let isEnabled: Bool
     let writeLeases: WriteLeases
 
-    init(masters: MasterSession, routes: SetRoutes, isEnabled: Bool) {
+    init(masters: MasterSession, routes: SetRoutes, names: NameHints, isEnabled: Bool) {
+        let records = masters.recovery.map { JournalRecords($0, names) }
+        state = Monitor(State(records: records), rank: .table)
         self.masters = masters
         self.routes = routes
         self.isEnabled = isEnabled
@@ -151,6 +154,7 @@ final class DelegationCache: Sendable {
             let made = state.core.make(
                 change, at: time, now: now, isRecoverable: isRecoverable, terms: terms)
             if case .later = made { return nil }
+            state.records?.noteChanges(in: state.core)
             if let need, case .done(let outcome) = made, outcome.isSuccess {
                 writeLeases.spend(need)
             }
@@ -474,7 +478,11 @@ final class DelegationCache: Sendable {
                 if case .reserved(let reservation) = outcome {
                     routes.learn(reservation.sets)
                 }
-                if !state.update({ $0.core.answered(request, outcome) }) { session.die() }
+                let isLive = state.update { state in
+                    defer { state.records?.noteCommit(in: state.core) }
+                    return state.core.answered(request, outcome)
+                }
+                if !isLive { session.die() }
             } catch {
                 state.update { _ = $0.core.answered(request, .failed(error)) }
                 _ = state.wait(atMost: Limits.retryFirst * 10) { $0.isClosed ? () : nil }
@@ -511,6 +519,7 @@ final class DelegationCache: Sendable {
         state.update { state in
             state.session = session
             state.core.begin(session?.id ?? .none)
+            state.records?.noteCommit(in: state.core)
             state.lost += count
         }
     }

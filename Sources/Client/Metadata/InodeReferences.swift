@@ -39,7 +39,7 @@ final class InodeReferences: Sendable {
     }
     private struct Reference: Keyed {
         let key: InodeID
-        var pages = Pages.absent
+        var pages: Pages
         var count: UInt64 = 0
         var copy: Copy
         /// The last name under which the kernel received the file.
@@ -52,7 +52,7 @@ final class InodeReferences: Sendable {
         var references = OrderedTable<Reference>()
         /// The kernel keeps a name that another client has removed until it looks that name up.
         var earlierNames: [InodeID: [NamePlace]] = [:]
-        var removed: Set<InodeID> = []
+        var removed: [InodeID: RecoveryLog.Entry] = [:]
         var forgotten: [InodeID] = []
 
         func names(of inode: InodeID) -> [NamePlace] {
@@ -72,13 +72,22 @@ final class InodeReferences: Sendable {
         }
     }
     private let state = Mutex(State())
+    private let recovery: RecoveryLog?
+    /// The kernel may have pages of any file from an earlier process (K34).
+    private let unknownPages: Pages
+
+    init(recovery: RecoveryLog? = nil) {
+        self.recovery = recovery
+        unknownPages = recovery?.hasPredecessor == true ? .diverged : .absent
+    }
 
     /// Counts a reference. `update` runs under the lock.
     func add(_ inode: InodeID, named name: NamePlace?, _ first: Copy, update: (inout Copy) -> Void)
     {
         state.withLock { state in
             var reference =
-                state.references[inode] ?? Reference(key: inode, copy: first, name: name)
+                state.references[inode]
+                ?? Reference(key: inode, pages: unknownPages, copy: first, name: name)
             reference.count += 1
             update(&reference.copy)
             state.references.insert(reference)
@@ -94,7 +103,7 @@ final class InodeReferences: Sendable {
     func contains(_ inode: InodeID) -> Bool { state.withLock { $0.references.contains(inode) } }
 
     func pages(of inode: InodeID) -> Pages {
-        state.withLock { $0.references[inode]?.pages ?? .absent }
+        state.withLock { $0.references[inode]?.pages ?? unknownPages }
     }
     func setPages(of inode: InodeID, to pages: Pages) {
         state.withLock { state in _ = state.references.update(inode) { $0.pages = pages } }
@@ -109,7 +118,7 @@ final class InodeReferences: Sendable {
             }
             state.references.remove(inode)
             state.earlierNames[inode] = nil
-            return state.removed.remove(inode) != nil
+            return endRetention(of: inode, &state)
         }
     }
 
@@ -125,7 +134,7 @@ final class InodeReferences: Sendable {
     func takeNamesOfRemoved() -> [NamePlace] {
         state.withLock { state in
             var names: [NamePlace] = []
-            for inode in state.removed.sorted() {
+            for inode in state.removed.keys.sorted() {
                 names += state.names(of: inode)
                 state.references.update(inode) { $0.name = nil }
                 state.earlierNames[inode] = nil
@@ -139,12 +148,24 @@ final class InodeReferences: Sendable {
         state.withLock { state in
             guard state.references[inode] != nil else { return false }
             state.removeName(name, of: inode)
-            state.removed.insert(inode)
+            beginRetention(of: inode, &state)
             return true
         }
     }
-    func cancelRemoval(_ inode: InodeID) { _ = state.withLock { $0.removed.remove(inode) } }
-    func isRetained(_ inode: InodeID) -> Bool { state.withLock { $0.removed.contains(inode) } }
+    /// Marks a file that an earlier process has removed.
+    func retain(_ inode: InodeID) { state.withLock { beginRetention(of: inode, &$0) } }
+    func cancelRemoval(_ inode: InodeID) { _ = state.withLock { endRetention(of: inode, &$0) } }
+    func isRetained(_ inode: InodeID) -> Bool { state.withLock { $0.removed[inode] != nil } }
+
+    private func beginRetention(of inode: InodeID, _ state: inout State) {
+        guard state.removed[inode] == nil else { return }
+        state.removed[inode] = recovery?.add(.retained(inode)) ?? RecoveryLog.Entry.none
+    }
+    private func endRetention(of inode: InodeID, _ state: inout State) -> Bool {
+        guard let entry = state.removed.removeValue(forKey: inode) else { return false }
+        recovery?.remove(entry)
+        return true
+    }
 
     /// Orphans are released in batches.
     func queueRelease(_ inode: InodeID) { state.withLock { $0.forgotten.append(inode) } }

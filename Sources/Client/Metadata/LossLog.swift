@@ -21,15 +21,22 @@ final class LossLog: Sendable {
         var removalsResume: Instant?
         /// Directories with a loss that their own `fsync` has not reported.
         var directories: Set<InodeID> = []
+        /// The records in the recovery log. They can lag behind a report, but never behind a loss.
+        var summaryRecord = RecoveryLog.Entry.none
+        var directoryRecords: [InodeID: RecoveryLog.Entry] = [:]
     }
     private static let capacity = 16_384
     private static let logPause = Interval.seconds(10)
     private static let removalPause = Interval.seconds(5)
+    private static let untilTried = Instant(nanoseconds: .max)
 
     private let names: NameHints
+    private let recovery: RecoveryLog?
     private let state = Mutex(State())
 
-    init(names: NameHints) { self.names = names }
+    init(names: NameHints, recovery: RecoveryLog? = nil) {
+        (self.names, self.recovery) = (names, recovery)
+    }
 
     /// Logs a loss that an open descriptor will report. A file's blocks fail one by one, so further
     /// losses of the file are not logged for a while.
@@ -51,6 +58,7 @@ final class LossLog: Sendable {
     func failNextSync(_ error: FileError) {
         state.withLock { state in
             if !state.failsSync { (state.failsSync, state.error) = (true, error) }
+            recordSummary(&state)
         }
     }
 
@@ -58,11 +66,15 @@ final class LossLog: Sendable {
         log(inode, description)
         let (path, parent) = (names.path(of: inode), names.parent(of: inode))
         state.withLock { state in
+            defer { recordSummary(&state) }
             state.error = error == .noSpace ? error : .io
             (state.failsSync, state.failsDirectorySync) = (true, true)
-            state.removalsResume = Instant(nanoseconds: .max)
+            state.removalsResume = Self.untilTried
             if let parent, state.directories.count < Self.capacity {
                 state.directories.insert(parent)
+                if state.directoryRecords[parent] == nil {
+                    state.directoryRecords[parent] = recovery?.add(.lostIn(parent))
+                }
             }
             guard state.counted[inode] == nil else { return }
             state.counted.set(inode, to: true)
@@ -71,6 +83,42 @@ final class LossLog: Sendable {
                 path.utf8.count <= ClientReport.pathLength
             {
                 state.firstPaths.append(path)
+                _ = recovery?.add(.lostPath(path))
+            }
+        }
+    }
+
+    private func recordSummary(_ state: inout State) {
+        let record = RecoveryRecord.losses(
+            count: UInt64(state.count), state.error, failsSync: state.failsSync,
+            failsDirectorySync: state.failsDirectorySync)
+        recovery?.set(&state.summaryRecord, to: record)
+    }
+
+    /// The error of a directory's sync has reached its program, so a successor need not repeat it.
+    func confirmReport(in directory: InodeID) {
+        state.withLock { state in
+            recordSummary(&state)
+            guard !state.directories.contains(directory) else { return }
+            recovery?.remove(state.directoryRecords.removeValue(forKey: directory) ?? .none)
+        }
+    }
+
+    /// Continues with a record of an earlier process.
+    func inherit(_ record: RecoveryRecord, _ entry: RecoveryLog.Entry) {
+        state.withLock { state in
+            switch record {
+            case .losses(let count, let error, let failsSync, let failsDirectorySync):
+                (state.count, state.error) = (max(state.count, Int(clamping: count)), error)
+                if failsSync { (state.failsSync, state.removalsResume) = (true, Self.untilTried) }
+                if failsDirectorySync { state.failsDirectorySync = true }
+                recordSummary(&state)
+                recovery?.remove(entry)
+            case .lostPath(let path): state.firstPaths.append(path)
+            case .lostIn(let directory):
+                state.directories.insert(directory)
+                state.directoryRecords[directory] = entry
+            default: break
             }
         }
     }

@@ -5,40 +5,44 @@ import Caching
 import Synchronization
 
 final class NameHints: Sendable {
-    private struct Place: Hashable {
-        let parent: InodeID
-        let name: [UInt8]
-    }
     private struct State {
         /// Separate tables keep a stream of new files from evicting their directories.
-        var files = RecentTable<InodeID, Place>(generation: 2 * Limits.journalLength)
-        var directories = RecentTable<InodeID, Place>(generation: 2 * Limits.journalLength)
-        var lookups = RecentTable<Place, Attributes?>(generation: 1_024)
+        var files = RecentTable<InodeID, NamePlace>(generation: 2 * Limits.journalLength)
+        var directories = RecentTable<InodeID, NamePlace>(generation: 2 * Limits.journalLength)
+        var lookups = RecentTable<NamePlace, Attributes?>(generation: 1_024)
     }
     /// Stale hints can form a cycle.
     private static let depth = 256
 
     private let state = Mutex(State())
+    private let recovery: RecoveryLog?
+
+    init(recovery: RecoveryLog? = nil) { self.recovery = recovery }
 
     func record(_ file: Attributes, in parent: InodeID, _ name: [UInt8]) {
         guard !name.isEmpty, !name.elementsEqual("..".utf8) else { return }
-        let place = Place(parent: parent, name: name)
+        let place = NamePlace(parent: parent, name: name)
+        if file.kind == .directory { recovery?.noteDirectory(file.inode, at: place) }
+        inherit(file.inode, place, isDirectory: file.kind == .directory)
+    }
+    /// Records a name without writing it to the recovery log.
+    func inherit(_ inode: InodeID, _ place: NamePlace, isDirectory: Bool) {
         state.withLock { state in
-            if file.kind == .directory {
-                state.directories.set(file.inode, to: place)
+            if isDirectory {
+                state.directories.set(inode, to: place)
             } else {
-                state.files.set(file.inode, to: place)
+                state.files.set(inode, to: place)
             }
         }
     }
 
     /// Remembers the result of a lookup. The kernel looks a name up just before it changes it.
     func recordLookup(_ found: Attributes?, in parent: InodeID, _ name: [UInt8]) {
-        state.withLock { $0.lookups.set(Place(parent: parent, name: name), to: found) }
+        state.withLock { $0.lookups.set(NamePlace(parent: parent, name: name), to: found) }
     }
 
     func lastLookup(in parent: InodeID, _ name: [UInt8]) -> Attributes? {
-        state.withLock { $0.lookups[Place(parent: parent, name: name)] ?? nil }
+        state.withLock { $0.lookups[NamePlace(parent: parent, name: name)] ?? nil }
     }
 
     func parent(of inode: InodeID) -> InodeID? { place(of: inode)?.parent }
@@ -59,7 +63,7 @@ final class NameHints: Sendable {
         return ((next == .root ? "/" : "") + names.reversed().joined(separator: "/")).shellQuoted
     }
 
-    private func place(of inode: InodeID) -> Place? {
+    func place(of inode: InodeID) -> NamePlace? {
         state.withLock { $0.files[inode] ?? $0.directories[inode] }
     }
 }

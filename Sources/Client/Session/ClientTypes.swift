@@ -65,6 +65,8 @@ package struct ClientOptions: Sendable {
     /// Whether the client requests directory delegations and journals its changes (K1).
     package var usesJournal: Bool
     package var accessRule: AccessRule
+    /// Where a mount keeps the state that its successor needs.
+    package var recovery: RecoveryLog?
 
     package init(
         label: String, cacheBytes: Int = 64 << 20, writeBufferBytes: Int = 64 << 20,

@@ -28,6 +28,7 @@ final class MasterSession: Sendable {
         /// A thread is opening a session.
         var isOpening = false
         var isPinned = false
+        var sessionRecord = RecoveryLog.Entry.none
         /// The number of possible leader changes.
         var leaderChanges = 0
         /// The leader's time, and when this client requested and received it.
@@ -66,13 +67,18 @@ final class MasterSession: Sendable {
     private let state: Monitor<State>
     private let search = Monitor(LeaderSearch())
     let waits = WaitLog()
+    let recovery: RecoveryLog?
     /// Whether the client uses a client key instead of the cell key.
     let isRestricted: Bool
     private let key = Mutex<ClientKey?>(nil)
     /// The rights of a restricted client's key, known after `reach`.
     var ownKey: ClientKey? { isRestricted ? key.withLock { $0 } : nil }
 
-    init(masters: [MasterTarget], label: String, connector: any ServerConnector) {
+    init(
+        masters: [MasterTarget], label: String, connector: any ServerConnector,
+        recovery: RecoveryLog? = nil
+    ) {
+        self.recovery = recovery
         isRestricted = connector.isRestricted
         state = Monitor(State(masters: MasterDirectory(masters)))
         self.label = label
@@ -190,7 +196,8 @@ final class MasterSession: Sendable {
         if let known { return known }
         defer { state.update { $0.isOpening = false } }
         guard !state.withLock({ $0.isPinned }) else { throw .io }
-        let change = Change.openSession(nonce: Host.random(), label: label)
+        let nonce = Host.random()
+        let change = Change.openSession(nonce: nonce, label: label)
         let request = MetadataRequest(
             session: .none, number: RequestNumber(rawValue: 1),
             firstIncomplete: RequestNumber(rawValue: 1), change: change)
@@ -201,6 +208,7 @@ final class MasterSession: Sendable {
         session.live(at: asked)
         session.extendLease(from: asked)
         state.update { state in
+            recovery?.set(&state.sessionRecord, to: .session(id, nonce: nonce))
             state.session = session
             state.time = (time, asked, BootClock.now())
         }
