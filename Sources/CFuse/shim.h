@@ -67,8 +67,19 @@ static inline int martlet_set_io_flusher(void) {
     return prctl(57 /* PR_SET_IO_FLUSHER */, 1, 0, 0, 0);
 }
 
+static inline int martlet_set_process_name(const char *name) {
+    return prctl(PR_SET_NAME, name, 0, 0, 0);
+}
+
 #include <sys/syscall.h>
 #include <unistd.h>
+
+static const int MARTLET_SYS_READV = SYS_readv;
+
+// memfd_create(2) with MFD_CLOEXEC, which the C library hides.
+static inline int martlet_memory_file(const char *name) {
+    return (int)syscall(SYS_memfd_create, name, 1U);
+}
 
 // The id of the calling thread; gettid(2), which the C library hides.
 static inline int martlet_thread_id(void) { return (int)syscall(SYS_gettid); }

@@ -12,11 +12,20 @@ import Platform
 struct FuseRequest {
     let raw: fuse_req_t
 
-    /// The effective user and group of the caller.
+    /// The effective user and group of the caller. With the option `idmap`, the kernel states them
+    /// only in requests that create a file. For other requests they come from /proc, unmapped.
     var caller: (user: UInt32, group: UInt32) {
-        let context = fuse_req_ctx(raw)!
-        return (context.pointee.uid, context.pointee.gid)
+        let context = fuse_req_ctx(raw)!.pointee
+        guard context.uid == .max else { return (context.uid, context.gid) }
+        // The last of the four ids is that for file access.
+        func id(_ field: String) -> UInt32 {
+            readProcessField(field, in: "status", of: thread)?.split(separator: "\t").last
+                .flatMap { UInt32($0) } ?? ClientKey.nobody
+        }
+        return (id("Uid"), id("Gid"))
     }
+    /// The user as the kernel has stated it, if it has.
+    var statedUser: UInt32 { fuse_req_ctx(raw)!.pointee.uid }
 
     /// The calling thread; 0 if it is in another pid namespace.
     var thread: pid_t { fuse_req_ctx(raw)!.pointee.pid }

@@ -1,17 +1,18 @@
-// The life cycle of a mount, from mounting to the last flush.
+// The life cycle of a mount process, from mounting or taking over to its end.
 //
-//   mounted ──(unmounted from outside)──────────────► readers end ─► flush, done
-//      └──(SIGTERM, SIGINT)─► unmount ─► not busy ──► readers end ─► flush, done
-//                                └────► busy ► lazily ─► grace over ─► flush, done
+//   serving ──(unmounted from outside)──────────────► readers end ─► flush, done
+//      ├──(SIGTERM, SIGINT)─► unmount ─► not busy ──► readers end ─► flush, done
+//      │                         └────► busy ► lazily ─► grace over ─► flush, done
+//      ├──(restart)─► check the new program ─► `Handover` ─► execve
+//      └──(its supervisor asks, ends or sends SIGTERM)─► `Handover` ─► exit
 //
 // Invariants:
-//  1. All threads block signals, and one thread waits for them. Readers that are blocked in the
-//     kernel would never see a flag.
-//  2. SIGHUP and SIGUSR1 only reopen the log.
-//  3. After the grace period the process exits, even if the mount is in use. The kernel then fails
+//  1. The main thread makes these transitions. An `execve` in another thread would make the main
+//     thread look dead to the keeper and the guard.
+//  2. After the grace period the process exits, even if the mount is in use. The kernel then fails
 //     the remaining requests.
 
-package import Base
+import Base
 import CFuse
 package import Client
 import Glibc
@@ -20,42 +21,72 @@ import Platform
 import Transport
 package import Wire
 
-/// The settings of a mount.
+/// The settings of a mount process.
 package struct MountSettings: Sendable {
     package var point: MountPoint
-    /// The directory of the cell that is mounted.
-    package var root: InodeID
     /// The source name that `df` and mountinfo show.
     package var source: String
-    package var options: SystemOptions
-    /// How long a busy mount keeps serving after SIGTERM.
-    package var grace: Interval
+    package var links: MountLinks
+    /// Whether the process leaves its caller's session once it has mounted.
+    package var detaches: Bool
+    /// The arguments of a successor, in which some options are replaced.
+    package var arguments: @Sendable (_ options: String) -> [String]
     /// Called on SIGHUP and SIGUSR1.
     package var reopenLog: @Sendable () -> Void
 
     package init(
-        point: MountPoint, root: InodeID, source: String, options: SystemOptions, grace: Interval,
+        point: MountPoint, source: String, links: MountLinks, detaches: Bool,
+        arguments: @escaping @Sendable (String) -> [String],
         reopenLog: @escaping @Sendable () -> Void
     ) {
-        self.point = point
-        self.root = root
-        self.source = source
-        self.options = options
-        self.grace = grace
-        self.reopenLog = reopenLog
+        (self.point, self.source, self.links, self.detaches) = (point, source, links, detaches)
+        (self.arguments, self.reopenLog) = (arguments, reopenLog)
+    }
+
+    /// Runs the steps before the process serves. SIGTERM, SIGINT and the end of the parent end the
+    /// process meanwhile.
+    package func whileStarting<Value>(_ body: () throws -> Value) rethrows -> Value {
+        let started = Latch()
+        defer { started.signal() }
+        if let parent = links.parent, links.requester == nil {
+            NamedThread.detach("parent") {
+                while !started.wait(atMost: .poll) { if parent.socket.isClosedByPeer { _exit(1) } }
+            }
+        }
+        return try MountSignals.whileTerminable(body)
+    }
+
+    /// Tells whoever waits for this process why it cannot serve.
+    package func reportFailure(_ cause: String) {
+        for channel in [links.parent, links.requester] { channel?.report(.failed(cause)) }
     }
 }
 
 /// A mount and the threads that serve it.
 package final class FuseSession: Sendable {
+    private enum Event {
+        case signal(Int32)
+        case request(MountMessage, from: DescriptorChannel)
+        case parentEnded
+        /// The readers have ended, or the grace period has.
+        case ended
+    }
+    /// How long a busy mount keeps serving after SIGTERM.
+    private static let grace = Interval.seconds(10)
+
     private let settings: MountSettings
     private let fileSystem: FileSystem
+    private let memory: MountMemory
     private let log: Logger
-    private let session: SessionPointer
-    /// Owned by the session as its user data.
+    private let connection: FuseConnection
+    /// Owned by the connection as its user data.
     private let operations: FuseOperations
-    private let ended = Latch()
+    private let readers: ReaderPool
     private let meter: CallMeter
+    /// The slots with requests of a predecessor that this process serves again.
+    private let repeated: [Int]
+    private let events = Monitor<[Event]>([])
+    private var links: MountLinks { settings.links }
 
     /// The metrics for Prometheus.
     package var measures: Measures {
@@ -63,6 +94,8 @@ package final class FuseSession: Sendable {
         return Measures(
             meter.measures + [
                 Measure(.unsent, UInt64(backlog.unsent)), Measure(.lost, UInt64(backlog.lost)),
+                Measure(.restarts, memory[.restarts], MeasureLabel("cause", "request")),
+                Measure(.restarts, memory[.crashes], MeasureLabel("cause", "crash")),
             ] + Measure.ofProcess)
     }
 
@@ -72,9 +105,7 @@ package final class FuseSession: Sendable {
         _ = martlet_set_io_flusher()
         Memory.keepFreed()
         Memory.limitArenas()
-        var signals = awaitedSignals
-        pthread_sigmask(SIG_BLOCK, &signals, nil)
-        for number in [SIGPIPE, SIGUSR2] { signal(number, SIG_IGN) }
+        MountSignals.block()
     }
 
     /// Refuses a libfuse that lacks functions which a mount calls.
@@ -88,145 +119,229 @@ package final class FuseSession: Sendable {
                 + "or later. Servers and commands such as `martlet put` work without it")
     }
 
-    /// Lets SIGTERM and SIGINT end the process while `body` runs, for waits before mounting.
-    package static func whileTerminable<Value>(_ body: () throws -> Value) rethrows -> Value {
-        let (finished, blocked) = (Latch(), Latch())
-        NamedThread.detach("signals") {
-            var signals = sigset_t()
-            sigemptyset(&signals)
-            for number in [SIGTERM, SIGINT] { sigaddset(&signals, number) }
-            pthread_sigmask(SIG_UNBLOCK, &signals, nil)
-            finished.wait()
-            pthread_sigmask(SIG_BLOCK, &signals, nil)
-            blocked.signal()
-        }
-        defer {
-            finished.signal()
-            blocked.wait()
-        }
-        return try body()
-    }
-
-    private static var awaitedSignals: sigset_t {
-        var signals = sigset_t()
-        sigemptyset(&signals)
-        for number in [SIGTERM, SIGINT, SIGHUP, SIGUSR1] { sigaddset(&signals, number) }
-        return signals
-    }
-
-    /// Mounts the file system, after removing any stale mount at the mount point.
+    /// Mounts the directory that `memory` names, or takes over the inherited mount. A takeover
+    /// waits for the cell without a limit.
     package init(
-        fileSystem: FileSystem, settings: MountSettings, log: Logger
+        _ fileSystem: FileSystem, _ memory: MountMemory, _ settings: MountSettings,
+        options: SystemOptions, log: Logger
     ) throws(MountError) {
-        self.settings = settings
-        self.fileSystem = fileSystem
-        self.log = log
+        (self.fileSystem, self.memory, self.settings, self.log) = (
+            fileSystem, memory, settings, log
+        )
         meter = CallMeter(log)
-        operations = FuseOperations(
-            fileSystem: fileSystem, root: settings.root, options: settings.options)
-        try Self.prepare(settings.point)
-        session = SessionPointer(raw: try Self.make(operations, settings))
-        let path = settings.point.path
-        let (result, said) = hearingErrors { fuse_session_mount(session.raw, path) }
-        guard result == 0 else {
-            fuse_session_destroy(session.raw)
-            throw .fuse(reasonNotToMount(on: path, said))
+        operations = FuseOperations(fileSystem: fileSystem, root: memory.root, options: options)
+        if let inherited = settings.links.inherited {
+            connection = try FuseConnection(inheriting: inherited.fuse, operations, memory)
+            operations.pages.begin(connection)
+            repeated = try operations.takeOver(memory, device: connection.device, log: log)
+        } else {
+            connection = try FuseConnection(mounting: settings, operations, memory)
+            operations.pages.begin(connection)
+            memory.device = settings.point.entry?.device
+            repeated = []
         }
-        session.addNewerCapabilities()
-        if settings.options.needMore {
-            let result = settings.point.complete(settings.options)
-            guard result == 0 || !settings.options.refusesLinks else {
-                fuse_session_unmount(session.raw)
-                throw .system("nosymfollow on \(path)", result)
+        readers = ReaderPool(connection, memory, meter) { [events] in
+            events.update { $0.append(.ended) }
+        }
+    }
+
+    /// Serves requests until an unmount or a signal, and then flushes all dirty data. Returns the
+    /// exit status. A suspension or a restart ends the process without a return.
+    package func run() -> Int32 {
+        start()
+        var isEnding = false
+        while true {
+            switch events.wait(for: { $0.isEmpty ? nil : $0.removeFirst() }) {
+            case .ended: return finish()
+            case .signal where links.roles.contains(.supervised),
+                .parentEnded where links.roles.contains(.supervised):
+                suspendAndRetry()
+            case .signal(let number):
+                if !exchange(&isEnding, with: true) { unmount(after: number) }
+            case .parentEnded:
+                log.warning("the keeper has ended; the mount will not survive a crash")
+                standAlone()
+            case .request(_, let channel) where isEnding:
+                channel.report(.failed("the mount is ending"))
+            case .request(let message, let channel):
+                let cause = answer(message, from: channel)
+                log.warning("the mount process continues: \(cause)")
+                channel.report(.failed(cause))
             }
         }
-        operations.begin(session)
     }
 
-    private static func prepare(_ point: MountPoint) throws(MountError) {
-        try point.makeFree()
-        var answer = stat()
-        guard stat(point.path, &answer) == 0, answer.st_mode & S_IFMT == S_IFDIR else {
-            throw .notDirectory(point.path)
-        }
-    }
+    private func post(_ event: Event) { events.update { $0.append(event) } }
 
-    private static func make(
-        _ operations: FuseOperations, _ settings: MountSettings
-    ) throws(MountError) -> OpaquePointer {
-        var options = [
-            "fsname=\(settings.source.escapedForLibrary)", "subtype=martlet", "default_permissions",
-        ]
-        if geteuid() == 0 { options.append("allow_other") }
-        options += settings.options.forLibrary
-        let words = ["martlet", "-o", options.joined(separator: ",")]
-        var arguments = words.map { strdup($0) } + [nil]
-        defer { for argument in arguments { free(argument) } }
-        var table = FuseOperations.table
-        let made = arguments.withUnsafeMutableBufferPointer { pointers in
-            var parsed = fuse_args(
-                argc: Int32(pointers.count - 1), argv: pointers.baseAddress, allocated: 0)
-            defer { fuse_opt_free_args(&parsed) }
-            return martlet_session_new(
-                &parsed, &table, Unmanaged.passUnretained(operations).toOpaque())
-        }
-        guard let made else {
-            throw .fuse("libfuse refuses the options \(options.joined(separator: ","))")
-        }
-        return made
-    }
-
-    /// Serves requests until an unmount or a signal, and then flushes all dirty data.
-    package func run() {
+    private func start() {
         let point = settings.point
-        ReaderPool(session: session, ended: ended, meter: meter).start()
-        NamedThread.detach("read-ahead") { point.raiseReadAhead(toKiB: 1_024) }
-        if let device = point.entry?.device {
-            NamedThread.detach("umount-socket") { MountProcess.serve(device) }
-            if case let code = MountGuard.start(device: device, session), code != 0 {
-                log.warning("cannot start the mount's guard: \(String(cString: strerror(code)))")
-            }
+        if settings.detaches { setsid() }
+        operations.startInvalidations()
+        readers.start(inherited: repeated)
+        if links.inherited == nil {
+            NamedThread.detach("read-ahead") { point.raiseReadAhead(toKiB: 1_024) }
         }
-        NamedThread.detach("signals") { self.waitForSignal() }
+        NamedThread.detach("signals") { self.watchSignals() }
         NamedThread.detach("malloc-trim") {
             while true {
                 BootClock.sleep(Limits.sessionRenewal)
                 Memory.giveBack()
             }
         }
-        log.info("mounted", metadata: ["path": "\(point.path)"])
-        ended.wait()
-        fileSystem.close()
-        if let loss = fileSystem.lossSummary { MountProcess.announce(loss) }
-        log.info("unmounted", metadata: ["path": "\(point.path)"])
+        if let device = memory.device {
+            NamedThread.detach("restart-socket") { [self] in
+                let error = MountRestart.serve(device) { post(.request($1, from: $0)) }
+                log.error("the mount cannot be restarted: \(error)")
+            }
+        }
+        if let parent = links.parent { report(to: parent) } else { standAlone() }
+        log.info(
+            links.inherited == nil ? "mounted" : "taken over", metadata: ["path": "\(point.path)"])
+        links.requester?.report(.restarted)
+        links.requester?.shutDown()
     }
 
-    /// Waits for a signal that ends the mount.
-    private func endingSignal() -> Int32 {
-        var signals = Self.awaitedSignals
-        var number: Int32 = 0
-        while true {
-            guard sigwait(&signals, &number) == 0 else { continue }
-            guard number == SIGHUP || number == SIGUSR1 else { return number }
-            settings.reopenLog()
+    /// Does what a keeper would do for `martlet umount`, and for calls after a crash.
+    private func standAlone() {
+        guard let device = memory.device else { return }
+        NamedThread.detach("umount-socket") { MountProcess.serve(device) }
+        // The guard of the first process survives a restart.
+        guard links.inherited == nil || links.parent != nil else { return }
+        if case let code = MountGuard.start(device: device), code != 0 {
+            log.warning("cannot start the mount's guard: \(String(cString: strerror(code)))")
         }
     }
 
-    private func waitForSignal() {
-        let number = endingSignal()
-        log.info("ending", metadata: ["signal": "\(number)"])
-        // Unmounting waits for dirty pages, so it has a thread of its own.
-        NamedThread.detach("unmount") { self.unmount() }
-        var grace = Timestamp(nanoseconds: settings.grace.nanoseconds).systemTime
-        nanosleep(&grace, nil)
-        log.warning("still in use: ending all the same")
-        _ = settings.point.unmount(.lazily)
-        ended.signal()
+    private var descriptors: MountDescriptors {
+        MountDescriptors(fuse: connection.descriptor, log: memory.descriptor)
     }
 
-    private func unmount() {
-        guard settings.point.unmount(.wholly) == EBUSY else { return }
-        log.info("busy: unmounting lazily")
-        _ = settings.point.unmount(.lazily)
+    private func report(to parent: DescriptorChannel) {
+        do throws(SystemCallError) {
+            let service = MountService(
+                descriptors: descriptors, program: try .ownProgram(),
+                arguments: settings.arguments(""), device: memory.device)
+            try parent.send(.serving(service))
+        } catch {
+            log.error("cannot pass the mount's descriptors to the parent process: \(error)")
+        }
+        NamedThread.detach("parent") { [self] in
+            do throws(SystemCallError) {
+                while true {
+                    guard let message = try parent.receiveMessage(within: nil) else { continue }
+                    post(.request(message, from: parent))
+                }
+            } catch {
+                // `kill -9` of the keeper ends an unmount that waits for the cell.
+                guard descriptors.isConnected else { _exit(1) }
+                post(.parentEnded)
+            }
+        }
+    }
+
+    private func watchSignals() {
+        while true {
+            let number = MountSignals.next()
+            if MountSignals.reopensLog(number) {
+                settings.reopenLog()
+            } else {
+                post(.signal(number))
+            }
+        }
+    }
+
+    // MARK: Ending
+
+    private func unmount(after signal: Int32) {
+        let point = settings.point
+        log.info("ending", metadata: ["signal": "\(signal)"])
+        // Unmounting waits for dirty pages, so it has a thread of its own.
+        NamedThread.detach("unmount") { [log] in
+            guard point.unmount(.wholly) == EBUSY else { return }
+            log.info("busy: unmounting lazily")
+            _ = point.unmount(.lazily)
+        }
+        NamedThread.detach("grace") { [self] in
+            BootClock.sleep(Self.grace)
+            log.warning("still in use: ending all the same")
+            _ = point.unmount(.lazily)
+            post(.ended)
+        }
+    }
+
+    private func finish() -> Int32 {
+        fileSystem.close()
+        let loss = fileSystem.lossSummary
+        if let loss { MountProcess.announce(loss) }
+        links.parent?.report(.unmounted(loss: loss))
+        log.info("unmounted", metadata: ["path": "\(settings.point.path)"])
+        return loss != nil && links.roles.contains(.supervised) ? 1 : 0
+    }
+
+    // MARK: Handing over
+
+    private var handover: Handover {
+        Handover(fileSystem: fileSystem, readers: readers, pages: operations.pages)
+    }
+
+    /// Returns only after a failure, with its cause.
+    private func answer(_ request: MountMessage, from channel: DescriptorChannel) -> String {
+        switch request {
+        case .suspend(let end) where links.roles.contains(.supervised): suspend(until: end)
+        case .restart(let end, let options, let program):
+            restart(program, settings.arguments(options), for: channel, until: end)
+        default: "the request does not apply to this mount"
+        }
+    }
+
+    private func suspend(until end: Instant) -> String {
+        handover.perform(until: end) {
+            log.info("suspended", metadata: ["path": "\(settings.point.path)"])
+            links.parent?.report(.suspended)
+            _exit(0)
+        }
+    }
+
+    /// No one waits for the result, so the process keeps serving and trying.
+    private func suspendAndRetry() {
+        let cause = suspend(until: BootClock.now() + Self.grace)
+        log.warning("cannot suspend yet: \(cause)")
+        BootClock.sleep(Limits.retryLast)
+        post(.signal(SIGTERM))
+    }
+
+    private func restart(
+        _ program: Descriptor, _ arguments: [String], for requester: DescriptorChannel,
+        until end: Instant
+    ) -> String {
+        memory[.key] = fileSystem.ownKey?.id ?? 0
+        var next = links
+        (next.inherited, next.requester) = (descriptors, requester)
+        if let cause = Self.check(program, arguments, descriptors, until: end) {
+            return "the new program cannot take over: \(cause)"
+        }
+        return handover.perform(until: end) {
+            log.info("restarting", metadata: ["path": "\(settings.point.path)"])
+            return "\(next.execute(program.path, arguments))"
+        }
+    }
+
+    /// Runs the new program as a check of its libraries, its options, the log format and the cell.
+    private static func check(
+        _ program: Descriptor, _ arguments: [String], _ descriptors: MountDescriptors,
+        until end: Instant
+    ) -> String? {
+        var links = MountLinks()
+        (links.inherited, links.roles) = (descriptors, [.check])
+        do throws(MountProcessError) {
+            let child = try SupervisedMount(program.path, arguments, links)
+            guard let status = child.waitForExit(within: end - BootClock.now()) else {
+                child.signal(SIGKILL)
+                return "it did not reach the cell before the deadline (see `martlet health`)"
+            }
+            return status == 0 ? nil : child.state.failure ?? "it \(child.state.ending)"
+        } catch {
+            return error.description
+        }
     }
 }

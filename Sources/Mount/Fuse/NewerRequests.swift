@@ -12,7 +12,16 @@ import Synchronization
 
 /// The opcodes of <linux/fuse.h>.
 enum FuseOpcode {
+    static let open: UInt32 = 14
+    static let write: UInt32 = 16
     static let setLockAndWait: UInt32 = 33
+    static let ioctl: UInt32 = 39
+    /// Queries, reads, syncs, releases and lock calls: lookup, getattr, readlink, read, statfs,
+    /// release, fsync, getxattr, listxattr, flush, opendir, readdir, releasedir, fsyncdir, getlk,
+    /// setlk, setlkw, access, poll, readdirplus, lseek, syncfs and statx.
+    static let repeatable: Set<UInt32> = [
+        1, 3, 5, 15, 17, 18, 20, 22, 23, 25, 27, 28, 29, 30, 31, 32, 33, 34, 40, 44, 46, 50, 52,
+    ]
     fileprivate static let initialize: UInt32 = 26
     fileprivate static let create: UInt32 = 35
     /// The kernel sends this only to file systems on block devices.
@@ -31,7 +40,7 @@ enum FuseOpcode {
         // An O_TMPFILE request has the name "/", which no other file can have.
         case makeNameless: known = create
         case statx: known = mapBlock
-        case initialize: return DirectMapping.noteOffer(request)
+        case initialize: return NewerCapabilities.noteOffer(request)
         default: return
         }
         request.mem.storeBytes(of: known, toByteOffset: 4, as: UInt32.self)
@@ -78,50 +87,37 @@ extension FuseOperations {
     }
 }
 
-/// DIRECT_IO_ALLOW_MMAP of Linux 6.6. Without it, a handle with direct I/O refuses MAP_SHARED.
-enum DirectMapping {
-    /// The bit in `flags2`, and INIT_EXT in `flags`, which makes `flags2` valid.
-    private static let bit: UInt32 = 1 << 4
+/// The capabilities that libfuse 3.14 does not negotiate. The mount reads the kernel's offer from
+/// the INIT request, and adds its choice to the reply.
+enum NewerCapabilities {
+    /// libfuse requests PARALLEL_DIROPS, but omits it from its reply. The kernel then serializes
+    /// lookups under a lock that even SIGKILL cannot interrupt.
+    private static let parallelLookups: UInt32 = 1 << 18
+    /// INIT_EXT, which makes `flags2` valid. The other two are bits of `flags2`.
     private static let extended: UInt32 = 1 << 30
-    private static let isOffered = Atomic<Bool>(false)
+    /// DIRECT_IO_ALLOW_MMAP of Linux 6.6, and ALLOW_IDMAP of Linux 6.12.
+    private static let directMapping: UInt32 = 1 << 4
+    private static let idMaps: UInt32 = 1 << 8
+    private static let offered = Atomic<UInt32>(0)
+    private static let wanted = Atomic<UInt32>(directMapping)
 
-    static var isAllowed: Bool { isOffered.load(ordering: .relaxed) }
+    /// Whether a handle with direct I/O accepts MAP_SHARED.
+    static var allowsDirectMapping: Bool { offered.load(ordering: .relaxed) & directMapping != 0 }
+    static var offersIDMaps: Bool { offered.load(ordering: .relaxed) & idMaps != 0 }
+    static func requestIDMaps() { wanted.bitwiseOr(idMaps, ordering: .relaxed) }
 
     /// Reads the fuse_init_in that follows the header of 40 bytes.
     fileprivate static func noteOffer(_ request: fuse_buf) {
         let words = (request.mem + 40).assumingMemoryBound(to: UInt32.self)
-        isOffered.store(words[3] & extended != 0 && words[4] & bit != 0, ordering: .relaxed)
+        offered.store(words[3] & extended != 0 ? words[4] : 0, ordering: .relaxed)
     }
-    /// Adds the capability to a fuse_init_out.
-    fileprivate static func accept(in reply: UnsafeMutableRawPointer) {
-        guard isAllowed else { return }
+    /// Adds the capabilities to a fuse_init_out.
+    static func accept(in reply: UnsafeMutableRawPointer) {
         let words = reply.assumingMemoryBound(to: UInt32.self)
+        let agreed = offered.load(ordering: .relaxed) & wanted.load(ordering: .relaxed)
+        words[3] |= parallelLookups
+        guard agreed != 0 else { return }
         words[3] |= extended
-        words[8] |= bit
-    }
-}
-
-extension SessionPointer {
-    /// Whether the INIT request has been answered. A process has only one session.
-    fileprivate static let isAgreed = Atomic<Bool>(false)
-
-    /// Enables parallel lookups within a directory. libfuse requests them, but omits the flag from
-    /// its INIT reply. The kernel then serializes lookups under a lock that even SIGKILL cannot
-    /// interrupt. This adds the flag and `DirectMapping` as the reply is written. Call it after
-    /// mounting and before the first request is read.
-    func addNewerCapabilities() {
-        var doors = martlet_io()
-        doors.read = { file, buffer, size, _ in Glibc.read(file, buffer, size) }
-        doors.writev = { file, parts, count, _ in
-            if !SessionPointer.isAgreed.exchange(true, ordering: .relaxed), count > 1 {
-                // The flags are the fourth word of fuse_init_out; this one is PARALLEL_DIROPS.
-                let flags = parts![1].iov_base! + 12
-                let all = flags.load(as: UInt32.self) | 1 << 18
-                flags.storeBytes(of: all, as: UInt32.self)
-                DirectMapping.accept(in: parts![1].iov_base!)
-            }
-            return Glibc.writev(file, parts, count)
-        }
-        martlet_set_io(raw, &doors, fuse_session_fd(raw))
+        words[8] |= agreed
     }
 }

@@ -2,14 +2,13 @@
 // whenever all threads are busy. Stalled writes therefore do not delay reads.
 //
 // Invariants:
-//  1. While the file system is mounted, at least one thread waits for a request, unless `most` are
-//     busy. Further requests then queue in the kernel, where their callers can be killed. The busy
-//     threads watch their own callers (`Caller`).
+//  1. While the file system is mounted and the pool is not paused, at least one thread waits for a
+//     request, unless `most` are busy. Further requests then queue in the kernel, where their
+//     callers can be killed. The busy threads watch their own callers (`Caller`).
 //  2. A thread that waits for a file lock does not count as busy, so that the holder's unlock
 //     request can always be served.
-//  3. Every request that was read is processed. libfuse drops a request that is read after the
-//     session's exit flag is set, so the mount never sets that flag. The pool ends only when the
-//     kernel reports the unmount.
+//  3. Every request that was read is processed, and stays in its thread's slot until it is
+//     answered (K35). The pool ends only when the kernel reports the unmount.
 
 import Base
 import CFuse
@@ -18,17 +17,14 @@ import Glibc
 import Platform
 import Synchronization
 
-/// A libfuse session. Threads can share it, because libfuse has its own locking.
-struct SessionPointer: @unchecked Sendable {
-    let raw: OpaquePointer
-}
-
 /// The thread pool of one session.
 final class ReaderPool: Sendable {
     private static let least = 4
     private static let most = 128
     /// The maximum number of lock waits. Each occupies a thread.
     static let lockWaits = 1_024
+    /// A successor needs threads beyond those for the requests that it inherits.
+    static let slots = 1_536
     /// The maximum number of idle threads.
     private static let idle = 8
     /// The same within `lingering` of a thread's start. Parallel callers often finish together, and
@@ -38,114 +34,193 @@ final class ReaderPool: Sendable {
     /// The number of threads that keep a request buffer which a large write has made resident.
     private static let residentBuffers = 32
     private static let largeRequest = 128 << 10
+    /// The slot of the calling thread.
+    private static let slotKey: pthread_key_t = {
+        var key = pthread_key_t()
+        precondition(pthread_key_create(&key, nil) == 0, "pthread_key_create failed")
+        return key
+    }()
 
-    private struct Counts {
+    private struct State {
         var running = 0
         var waiting = 0
         var locking = 0
         var resident = 0
         var grownAt = Instant.zero
+        var isPaused = false
+        var freeSlots: [Int] = []
+        /// By slot, the threads that may be waiting in the kernel.
+        var reading = [pthread_t?](repeating: nil, count: ReaderPool.slots)
 
         var busy: Int { running - waiting - min(locking, ReaderPool.lockWaits) }
+
+        /// Counts a new thread as waiting, and returns its slot.
+        mutating func addThread() -> Int? {
+            guard let slot = freeSlots.popLast() else { return nil }
+            (running, waiting) = (running + 1, waiting + 1)
+            return slot
+        }
+        /// Returns false if the thread must not read now.
+        mutating func beginReading(_ slot: Int) -> Bool {
+            if !isPaused { reading[slot] = pthread_self() }
+            return !isPaused
+        }
     }
-    private let session: SessionPointer
-    private let counts = Mutex(Counts())
-    private let ended: Latch
+    private let connection: FuseConnection
+    private let memory: MountMemory
+    private let state = Mutex(State())
     private let meter: CallMeter
+    private let didEnd: @Sendable () -> Void
 
-    /// `ended` is signalled when the last thread has ended.
-    init(session: SessionPointer, ended: Latch, meter: CallMeter) {
-        self.meter = meter
-        self.session = session
-        self.ended = ended
+    /// `didEnd` is called when the last thread has ended.
+    init(
+        _ connection: FuseConnection, _ memory: MountMemory, _ meter: CallMeter,
+        didEnd: @escaping @Sendable () -> Void
+    ) {
+        (self.connection, self.memory, self.meter, self.didEnd) = (
+            connection, memory, meter, didEnd
+        )
     }
 
-    func start() {
-        counts.withLock { $0 = Counts(running: Self.least, waiting: Self.least) }
-        for _ in 0..<Self.least { NamedThread.detach("fuse") { self.read() } }
+    /// The kernel's number of the request that the calling thread is serving.
+    static var currentRequest: UInt64 {
+        pthread_getspecific(slotKey).map(RequestSlot.init)?.unique ?? 0
     }
+
+    /// Starts the threads. Each slot in `inherited` gets one that first serves the slot's request.
+    func start(inherited: [Int]) {
+        let fresh = state.withLock { state in
+            state.freeSlots = Set(0..<Self.slots).subtracting(inherited).sorted(by: >)
+            (state.running, state.waiting) = (inherited.count, inherited.count)
+            return (0..<Self.least).compactMap { _ in state.addThread() }
+        }
+        for slot in inherited { NamedThread.detach("fuse") { self.run(slot, hasRequest: true) } }
+        for slot in fresh { NamedThread.detach("fuse") { self.run(slot) } }
+    }
+
+    /// Stops reading requests, and waits until only waits for locks are running. Returns false at
+    /// `end`. `resume` must follow in both cases.
+    func pause(until end: Instant) -> Bool {
+        while true {
+            let isQuiet = state.withLock { state in
+                state.isPaused = true
+                // A signal that precedes the thread's read has no effect, so it is repeated.
+                let readers = state.reading.compactMap(\.self)
+                for thread in readers { pthread_kill(thread, MountSignals.wakeReader) }
+                return readers.isEmpty && state.running == state.waiting + state.locking
+            }
+            if isQuiet || BootClock.now() >= end { return isQuiet }
+            BootClock.sleep(.milliseconds(1))
+        }
+    }
+    func resume() { state.withLock { $0.isPaused = false } }
 
     /// The loop of one thread. The thread is already counted as waiting when it starts.
-    private func read() {
-        var buffer = fuse_buf()
+    private func run(_ index: Int, hasRequest: Bool = false) {
+        MountSignals.change(SIG_UNBLOCK, [MountSignals.wakeReader])
+        let slot = memory.slot(index)
+        pthread_setspecific(Self.slotKey, slot.start)
+        var buffer = FuseConnection.makeBuffer()
         var isResident = false
         defer {
-            free(buffer.mem)
-            if isResident { counts.withLock { $0.resident -= 1 } }
+            buffer.deallocate()
+            if isResident { state.withLock { $0.resident -= 1 } }
         }
-        while true {
-            let size = fuse_session_receive_buf(session.raw, &buffer)
-            if size == -EINTR || size == -EAGAIN { continue }
-            if size <= 0 { break }
-            let operation = FuseOpcode.of(buffer)
+        if hasRequest { slot.copy(to: buffer) } else { slot.clear() }
+        var isReady = hasRequest || receive(index, into: buffer, isAdmitted: false)
+        while isReady {
+            let (operation, inode, size) = (slot.opcode, slot.node, slot.length)
             let isLocking = operation == FuseOpcode.setLockAndWait
-            let inode = buffer.mem.load(fromByteOffset: 16, as: UInt64.self)
             let since = BootClock.now()
-            FuseOpcode.translate(buffer)
-            if takeUp(isLocking) { grow() }
-            fuse_session_process_buf(session.raw, &buffer)
+            if let next = takeUp(index, isLocking) { grow(next) }
+            connection.process(buffer, count: size)
+            slot.clear()
             meter.add(operation, of: inode, since: since)
-            if size >= Self.largeRequest, !isResident { isResident = keepOrFree(&buffer) }
-            if !layDown(isLocking) { return }
+            if size >= Self.largeRequest, !isResident { isResident = keepOrRenew(&buffer) }
+            guard let isAdmitted = layDown(index, isLocking) else { return }
+            isReady = receive(index, into: buffer, isAdmitted: isAdmitted)
         }
-        let isLast = counts.withLock { counts in
-            counts.running -= 1
-            counts.waiting -= 1
-            return counts.running == 0
+        removeWaitingThread(index)
+    }
+
+    /// Waits for the next request. Returns false if the connection has ended.
+    private func receive(_ index: Int, into buffer: UnsafeMutableRawBufferPointer, isAdmitted: Bool)
+        -> Bool
+    {
+        var isAdmitted = isAdmitted
+        while true {
+            while !isAdmitted {
+                isAdmitted = state.withLock { $0.beginReading(index) }
+                if !isAdmitted { BootClock.sleep(.milliseconds(1)) }
+            }
+            let code = memory.slot(index).receive(from: connection.device, into: buffer)
+            if code == 0 { return true }
+            state.withLock { $0.reading[index] = nil }
+            // ENOENT means that the request was interrupted before it could be read.
+            guard code == EINTR || code == EAGAIN || code == ENOENT else { return false }
+            isAdmitted = false
         }
-        if isLast { ended.signal() }
+    }
+
+    private func removeWaitingThread(_ index: Int) {
+        let isLast = state.withLock { state in
+            state.freeSlots.append(index)
+            (state.running, state.waiting) = (state.running - 1, state.waiting - 1)
+            return state.running == 0
+        }
+        if isLast { didEnd() }
     }
 
     /// Starts the thread that `takeUp` has counted. If the system refuses it, further requests wait
     /// in the kernel for a running thread.
-    private func grow() {
-        if let thread = try? NamedThread(starting: "fuse", { self.read() }) {
-            return thread.detach()
+    private func grow(_ index: Int) {
+        guard let thread = try? NamedThread(starting: "fuse", { self.run(index) }) else {
+            return removeWaitingThread(index)
         }
-        counts.withLock { counts in
-            counts.running -= 1
-            counts.waiting -= 1
-        }
+        thread.detach()
     }
 
-    /// Returns true if the thread may keep its buffer. Otherwise libfuse allocates a new one.
-    private func keepOrFree(_ buffer: inout fuse_buf) -> Bool {
-        let keeps = counts.withLock { counts in
-            guard counts.resident < Self.residentBuffers else { return false }
-            counts.resident += 1
+    /// Returns true if the thread may keep its buffer. Otherwise it gets a new one.
+    private func keepOrRenew(_ buffer: inout UnsafeMutableRawBufferPointer) -> Bool {
+        let keeps = state.withLock { state in
+            guard state.resident < Self.residentBuffers else { return false }
+            state.resident += 1
             return true
         }
-        if !keeps { free(exchange(&buffer.mem, with: nil)) }
+        if !keeps {
+            buffer.deallocate()
+            buffer = FuseConnection.makeBuffer()
+        }
         return keeps
     }
 
-    /// Marks the thread as busy. Returns true if another thread must be started.
-    private func takeUp(_ isLocking: Bool) -> Bool {
-        counts.withLock { counts in
-            counts.waiting -= 1
-            if isLocking { counts.locking += 1 }
-            guard counts.waiting == 0, counts.busy < Self.most else { return false }
-            counts.grownAt = BootClock.now()
-            counts.running += 1
-            counts.waiting += 1
-            return true
+    /// Marks the thread as busy. Returns the slot for another thread, if one must be started.
+    private func takeUp(_ index: Int, _ isLocking: Bool) -> Int? {
+        state.withLock { state in
+            state.reading[index] = nil
+            state.waiting -= 1
+            if isLocking { state.locking += 1 }
+            guard state.waiting == 0, state.busy < Self.most else { return nil }
+            state.grownAt = BootClock.now()
+            return state.addThread()
         }
     }
 
-    /// Marks the thread as waiting. Returns false if enough threads are idle and this one must
-    /// exit.
-    private func layDown(_ isLocking: Bool) -> Bool {
-        counts.withLock { counts in
-            if isLocking { counts.locking -= 1 }
-            if counts.waiting >= Self.idle,
-                counts.waiting >= Self.idleUnderLoad
-                    || BootClock.now() - counts.grownAt >= Self.lingering
+    /// Marks the thread as waiting, and returns whether it may read at once. Returns nil if enough
+    /// threads are idle and this one must exit.
+    private func layDown(_ index: Int, _ isLocking: Bool) -> Bool? {
+        state.withLock { state in
+            if isLocking { state.locking -= 1 }
+            if state.waiting >= Self.idle,
+                state.waiting >= Self.idleUnderLoad
+                    || BootClock.now() - state.grownAt >= Self.lingering
             {
-                counts.running -= 1
-                return false
+                state.running -= 1
+                state.freeSlots.append(index)
+                return nil
             }
-            counts.waiting += 1
-            return true
+            state.waiting += 1
+            return state.beginReading(index)
         }
     }
 }

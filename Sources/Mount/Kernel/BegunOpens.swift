@@ -29,7 +29,7 @@ final class BegunOpens: Sendable {
     /// Records the file that a lookup has opened, if any. Each lookup ends its thread's last open.
     func replace(with file: OpenFile?, in call: SystemCall?, _ request: FuseRequest) {
         let new = file.map {
-            Open(file: $0, call: call, user: request.caller.user, end: BootClock.now() + term)
+            Open(file: $0, call: call, user: request.statedUser, end: BootClock.now() + term)
         }
         let thread = request.thread
         if let old = opens.withLock({ exchange(&$0[thread], with: new) }) {
@@ -55,7 +55,7 @@ final class BegunOpens: Sendable {
     }
 
     private func matches(_ open: Open, _ inode: InodeID, _ request: FuseRequest) -> Bool {
-        open.file.inode == inode && open.user == request.caller.user
+        open.file.inode == inode && open.user == request.statedUser
             && BootClock.now() < open.end && open.call == SystemCall(of: request.thread)
     }
 

@@ -34,6 +34,7 @@ package struct DirectoryNodes: Sendable {
     private var nodes: [UInt64: Node] = [1: Node(lookups: .max / 2)]
     private var numbers: [Place: UInt64] = [:]
     private var aliases: [InodeID: [UInt64]] = [:]
+    private var changedAliases: [UInt64] = []
     private var lastCall: (thread: Int32, time: Instant)?
     /// The time of the last call by a thread other than that of `lastCall`.
     private var otherCallAt: Instant?
@@ -110,7 +111,11 @@ package struct DirectoryNodes: Sendable {
         (nodes[inode.rawValue] == nil ? [] : [inode.rawValue]) + (aliases[inode] ?? [])
     }
 
+    /// The aliases that have got another place, or none, since the last call.
+    mutating func takeChangedAliases() -> [UInt64] { exchange(&changedAliases, with: []) }
+
     private mutating func move(_ number: UInt64, to place: Place?) {
+        if number != Self.inode(of: number).rawValue { changedAliases.append(number) }
         if let old = nodes[number]?.place, numbers[old] == number { numbers[old] = nil }
         nodes[number]?.place = place
         if let place { numbers[place] = number }

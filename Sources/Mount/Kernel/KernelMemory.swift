@@ -1,11 +1,7 @@
-// The mount's side of the kernel's caches: stale pages, removed directories, and names that the
-// kernel must look up again.
+// The mount's side of the kernel's caches: removed directories, and names that the kernel must look
+// up again.
 //
-// Invariants:
-//  1. Pages are invalidated by dedicated threads (K4), or by a call during which the kernel holds
-//     no page lock. An invalidation waits for pages that are being read, and other threads must
-//     serve those reads.
-//  2. All tables are bounded. A call on a removed directory that was evicted returns ESTALE.
+// Invariant: all tables are bounded. A call on a removed directory that was evicted returns ESTALE.
 
 import Base
 import CFuse
@@ -13,70 +9,6 @@ import Client
 import Glibc
 import Platform
 import Synchronization
-
-/// Invalidates and prefills the kernel's cached pages and attributes.
-final class KernelPages: KernelNotifier {
-    private let session = Mutex<SessionPointer?>(nil)
-    /// The threads that are in `dropPages`.
-    private let dropping = Mutex<[InodeID: pid_t]>([:])
-
-    func begin(_ session: SessionPointer) { self.session.withLock { $0 = session } }
-    /// Drops `count` bytes from an offset on, or all if `count` is 0. The kernel first writes the
-    /// dirty pages among them.
-    func drop(_ inode: InodeID, from offset: UInt64 = 0, count: UInt64 = 0) {
-        guard let session = session.withLock({ $0 }) else { return }
-        // An error means that the kernel does not cache the inode.
-        let start = offset == .max ? -1 : off_t(offset)
-        _ = fuse_lowlevel_notify_inval_inode(session.raw, inode.rawValue, start, off_t(count))
-    }
-    /// Invalidates only the attributes. This is safe during a call on the same file.
-    func dropAttributes(of inode: InodeID) { drop(inode, from: .max) }
-    func dropPages(of inode: InodeID, extendingTo size: UInt64) {
-        dropping.withLock { $0[inode] = martlet_thread_id() }
-        drop(inode)
-        extend(inode, to: size)
-        dropping.withLock { $0[inode] = nil }
-    }
-    func isWaitingForPage(of inode: InodeID) -> Bool {
-        dropping.withLock { $0[inode] }.flatMap(ThreadState.init)?.isBlocked ?? false
-    }
-    /// `fuse_notify_store` extends the file before it copies the data, but ignores an empty range.
-    /// This stores the last byte from a null pointer, so that the copy fails and changes no page.
-    func extend(_ inode: InodeID, to size: UInt64) {
-        guard size > 0, let session = session.withLock({ $0 }) else { return }
-        let (length, notifyStore): (UInt32, UInt32) = (41, 4)
-        // A fuse_out_header and a fuse_notify_store_out. libfuse would log the expected EFAULT.
-        var head = ByteWriter()
-        for word in [length, notifyStore] { head.write(word) }
-        for word in [0, inode.rawValue, size - 1, 1] { head.write(word) }
-        var bytes = head.bytes
-        bytes.withUnsafeMutableBytes { head in
-            let parts = [
-                iovec(iov_base: head.baseAddress, iov_len: head.count),
-                iovec(iov_base: nil, iov_len: 1),
-            ]
-            _ = writev(fuse_session_fd(session.raw), parts, 2)
-        }
-    }
-    /// Removes a cached name. This waits for the lock of the directory.
-    func drop(_ name: [UInt8], in parent: fuse_ino_t) {
-        guard let session = session.withLock({ $0 }) else { return }
-        let text = name.map { CChar(truncatingIfNeeded: $0) } + [0]
-        // An error means that the kernel does not cache the name.
-        _ = fuse_lowlevel_notify_inval_entry(session.raw, parent, text, name.count)
-    }
-    /// Stores bytes in the page cache.
-    func fill(_ inode: InodeID, at offset: UInt64, _ bytes: UnsafeRawBufferPointer) {
-        guard let session = session.withLock({ $0 }) else { return }
-        var buffer = fuse_bufvec()
-        buffer.count = 1
-        buffer.buf.size = bytes.count
-        buffer.buf.mem = UnsafeMutableRawPointer(mutating: bytes.baseAddress)
-        // An error means that the kernel does not cache the inode, or is short of memory.
-        _ = fuse_lowlevel_notify_store(
-            session.raw, inode.rawValue, off_t(offset), &buffer, fuse_buf_copy_flags(rawValue: 0))
-    }
-}
 
 /// The directories that were recently returned to the kernel.
 final class KnownDirectories: Sendable {
@@ -154,9 +86,8 @@ final class LostRaces: Sendable {
 }
 
 extension FuseOperations {
-    /// Starts to send invalidations to the kernel. The session must be mounted.
-    func begin(_ session: SessionPointer) {
-        pages.begin(session)
+    /// Starts to send invalidations to the kernel. The file system must be mounted.
+    func startInvalidations() {
         // Two threads, because one may block on a page whose read is stalled.
         for _ in 0..<2 {
             NamedThread.detach("invalidate") { [self] in order.run() }

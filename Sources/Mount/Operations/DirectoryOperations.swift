@@ -18,7 +18,7 @@ import Platform
 import Synchronization
 
 /// An open directory, with its prefetched entries.
-final class DirectoryHandle: KernelHandle, Sendable {
+final class DirectoryHandle: Sendable {
     /// The entries that follow `offset`, in order.
     struct Ahead {
         var offset: UInt64 = 0
@@ -111,12 +111,12 @@ extension FuseOperations {
             try require(.read, on: number, request, cancellation)
         }
         guard allowed != nil else { return }
-        DirectoryHandle().give(to: info)
-        if !request.reply(open: info) { DirectoryHandle.take(from: info) }
+        info.pointee.fh = ReaderPool.currentRequest
+        _ = request.reply(open: info)
     }
 
     func releasedir(_ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) {
-        DirectoryHandle.take(from: info)
+        listings.remove(info.pointee.fh)
         request.replyDone()
     }
 
@@ -124,7 +124,7 @@ extension FuseOperations {
         _ request: FuseRequest, _ number: fuse_ino_t, _ size: Int, _ offset: off_t,
         _ info: UnsafePointer<fuse_file_info>
     ) {
-        let handle = DirectoryHandle.of(info)
+        let handle = listings[info.pointee.fh]
         noteReading(of: number, at: offset)
         buffers.withBuffer { buffer in
             let room = UnsafeMutableRawBufferPointer(rebasing: buffer.prefix(size))
@@ -169,7 +169,7 @@ extension FuseOperations {
         _ request: FuseRequest, _ number: fuse_ino_t, _ size: Int, _ offset: off_t,
         _ info: UnsafePointer<fuse_file_info>
     ) {
-        let handle = DirectoryHandle.of(info)
+        let handle = listings[info.pointee.fh]
         let page = request.attempt { (cancellation) throws(FileError) in
             guard try hasMore(handle, number, UInt64(offset), cancellation) else {
                 return (entries: [DirectoryEntry](), atEnd: true)

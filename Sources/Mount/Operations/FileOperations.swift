@@ -1,4 +1,4 @@
-// The FUSE operations on open files. The kernel's handle is a retained `FileHandle`.
+// The FUSE operations on open files. The kernel's handle is the number of a `FileHandle`.
 //
 // Invariants:
 //  1. `open` or `create` makes a handle, and it is released once: by `release`, or immediately if
@@ -11,40 +11,6 @@ import Client
 import Glibc
 import Platform
 import Synchronization
-
-/// An object that the kernel's handle of an open file or directory refers to.
-protocol KernelHandle: AnyObject {}
-
-extension KernelHandle {
-    /// The object of a handle. The handle keeps its reference.
-    static func of(_ info: UnsafePointer<fuse_file_info>) -> Self {
-        reference(in: info).takeUnretainedValue()
-    }
-    /// Stores a reference to this object in a handle.
-    func give(to info: UnsafeMutablePointer<fuse_file_info>) {
-        info.pointee.fh = UInt64(UInt(bitPattern: Unmanaged.passRetained(self).toOpaque()))
-    }
-    /// Takes the reference back from a handle.
-    @discardableResult static func take(from info: UnsafePointer<fuse_file_info>) -> Self {
-        reference(in: info).takeRetainedValue()
-    }
-    private static func reference(in info: UnsafePointer<fuse_file_info>) -> Unmanaged<Self> {
-        .fromOpaque(UnsafeRawPointer(bitPattern: UInt(info.pointee.fh))!)
-    }
-}
-
-/// An open file.
-final class FileHandle: KernelHandle, Sendable {
-    let file: OpenFile
-    /// Reads and writes through this handle bypass the page cache; mappings do not.
-    let isDirect: Bool
-    let pages: PageKeeper.Decision
-    init(file: OpenFile, isDirect: Bool, pages: PageKeeper.Decision) {
-        self.file = file
-        self.isDirect = isDirect
-        self.pages = pages
-    }
-}
 
 extension FuseRequest {
     /// Whether the mode of a file lets the caller open it.
@@ -61,17 +27,34 @@ extension FuseRequest {
 extension FuseOperations {
     var keeper: PageKeeper { fileSystem.kernelCache.keeper }
 
+    /// The handle of a request. If its file was lost in a crash, this replies with EIO.
+    func handle(of request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) -> FileHandle? {
+        let handle = files[info.pointee.fh]
+        if handle == nil { request.fail(.io) }
+        return handle
+    }
+
+    /// Like `attempt`, for a call that reports the file's earlier errors. An error counts as
+    /// reported only after the reply, so that a successor repeats it otherwise (K33).
+    private func reporting<Value>(
+        _ file: OpenFile, _ request: FuseRequest, _ body: (Cancellation) throws(FileError) -> Value
+    ) -> Value? {
+        let value = request.attempt(.untilKilled, body)
+        if value == nil { fileSystem.confirmReports(of: file) }
+        return value
+    }
+
     /// Creates the kernel's handle. The kernel caches appended bytes at the file size that it
     /// knows, which may be stale. An append-only handle therefore uses direct I/O; it cannot be
     /// mapped anyway. So does a read-only handle of a file that another client is resizing (K26).
-    private func handle(
+    private func makeHandle(
         _ file: OpenFile, _ options: OpenOptions, _ info: UnsafeMutablePointer<fuse_file_info>
     ) {
         let isExclusive = fileSystem.kernelCache.isExclusive(file)
         let isDirect =
             options.write
             ? options.append && !options.read
-            : !isExclusive && DirectMapping.isAllowed && order.hasUnstableSize(file)
+            : !isExclusive && NewerCapabilities.allowsDirectMapping && order.hasUnstableSize(file)
         if isDirect { info.pointee.direct_io = 1 }
         let pages = keeper.decide(file)
         if pages.keepsPages { info.pointee.keep_cache = 1 }
@@ -84,7 +67,9 @@ extension FuseOperations {
             }
             if !options.write { fileSystem.readAhead(after: file, isCached: pages.isWarm) }
         }
-        FileHandle(file: file, isDirect: isDirect, pages: pages).give(to: info)
+        fileSystem.keep(file, isDirect: isDirect, request: ReaderPool.currentRequest)
+        files.add(FileHandle(file: file, isDirect: isDirect, pages: pages))
+        info.pointee.fh = file.number
     }
 
     func open(
@@ -110,7 +95,7 @@ extension FuseOperations {
         }
         guard let opened else { return }
         order.willOpen(opened, isEmptied: options.truncate)
-        handle(opened, options, info)
+        makeHandle(opened, options, info)
         if !request.reply(open: info) { releaseHandle(info) }
     }
 
@@ -154,7 +139,7 @@ extension FuseOperations {
         guard let (file, attributes) = created else { return }
         _ = retain(attributes, at: try? .init(parent, self.name(name)), for: request)
         order.willOpen(file, isEmptied: attributes.size == 0)
-        handle(file, options, info)
+        makeHandle(file, options, info)
         let isTaken = withCacheTTL(parent) {
             request.reply(created: attributes, ttl: $0, info)
         }
@@ -185,11 +170,12 @@ extension FuseOperations {
     func read(
         _ request: FuseRequest, _ size: Int, _ offset: off_t, _ info: UnsafePointer<fuse_file_info>
     ) {
-        let file = FileHandle.of(info).file
-        keeper.didUse(file, FileHandle.of(info).pages)
+        guard let handle = handle(of: request, info) else { return }
+        let file = handle.file
+        keeper.didUse(file, handle.pages)
         let wantsDirect = info.pointee.flags & MARTLET_O_DIRECT != 0
         // A read for a mapped page has no lock owner.
-        let isDirect = FileHandle.of(info).isDirect && info.pointee.lock_owner != 0
+        let isDirect = handle.isDirect && info.pointee.lock_owner != 0
         let isCached = !wantsDirect && !isDirect
         let range = UInt64(offset)..<UInt64(offset) + UInt64(size)
         var count: Int?
@@ -225,7 +211,7 @@ extension FuseOperations {
         _ request: FuseRequest, _ bytes: UnsafeRawBufferPointer, _ offset: off_t,
         _ info: UnsafePointer<fuse_file_info>
     ) {
-        let handle = FileHandle.of(info)
+        guard let handle = handle(of: request, info) else { return }
         // A mapped page is written through any open file of the inode, with no flags.
         let flags = info.pointee.writepage != 0 ? 0 : info.pointee.flags
         let appends = flags & O_APPEND != 0
@@ -263,7 +249,7 @@ extension FuseOperations {
     private func change<Value>(
         _ file: OpenFile, _ request: FuseRequest, _ body: (Cancellation) throws(FileError) -> Value
     ) -> Value? {
-        request.attempt { (cancellation) throws(FileError) in
+        reporting(file, request) { (cancellation) throws(FileError) in
             do throws(FileError) {
                 return try body(cancellation)
             } catch {
@@ -278,9 +264,10 @@ extension FuseOperations {
     func dropPrivileges(
         _ request: FuseRequest, _ inode: InodeID, _ known: Attributes?, _ cancellation: Cancellation
     ) throws(FileError) {
-        guard request.caller.user != 0 else { return }
+        guard request.statedUser != 0 else { return }
         let isChanged = try fileSystem.dropPrivileges(
-            inode, known, cancellation, isMember: request.isMember(of:))
+            inode, known, cancellation, isPrivileged: { request.caller.user == 0 },
+            isMember: request.isMember(of:))
         if isChanged { pages.dropAttributes(of: inode) }
     }
 
@@ -290,17 +277,18 @@ extension FuseOperations {
         _ request: FuseRequest, _ mode: Int32, _ offset: off_t, _ length: off_t,
         _ info: UnsafePointer<fuse_file_info>
     ) {
+        guard let file = handle(of: request, info)?.file else { return }
         let known =
             MARTLET_FALLOC_KEEP_SIZE | MARTLET_FALLOC_PUNCH_HOLE | MARTLET_FALLOC_ZERO_RANGE
-        let done: Void? = change(FileHandle.of(info).file, request) {
+        let done: Void? = change(file, request) {
             (cancellation) throws(FileError) in
             guard mode & ~known == 0 else { throw .notSupported }
             guard offset >= 0, length > 0 else { throw .invalid }
             let (end, isOver) = UInt64(offset).addingReportingOverflow(UInt64(length))
             guard !isOver, end <= Limits.fileSize else { throw .tooLarge }
-            try dropPrivileges(request, FileHandle.of(info).file.inode, nil, cancellation)
+            try dropPrivileges(request, file.inode, nil, cancellation)
             try fileSystem.allocate(
-                FileHandle.of(info).file, UInt64(offset)..<end,
+                file, UInt64(offset)..<end,
                 isZeroed: mode & (MARTLET_FALLOC_PUNCH_HOLE | MARTLET_FALLOC_ZERO_RANGE) != 0,
                 keepsSize: mode & MARTLET_FALLOC_KEEP_SIZE != 0, cancellation)
         }
@@ -311,12 +299,14 @@ extension FuseOperations {
         _ request: FuseRequest, _ source: UnsafePointer<fuse_file_info>, _ offset: off_t,
         _ target: UnsafePointer<fuse_file_info>, _ start: off_t, _ count: Int, _ flags: Int32
     ) {
-        let target = FileHandle.of(target).file
+        guard let source = handle(of: request, source)?.file,
+            let target = handle(of: request, target)?.file
+        else { return }
         let copied = change(target, request) { (cancellation) throws(FileError) in
             guard flags == 0, offset >= 0, start >= 0 else { throw .invalid }
             try dropPrivileges(request, target.inode, nil, cancellation)
             return try fileSystem.copy(
-                FileHandle.of(source).file, from: UInt64(offset), to: target, at: UInt64(start),
+                source, from: UInt64(offset), to: target, at: UInt64(start),
                 count: UInt64(count), cancellation)
         }
         if let copied { request.reply(written: Int(copied)) }
@@ -327,11 +317,12 @@ extension FuseOperations {
         _ request: FuseRequest, _ offset: off_t, _ whence: Int32,
         _ info: UnsafePointer<fuse_file_info>
     ) {
+        guard let file = handle(of: request, info)?.file else { return }
         let found = request.attempt { (cancellation) throws(FileError) in
             guard offset >= 0 else { throw .noSuchOffset }
             guard [MARTLET_SEEK_DATA, MARTLET_SEEK_HOLE].contains(whence) else { throw .invalid }
             return try seek(
-                FileHandle.of(info).file, from: UInt64(offset),
+                file, from: UInt64(offset),
                 toHole: whence == MARTLET_SEEK_HOLE, cancellation)
         }
         if let found { fuse_reply_lseek(request.raw, off_t(found)) }
@@ -365,37 +356,40 @@ extension FuseOperations {
     }
 
     func flush(_ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) {
-        request.perform { (cancellation) throws(FileError) in
-            try fileSystem.close(
-                FileHandle.of(info).file, by: info.pointee.lock_owner, cancellation)
+        guard let file = handle(of: request, info)?.file else { return }
+        let done: Void? = reporting(file, request) { (cancellation) throws(FileError) in
+            try fileSystem.close(file, by: info.pointee.lock_owner, cancellation)
         }
+        if done != nil { request.replyDone() }
     }
 
     func fsync(
         _ request: FuseRequest, dataOnly: Bool, _ info: UnsafePointer<fuse_file_info>
     ) {
-        request.perform { (cancellation) throws(FileError) in
+        guard let file = handle(of: request, info)?.file else { return }
+        let done: Void? = reporting(file, request) { (cancellation) throws(FileError) in
             // msync arrives as fdatasync, and no `close` may follow that would publish the change.
-            let file = FileHandle.of(info).file
             let dataOnly = dataOnly && !fileSystem.kernelCache.hasMappedWrites(file)
             try fileSystem.sync(file, dataOnly: dataOnly, cancellation)
         }
+        if done != nil { request.replyDone() }
     }
 
     /// Syncs names and attributes. On the mount's root it syncs everything, because sync(2) does
     /// not reach a FUSE file system.
     func fsyncdir(_ request: FuseRequest, _ number: fuse_ino_t) {
-        request.perform { (cancellation) throws(FileError) in
+        let done: Void? = request.attempt { (cancellation) throws(FileError) in
             if number == fuse_ino_t(FUSE_ROOT_ID) {
                 try fileSystem.syncAll(cancellation)
             } else {
                 try fileSystem.syncNames(in: inode(number), cancellation)
             }
         }
+        if done != nil { request.replyDone() } else { fileSystem.confirmReports(in: inode(number)) }
     }
 
     private func releaseHandle(_ info: UnsafePointer<fuse_file_info>) {
-        let file = FileHandle.take(from: info).file
+        guard let file = files.remove(info.pointee.fh)?.file else { return }
         order.didClose(file)
         fileSystem.release(file)
     }

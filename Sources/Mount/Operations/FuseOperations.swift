@@ -36,7 +36,9 @@ final class FuseOperations: Sendable {
     let buffers = BufferPool(size: FuseOperations.maxTransfer)
     let pages = KernelPages()
     let directories = KnownDirectories()
-    let nodes = Mutex(DirectoryNodes())
+    let nodes: RecordedNodes
+    let files = FileHandles()
+    let listings = DirectoryHandles()
     let races = LostRaces()
     let order: ReplyOrder
     let contended: ContendedNames
@@ -50,6 +52,7 @@ final class FuseOperations: Sendable {
         self.fileSystem = fileSystem
         self.root = root
         self.options = options
+        nodes = RecordedNodes(fileSystem.recovery)
         order = ReplyOrder(fileSystem, pages)
         contended = ContendedNames(fileSystem)
         begun = BegunOpens(fileSystem, term: Self.tick * 2)
@@ -304,8 +307,8 @@ final class FuseOperations: Sendable {
             // `RenameFlags` uses the kernel's bit values.
             guard let bits = UInt8(exactly: flags) else { throw .invalid }
             let flags = RenameFlags(rawValue: bits)
-            let (user, group) = request.caller
-            let whiteout = flags.contains(.whiteout) ? Whiteout(user: user, group: group) : nil
+            let owner = flags.contains(.whiteout) ? request.caller : nil
+            let whiteout = owner.map { Whiteout(user: $0.user, group: $0.group) }
             try inDirectory(parent, cancellation) { (directory) throws(FileError) in
                 try require(name: name, in: parent, request, cancellation)
                 try require(name: newName, in: newParent, request, cancellation)

@@ -30,10 +30,12 @@ extension FuseOperations {
     }
 
     /// libfuse passes absolute ranges that fit in 63 bits.
-    private func wish(_ lock: Glibc.flock, _ info: UnsafePointer<fuse_file_info>) -> FileLock {
+    private func wish(_ lock: Glibc.flock, _ file: OpenFile, _ info: UnsafePointer<fuse_file_info>)
+        -> FileLock
+    {
         let first = UInt64(lock.l_start)
         return FileLock(
-            inode: FileHandle.of(info).file.inode, flavour: .posix, owner: info.pointee.lock_owner,
+            inode: file.inode, flavour: .posix, owner: info.pointee.lock_owner,
             first: first, last: lock.l_len == 0 ? FileLock.end : first + UInt64(lock.l_len) - 1,
             isExclusive: lock.l_type == F_WRLCK, process: UInt32(truncatingIfNeeded: lock.l_pid))
     }
@@ -41,10 +43,11 @@ extension FuseOperations {
     private func getlk(
         _ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>, _ lock: Glibc.flock
     ) {
-        let wish = wish(lock, info)
+        guard let file = handle(of: request, info)?.file else { return }
+        let wish = wish(lock, file, info)
         let found = request.attempt { (cancellation) throws(FileError) in
             let found = try fileSystem.obstacle(
-                to: wish, through: FileHandle.of(info).file, cancellation)
+                to: wish, through: file, cancellation)
             var answer = lock
             answer.l_type = Int16(F_UNLCK)
             guard let found else { return answer }
@@ -64,20 +67,22 @@ extension FuseOperations {
         _ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>, _ lock: Glibc.flock,
         waits: Bool
     ) {
-        let wish = wish(lock, info)
+        guard let file = handle(of: request, info)?.file else { return }
+        let wish = wish(lock, file, info)
         if lock.l_type == F_UNLCK { return unlock(request, wish) }
-        self.lock(request, info, wish, waits: waits)
+        self.lock(request, file, wish, waits: waits)
     }
 
     private func flock(
         _ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>, _ operation: Int32
     ) {
+        guard let file = handle(of: request, info)?.file else { return }
         let wish = FileLock(
-            inode: FileHandle.of(info).file.inode, flavour: .flock, owner: info.pointee.lock_owner,
+            inode: file.inode, flavour: .flock, owner: info.pointee.lock_owner,
             isExclusive: operation & LOCK_EX != 0,
             process: UInt32(truncatingIfNeeded: fuse_req_ctx(request.raw)!.pointee.pid))
         if operation & LOCK_UN != 0 { return unlock(request, wish) }
-        lock(request, info, wish, waits: operation & LOCK_NB == 0)
+        lock(request, file, wish, waits: operation & LOCK_NB == 0)
     }
 
     /// The kernel does not write dirty mapped pages before it releases or downgrades a lock.
@@ -93,7 +98,7 @@ extension FuseOperations {
     }
 
     private func lock(
-        _ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>, _ wish: FileLock,
+        _ request: FuseRequest, _ file: OpenFile, _ wish: FileLock,
         waits isPatient: Bool
     ) {
         // Each waiting call occupies a thread.
@@ -103,11 +108,10 @@ extension FuseOperations {
         if !wish.isExclusive { writeMappedPages(under: wish) }
         let isNews = request.attempt(.untilSignal) { (cancellation) throws(FileError) in
             try fileSystem.lock(
-                wish, through: FileHandle.of(info).file, waits: isPatient, cancellation)
+                wish, through: file, waits: isPatient, cancellation)
         }
         guard let isNews else { return }
         // The page cache may predate the writes of the previous holder.
-        let file = FileHandle.of(info).file
         if isNews, !keeper.keepsPages(afterLocking: file) { order.invalidateNow(file) }
         request.replyDone()
     }

@@ -2,17 +2,17 @@
 //
 // The kernel fails a mount's calls when the last thread of its process has exited. A thread that
 // invalidates or prefills a page waits uninterruptibly for the reads of that page, which the dead
-// threads will never answer. Only another process can end that wait, so each mount starts a guard.
-// If the guard is killed too, the next `martlet mount` or `martlet umount` does its work.
+// threads will never answer. Only another process can end that wait, so a mount without a keeper
+// starts a guard. If the guard is killed too, the next `martlet mount` or `martlet umount` does its
+// work.
 
 import CFuse
 import Glibc
+import Platform
 
 package enum MountGuard {
     /// Starts the guard of this process. Returns 0 or the errno.
-    static func start(device: String, _ session: SessionPointer) -> Int32 {
-        // An inherited descriptor would keep the connection alive.
-        _ = fcntl(fuse_session_fd(session.raw), F_SETFD, FD_CLOEXEC)
+    static func start(device: String) -> Int32 {
         let words = ["martlet", "umount", "--guard", "\(getpid())", device]
         return MountPoint.start("/proc/self/exe", words) == nil ? errno : 0
     }
@@ -34,13 +34,21 @@ package enum MountGuard {
 
     /// Does nothing unless the mount's process is dead and one of its threads is blocked.
     package static func abortIfStuck(_ entry: MountEntry) {
-        if let process = MountProcess(of: entry) { abortIfStuck(process.id, device: entry.device) }
+        // A keeper answers for its mount as long as it lives.
+        let process =
+            MountProcess(of: entry)?.id ?? MountRestart.connect(to: entry)?.socket.peer?.process
+        if let process { abortIfStuck(process, device: entry.device) }
     }
 
     private static func abortIfStuck(_ process: pid_t, device: String) {
         guard ThreadState(of: process)?.isZombie == true,
             ThreadState.all(of: process).contains(where: \.isBlocked)
         else { return }
+        abort(device: device)
+    }
+
+    /// Fails all present and future calls on a mount.
+    static func abort(device: String) {
         let connection = device.split(separator: ":").last ?? ""
         let control = open("/sys/fs/fuse/connections/\(connection)/abort", O_WRONLY | O_CLOEXEC)
         if control >= 0 {

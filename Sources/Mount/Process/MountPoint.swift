@@ -122,6 +122,9 @@ package struct MountPoint: Hashable, Sendable {
         self.path = Self.absolute(path)
     }
 
+    /// Takes a path that an earlier `MountPoint` has made absolute.
+    package init(resolved path: String) { self.path = path }
+
     private static func absolute(_ path: String) -> String {
         if let place = Place(path) { return place.path }
         var parts = path.split(separator: "/", omittingEmptySubsequences: true)
@@ -266,10 +269,13 @@ package struct MountPoint: Hashable, Sendable {
         return result == 0 ? child : nil
     }
     /// Waits for a child. Returns its exit code, or 128 plus the signal that ended it.
-    package static func end(of child: Int32) -> Int32 {
-        var status: Int32 = 0
-        while waitpid(child, &status, 0) < 0 { if errno != EINTR { return -1 } }
-        return status & 0x7F == 0 ? status >> 8 & 0xFF : 128 + status & 0x7F
+    package static func end(of child: Int32, reaps: Bool = true) -> Int32 {
+        var facts = siginfo_t()
+        while waitid(P_PID, id_t(child), &facts, WEXITED | (reaps ? 0 : WNOWAIT)) < 0 {
+            if errno != EINTR { return -1 }
+        }
+        let status = facts._sifields._sigchld.si_status
+        return facts.si_code == CLD_EXITED ? status : 128 + status
     }
 
     /// Changes the mount's options, and keeps the flags that are not named. Returns 0 or the errno.

@@ -11,6 +11,8 @@ package struct SystemOptions: Hashable, Sendable {
     package private(set) var texts: [String] = []
     /// The kernel fetches and enforces ACLs.
     package private(set) var hasAccessLists = true
+    /// The kernel allows idmapped bind mounts, and then withholds the ids of most callers.
+    package private(set) var allowsIDMaps = false
     /// The options are for an existing mount.
     package private(set) var isRemount = false
 
@@ -65,12 +67,12 @@ package struct SystemOptions: Hashable, Sendable {
 
     /// All option names, for spelling suggestions.
     package static var names: [String] {
-        (Array(known.keys) + passed + ignored + ["acl", "noacl", "remount"]).sorted()
+        (Array(known.keys) + passed + ignored + ["acl", "noacl", "idmap", "remount"]).sorted()
     }
     /// The options that messages list.
     package static let usual = [
         "ro", "nosuid", "nodev", "noexec", "sync", "dirsync", "noatime", "noacl", "nosymfollow",
-        "allow_other", "allow_root", "remount",
+        "allow_other", "allow_root", "idmap", "remount",
     ]
 
     /// Splits an option list at commas outside of double quotes, as mount(8) does. Nil if a quote
@@ -96,6 +98,8 @@ package struct SystemOptions: Hashable, Sendable {
             flags = flags & ~UInt(clear) | UInt(set)
         } else if word == "remount" {
             isRemount = true
+        } else if word == "idmap" {
+            allowsIDMaps = true
         } else if word == "acl" || word == "noacl" {
             hasAccessLists = word == "acl"
         } else if Self.passed.contains(name) {

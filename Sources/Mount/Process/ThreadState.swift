@@ -1,5 +1,6 @@
 // The scheduling state of a thread, from /proc.
 
+import CFuse
 import Glibc
 
 struct ThreadState {
@@ -10,6 +11,11 @@ struct ThreadState {
     let isZombie: Bool
     /// The thread sleeps in a system call that no signal interrupts, as it does for a page lock.
     let isBlocked: Bool
+    /// It will not return from the kernel, and has finished its last system call.
+    private let isExiting: Bool
+    private let thread: pid_t
+    /// The exit code of a zombie, or 128 plus the signal that ended it.
+    let exitStatus: Int32?
 
     /// Returns nil if the thread is not visible to this process.
     init?(of thread: pid_t) {
@@ -19,7 +25,21 @@ struct ThreadState {
             let flags = UInt64(fields[6])
         else { return nil }
         isZombie = fields[0] == "Z"
-        isBlocked = fields[0] == "D" && flags & Self.exiting == 0
+        (self.thread, isExiting) = (thread, flags & Self.exiting != 0)
+        isBlocked = fields[0] == "D" && !isExiting
+        let status = fields.last.flatMap { Int32($0.prefix { $0.isNumber }) } ?? 0
+        let signal = status & 0x7F
+        exitStatus = isZombie ? (signal == 0 ? status >> 8 & 0xFF : 128 + signal) : nil
+    }
+
+    /// Whether a killed process can neither read a request nor write to its memory any more. Its
+    /// remaining threads wait in an invalidation, which only a successor can end (K36).
+    static func isHarmless(_ process: pid_t) -> Bool {
+        ThreadState(of: process)?.isZombie == true
+            && all(of: process).allSatisfy { $0.isExiting || $0.isBlocked && !$0.isReading }
+    }
+    private var isReading: Bool {
+        readProcessFile("syscall", of: thread)?.hasPrefix("\(MARTLET_SYS_READV) ") ?? false
     }
 
     /// The threads of a process.

@@ -1,4 +1,4 @@
-// `martlet mount`: one process that serves a mount, started by another that waits until it does.
+// `martlet mount`: starts the process that serves a mount and waits until it does, or restarts it.
 //
 // Invariants:
 //  1. The command exits 0 only after the mount has answered a request, unless `-o bg` is given.
@@ -7,14 +7,11 @@
 
 import ArgumentParser
 import Base
-import Client
 import Glibc
-import Logging
 import MartletKit
 import Mount
 import Platform
 import Transport
-import Wire
 
 struct MountCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -22,14 +19,14 @@ struct MountCommand: ParsableCommand {
     /// Distinguishes the sessions of mounts from those of commands.
     static let labelPrefix = "mount "
 
-    @Argument(help: "CELL or CELL:/PATH.")
+    @Argument(help: "CELL or CELL:/PATH. With --restart, the mount point.")
     var source: String
     @Argument(help: "The mount point. Its contents are hidden while the cell is mounted.")
-    var mountpoint: String
+    var mountpoint: String?
     @Option(
         name: .customShort("o"),
         help:
-            "Options: cache=SIZE, buffer=SIZE, key=FILE, log=FILE, deadline=TIME, bg, ro, …"
+            "Options: cache=SIZE, buffer=SIZE, key=FILE, log=FILE, deadline=TIME, bg, keeper, ro, …"
     )
     var options: [String] = []
     @Option(help: "The key file (default: the key in the cell's directory).")
@@ -40,11 +37,21 @@ struct MountCommand: ParsableCommand {
     var deadline: Double?
     @Flag(name: [.customShort("f"), .long], help: "Stay in the foreground.")
     var foreground = false
+    @Flag(help: "Replace the process of a mount with this program. Open files keep working.")
+    var restart = false
+    @Option(help: ArgumentHelp("The inherited descriptors and roles.", visibility: .private))
+    var links: String?
     @Flag(help: ArgumentHelp("Start a new session after mounting.", visibility: .private))
     var detachWhenMounted = false
 
     func validate() throws {
         if let deadline { try CellOptions.check(deadline: deadline) }
+        if restart, mountpoint != nil || foreground || log != nil {
+            throw ValidationError("--restart takes the mount point, -o, --key and --deadline only")
+        }
+        if !restart, mountpoint == nil {
+            throw ValidationError("Missing expected argument '<mountpoint>'")
+        }
     }
 
     /// Seconds that this process waits for the cell.
@@ -55,34 +62,94 @@ struct MountCommand: ParsableCommand {
     }
 
     mutating func run() throws {
+        guard let links = self.links.map(MountLinks.init(option:)) ?? MountLinks() else {
+            throw MartletError(.usage, "--links is only for the processes of a mount")
+        }
         let settings = try MountOptions(options.joined(separator: ","))
-        let point = MountPoint(mountpoint)
+        guard let mountpoint else { return try restart(MountPoint(source), settings) }
+        // A successor must not resolve a path that leads through its own mount.
+        let point =
+            links.inherited == nil ? MountPoint(mountpoint) : MountPoint(resolved: mountpoint)
         if settings.system.isRemount { return try remount(point, settings) }
-        let source = MountSource(self.source)
-        let address = try CellChoice(source.cell, key: key ?? settings.key).address
-        let target = try address.target()
-        do throws(MountError) {
-            try FuseSession.checkLibrary()
-            try point.makeFree()
-        } catch { throw MartletError(error) }
-        guard LocalFile.exists(point.path) else {
-            throw MartletError(
-                .notFound, "\(mountpoint): no such directory (`mkdir \(mountpoint)` first)")
-        }
-        guard LocalFile.isDirectory(point.path) else {
-            throw MartletError(.notFound, "\(mountpoint): not a directory")
-        }
-        guard foreground else { return try detach(source, address, point, settings) }
+        let process = MountSettings(
+            point: point, source: source, links: links, detaches: detachWhenMounted,
+            arguments: successorArguments(point, settings), reopenLog: { reopenLog() })
         // Whoever started this hears why it failed, wherever the log is.
         let terminal = fcntl(2, F_DUPFD_CLOEXEC, 3)
         do {
-            try serve(target, address.keyPath, source.path, point, settings)
-        } catch let failure as MartletError {
+            let source = MountSource(self.source)
+            let address = try CellChoice(source.cell, key: key ?? settings.key).address
+            let target = try address.target()
+            try FuseSession.checkLibrary()
+            if links.inherited == nil { try Self.prepare(point, named: mountpoint) }
+            guard foreground else { return try detach(source, address, point, settings) }
+            let server = MountServer(
+                target: target, keyPath: address.keyPath, path: source.path, options: settings,
+                settings: process, logPath: settings.log ?? log,
+                limit: Interval(nanoseconds: Int64(waitTime(settings) * 1e9)))
+            _exit(try server.run())
+        } catch {
+            guard
+                let failure = error as? MartletError
+                    ?? (error as? MountError).map(MartletError.init)
+            else { throw error }
+            process.reportFailure(failure.message)
             if !isSameFile(terminal, 2) {
                 let line = Array("martlet: \(failure.message)\n".utf8)
                 _ = Glibc.write(terminal, line, line.count)
             }
             throw failure
+        }
+    }
+
+    private static func prepare(_ point: MountPoint, named name: String) throws {
+        try point.makeFree()
+        guard LocalFile.exists(point.path) else {
+            throw MartletError(.notFound, "\(name): no such directory (`mkdir \(name)` first)")
+        }
+        guard LocalFile.isDirectory(point.path) else {
+            throw MartletError(.notFound, "\(name): not a directory")
+        }
+    }
+
+    /// The arguments with which another process serves the same mount, given replaced options.
+    private func successorArguments(_ point: MountPoint, _ settings: MountOptions)
+        -> @Sendable (String) -> [String]
+    {
+        let (source, key, log, seconds) = (source, key, log, waitTime(settings))
+        let rest =
+            ["--foreground", "--deadline", "\(seconds)"] + (log.map { ["--log", $0] } ?? [])
+        let detaches = detachWhenMounted ? ["--detach-when-mounted"] : []
+        return { replaced in
+            let new = SystemOptions.split(replaced) ?? []
+            let names = new.map(MountOptions.name(of:))
+            let words = settings.words.filter { !names.contains(MountOptions.name(of: $0)) } + new
+            let keyWords = names.contains("key") ? [] : key.map { ["--key", $0] } ?? []
+            let optionWords = words.isEmpty ? [] : ["-o", words.joined(separator: ",")]
+            return ["mount", source, point.path] + optionWords + keyWords + rest + detaches
+        }
+    }
+
+    private func restart(_ point: MountPoint, _ settings: MountOptions) throws(MartletError) {
+        let names = settings.words.map(MountOptions.name(of:))
+        if let fixed = names.first(where: { !MountOptions.restartable.contains($0) }) {
+            throw MartletError(
+                .usage,
+                "a restart cannot change the option '\(fixed)'; it can change "
+                    + MountOptions.restartable.joined(separator: ", "))
+        }
+        guard let entry = point.entry, point.isMartlet else {
+            throw MartletError(.notFound, "\(point.path): not a Martlet mount")
+        }
+        // The mount process has another working directory.
+        let keyWords = (key ?? settings.key).map { ["key=\"\(LocalFile.absolute($0))\""] } ?? []
+        let words = settings.words.filter { MountOptions.name(of: $0) != "key" } + keyWords
+        let limit = Interval(nanoseconds: Int64(waitTime(settings) * 1e9))
+        do throws(MountProcessError) {
+            try MountRestart.request(entry, options: words.joined(separator: ","), within: limit)
+        } catch {
+            throw MartletError(
+                error.isTimeout ? .timedOut : .failed, "\(point.path) was not restarted: \(error)")
         }
     }
 
@@ -96,97 +163,6 @@ struct MountCommand: ParsableCommand {
                 .failed, "\(point.path): cannot remount read-only while files are open for writing")
         }
         guard result == 0 else { throw MartletError(errno: result, "remounting \(point.path)") }
-    }
-
-    /// Serves until it is unmounted or ended.
-    private func serve(
-        _ target: CellTarget, _ keyPath: String, _ path: String, _ point: MountPoint,
-        _ settings: MountOptions
-    ) throws {
-        FuseSession.prepareProcess()
-        startLogging(to: settings.log ?? log)
-        let logger = Logger(label: "mount")
-        KeyFile.follow(keyPath, target.keys, of: target.cell)
-        var settings = settings
-        let (fileSystem, root) = try FuseSession.whileTerminable {
-            try connect(to: target, path, point, &settings)
-        }
-        do throws(MountError) {
-            let session = try FuseSession(
-                fileSystem: fileSystem,
-                settings: MountSettings(
-                    point: point, root: root, source: source, options: settings.system,
-                    grace: .seconds(10), reopenLog: { reopenLog() }),
-                log: logger)
-            if detachWhenMounted { setsid() }
-            if let metrics = settings.metrics {
-                do throws(TransportError) {
-                    let door = try WebDoor(on: metrics) { request, reply in
-                        reply(
-                            request.path == "/metrics"
-                                ? WebReply(session.measures.text) : .notFound)
-                    }
-                    logger.info("metrics", metadata: ["address": "\(door.address)"])
-                } catch {
-                    // Programs come first: the mount goes on.
-                    logger.error("\(error)")
-                }
-            }
-            session.run()
-        } catch {
-            throw MartletError(error)
-        }
-    }
-
-    /// Waits for the cell and finds the directory to mount. A read-only key adds `ro`.
-    private func connect(
-        to target: CellTarget, _ path: String, _ point: MountPoint, _ settings: inout MountOptions
-    ) throws(MartletError) -> (FileSystem, root: InodeID) {
-        let limit = Interval(nanoseconds: Int64(waitTime(settings) * 1e9))
-        let end = BootClock.now() + limit
-        if limit > Limits.commandDeadline {
-            Logger(label: "mount").info("waiting for the cell", metadata: ["cell": "\(source)"])
-        }
-        // An unknown name is no error here: at boot it may resolve later.
-        HostResolver.system.prefetch(target.masters.map(\.address))
-        // Only this client has a deadline. The mount's own client waits as long as it takes.
-        let first = try CellOptions.connect(
-            to: target, ClientOptions(label: "martlet mount", deadline: limit))
-        defer { first.close() }
-        let root = try Self.directory(path, in: first)
-        if first.ownKey?.isReadOnly ?? false { _ = settings.system.add("ro") }
-        let fileSystem = try CellOptions.connect(
-            to: target, retryingUntil: end,
-            ClientOptions(
-                label: "\(Self.labelPrefix)\(hostName()):\(point.path)", cacheBytes: settings.cache,
-                writeBufferBytes: settings.buffer,
-                usesJournal: !settings.system.areSynchronous,
-                accessRule: settings.system.accessRules.files))
-        return (fileSystem, root)
-    }
-
-    private static func directory(
-        _ path: String, in fileSystem: FileSystem
-    ) throws(MartletError) -> InodeID {
-        let found: Attributes
-        do throws(FileError) {
-            found = try fileSystem.resolve(path, followLast: true)
-        } catch {
-            var failure = MartletError(file: error, path)
-            if error == .notFound, let key = fileSystem.ownKey, key.root != .root {
-                failure.message += ". With this key, / is \(key.path.shown)"
-                let (parts, prefix) = (path.split(separator: "/"), key.path.split(separator: "/"))
-                if parts.starts(with: prefix) {
-                    let rest = parts.dropFirst(prefix.count).joined(separator: "/")
-                    failure.message += ": mount CELL:/\(rest)"
-                }
-            }
-            throw failure
-        }
-        guard found.kind == .directory else {
-            throw MartletError(.failed, "\(path): not a directory in the cell")
-        }
-        return found.inode
     }
 
     /// Starts a process that serves, and waits until it does.

@@ -20,6 +20,8 @@ struct MountOptions: Sendable {
     var deadline: Double?
     /// `bg`: after the deadline, a background process keeps trying.
     var keepsTrying = false
+    /// `keeper`: a parent process replaces the mount process, up to this many crashes in a minute.
+    var crashLimit: Int?
     /// Those that every file system has.
     var system = SystemOptions()
     /// All that were given, as they were given.
@@ -28,8 +30,10 @@ struct MountOptions: Sendable {
     static let longestDeadline = 3_650 * 86_400.0
     private static let own = [
         "cache=SIZE", "buffer=SIZE", "key=FILE", "log=FILE", "metrics=HOST:PORT",
-        "deadline=TIME", "bg",
+        "deadline=TIME", "bg", "keeper",
     ]
+    /// The options that a restart can change.
+    static let restartable = ["cache", "buffer", "key"]
 
     /// `isSloppy`: drops words that it does not know (`mount -s`).
     init(_ text: String, isSloppy: Bool = false) throws(MartletError) {
@@ -60,18 +64,29 @@ struct MountOptions: Sendable {
                 throw MartletError(.usage, "mount option '\(word)': must be from 1s to 3650d")
             }
             deadline = seconds
+        case "keeper":
+            crashLimit = word == "keeper" ? MountKeeper.usualCrashLimit : Int(value)
+            guard (2...1_000).contains(crashLimit ?? 0) else {
+                throw MartletError(
+                    .usage, "mount option '\(word)': the number of crashes must be from 2 to 1000")
+            }
         case "bg" where word == "bg", "fg" where word == "fg": keepsTrying = word == "bg"
         default: return system.add(word)
         }
         return true
     }
 
-    private static func unknown(_ word: String) -> MartletError {
-        let names = own.map { name in String(name.prefix { $0 != "=" }) } + SystemOptions.names
+    /// The name of an option, without its value.
+    static func name(of word: String) -> String {
         let name = String(word.prefix { $0 != "=" })
+        return name == "keyfile" ? "key" : name
+    }
+
+    private static func unknown(_ word: String) -> MartletError {
+        let names = own.map(name(of:)) + SystemOptions.names
         return MartletError(
             .usage,
-            "unknown mount option '\(word)'.\(NearestName.hint(for: name, of: names))"
+            "unknown mount option '\(word)'.\(NearestName.hint(for: name(of: word), of: names))"
                 + "\nOptions: \((own + SystemOptions.usual).joined(separator: " "))")
     }
 

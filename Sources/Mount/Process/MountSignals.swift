@@ -1,0 +1,60 @@
+// The signals of a mount process and of its keeper. All threads block them, and one thread waits
+// for them: readers that are blocked in the kernel would never see a flag.
+
+import CFuse
+import Glibc
+import Platform
+
+enum MountSignals {
+    /// Interrupts a reader's wait for a request. Only readers unblock it.
+    static let wakeReader = SIGUSR2
+    private static let ending = [SIGTERM, SIGINT]
+    private static let reopening = [SIGHUP, SIGUSR1]
+
+    /// Must be called before any thread starts.
+    static func block() {
+        change(SIG_BLOCK, ending + reopening + [wakeReader])
+        signal(SIGPIPE, SIG_IGN)
+        // Without SA_RESTART, the signal ends a read.
+        var action = sigaction()
+        action.__sigaction_handler.sa_handler = { _ in }
+        sigaction(wakeReader, &action, nil)
+    }
+
+    /// Lets SIGTERM and SIGINT end the process while `body` runs, for waits before it serves.
+    static func whileTerminable<Value>(_ body: () throws -> Value) rethrows -> Value {
+        let (finished, blocked) = (Latch(), Latch())
+        NamedThread.detach("signals") {
+            change(SIG_UNBLOCK, ending)
+            finished.wait()
+            change(SIG_BLOCK, ending)
+            blocked.signal()
+        }
+        defer {
+            finished.signal()
+            blocked.wait()
+        }
+        return try body()
+    }
+
+    /// Waits for a signal that ends the mount or reopens its log.
+    static func next() -> Int32 {
+        var (signals, number) = (set(ending + reopening), 0 as Int32)
+        while sigwait(&signals, &number) != 0 {}
+        return number
+    }
+    static func reopensLog(_ number: Int32) -> Bool { reopening.contains(number) }
+
+    /// Changes the mask of the calling thread.
+    static func change(_ how: Int32, _ numbers: [Int32]) {
+        var signals = set(numbers)
+        pthread_sigmask(how, &signals, nil)
+    }
+
+    private static func set(_ numbers: [Int32]) -> sigset_t {
+        var signals = sigset_t()
+        sigemptyset(&signals)
+        for number in numbers { sigaddset(&signals, number) }
+        return signals
+    }
+}

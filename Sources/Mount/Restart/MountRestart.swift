@@ -1,0 +1,95 @@
+// `martlet mount --restart`: the command's side, and the socket on which a mount accepts it.
+
+package import Base
+import Glibc
+import Platform
+
+package enum MountRestart {
+    private static func address(_ device: String) -> UnixAddress {
+        .abstract("martlet restart \(device)")
+    }
+
+    /// Asks a mount to replace its process with this program, and waits until that serves.
+    /// `options` replace those of the same names.
+    package static func request(_ entry: MountEntry, options: String, within limit: Interval)
+        throws(MountProcessError)
+    {
+        guard geteuid() == 0 || geteuid() == entry.owner else {
+            throw MountProcessError("only root and the user who mounted it can restart a mount")
+        }
+        let end = BootClock.now() + limit
+        let channel = try connect(to: entry, until: end)
+        let reply: MountMessage?
+        do throws(SystemCallError) {
+            try channel.send(.restart(until: end, options: options, program: try .ownProgram()))
+            reply = try channel.receiveMessage(
+                within: end + SupervisedMount.grace - BootClock.now())
+        } catch {
+            guard error.code == EPIPE else { throw MountProcessError("\(error)") }
+            throw MountProcessError("the mount process has ended; its log gives the cause")
+        }
+        switch reply {
+        case .restarted?: return
+        case .failed(let cause)?: throw MountProcessError(cause)
+        default:
+            throw MountProcessError(
+                "the mount process has not confirmed the restart; its log says what it waits for",
+                isTimeout: true)
+        }
+    }
+
+    /// Returns nil unless a process of root or of the mount's owner has the socket.
+    static func connect(to entry: MountEntry) -> DescriptorChannel? {
+        guard let channel = try? DescriptorChannel(connectingTo: address(entry.device)),
+            let user = channel.socket.peer?.user, user == 0 || user == entry.owner
+        else { return nil }
+        return channel
+    }
+
+    /// The socket is missing for a moment while a successor starts.
+    private static func connect(to entry: MountEntry, until end: Instant) throws(MountProcessError)
+        -> DescriptorChannel
+    {
+        let end = min(end, BootClock.now() + .seconds(5))
+        while true {
+            if let channel = connect(to: entry) { return channel }
+            guard BootClock.now() < end else {
+                throw MountProcessError(
+                    "no mount process accepts a restart. It has ended, waits for the cell after a "
+                        + "crash, runs in another network namespace, or is of release 0.1, which "
+                        + "must be unmounted and mounted again")
+            }
+            BootClock.sleep(.milliseconds(20))
+        }
+    }
+
+    /// Passes the requests of root and of this user to `body`. Returns only after an error.
+    static func serve(_ device: String, _ body: (DescriptorChannel, MountMessage) -> Void)
+        -> SystemCallError
+    {
+        do throws(SystemCallError) {
+            let listener = try listen(on: address(device))
+            while true {
+                guard let channel = try listener.accept(within: nil),
+                    let user = channel.socket.peer?.user, user == 0 || user == geteuid(),
+                    let message = try? channel.receiveMessage(within: .seconds(5))
+                else { continue }
+                body(channel, message)
+            }
+        } catch {
+            return error
+        }
+    }
+
+    /// A predecessor, or an earlier mount with the same device number, may still have the name.
+    private static func listen(on address: UnixAddress) throws(SystemCallError) -> ChannelListener {
+        while true {
+            do throws(SystemCallError) {
+                return try ChannelListener(on: address)
+            } catch {
+                guard error.code == EADDRINUSE else { throw error }
+                BootClock.sleep(.poll)
+            }
+        }
+    }
+}

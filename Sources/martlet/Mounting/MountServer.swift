@@ -1,0 +1,145 @@
+// `martlet mount --foreground`: the process that serves a mount, keeps one, or checks that it could
+// take one over.
+
+import Base
+import Client
+import Glibc
+import Logging
+import MartletKit
+import Mount
+import Platform
+import Transport
+import Wire
+
+struct MountServer {
+    let target: CellTarget
+    let keyPath: String
+    /// The directory of the cell to mount.
+    let path: String
+    let options: MountOptions
+    let settings: MountSettings
+    let logPath: String?
+    /// How long a new mount waits for the cell.
+    let limit: Interval
+
+    private var links: MountLinks { settings.links }
+
+    /// Returns the exit status.
+    func run() throws -> Int32 {
+        if links.roles.contains(.check), let inherited = links.inherited {
+            try check(MountMemory(inherited.log))
+            return 0
+        }
+        FuseSession.prepareProcess()
+        startLogging(to: logPath)
+        if let crashLimit = options.crashLimit, !links.roles.contains(.kept) {
+            return MountKeeper(settings, crashLimit: crashLimit, log: Logger(label: "keeper")).run()
+        }
+        KeyFile.follow(keyPath, target.keys, of: target.cell)
+        let logger = Logger(label: "mount")
+        let session = try settings.whileStarting { try start(logger) }
+        if let address = options.metrics { serveMetrics(of: session, on: address, logger) }
+        return session.run()
+    }
+
+    private func start(_ logger: Logger) throws -> FuseSession {
+        let memory = try links.inherited.map { try MountMemory($0.log) } ?? MountMemory()
+        let recovery = try memory.acquire()
+        // An unknown name is no error here: at boot it may resolve later.
+        HostResolver.system.prefetch(target.masters.map(\.address))
+        var end = Instant(nanoseconds: .max)
+        var system = options.system
+        if links.inherited == nil {
+            end = BootClock.now() + limit
+            memory.cell = target.cell
+            (memory.root, memory.isReadOnly) = try findRoot(logger)
+        }
+        if memory.isReadOnly { _ = system.add("ro") }
+        var client = ClientOptions(
+            label: "\(MountCommand.labelPrefix)\(hostName()):\(settings.point.path)",
+            cacheBytes: options.cache, writeBufferBytes: options.buffer,
+            usesJournal: !system.areSynchronous, accessRule: system.accessRules.files)
+        client.recovery = recovery
+        let fileSystem = try CellOptions.connect(to: target, retryingUntil: end, client)
+        return try FuseSession(fileSystem, memory, settings, options: system, log: logger)
+    }
+
+    /// Waits for the cell and finds the directory to mount. Only this client has a deadline. The
+    /// mount's own client waits as long as it takes.
+    private func findRoot(_ logger: Logger) throws(MartletError) -> (InodeID, isReadOnly: Bool) {
+        if limit > Limits.commandDeadline {
+            logger.info("waiting for the cell", metadata: ["cell": "\(settings.source)"])
+        }
+        let client = try CellOptions.connect(
+            to: target, ClientOptions(label: "martlet mount", deadline: limit))
+        defer { client.close() }
+        if options.system.allowsIDMaps, client.ownKey?.squashesRoot == true {
+            throw MartletError(
+                .usage,
+                "the option idmap hides the callers' ids from the mount, so it cannot be used with "
+                    + "a key that squashes root")
+        }
+        return (try Self.directory(path, in: client), client.ownKey?.isReadOnly ?? false)
+    }
+
+    /// Fails unless the masters would let this process supersede the mount's session.
+    private func check(_ memory: MountMemory) throws(MartletError) {
+        guard memory.cell == target.cell else {
+            throw MartletError(.failed, "\(keyPath) belongs to another cell than the mount")
+        }
+        let client = try CellOptions.connect(
+            to: target, ClientOptions(label: "martlet mount", deadline: Limits.commandDeadline))
+        defer { client.close() }
+        guard client.ownKey?.id ?? 0 == memory.key else {
+            throw MartletError(
+                .denied,
+                "\(keyPath) is not the mount's key; to change the key, unmount and mount again")
+        }
+    }
+
+    /// Programs come first, so the mount continues without its metrics.
+    private func serveMetrics(of session: FuseSession, on address: String, _ logger: Logger) {
+        // A crashed predecessor can keep the port until this process serves.
+        let end = BootClock.now() + (links.inherited == nil ? .zero : Limits.commandDeadline)
+        @Sendable func listen() -> Bool {
+            do throws(TransportError) {
+                let door = try WebDoor(on: address) { request, reply in
+                    reply(request.path == "/metrics" ? WebReply(session.measures.text) : .notFound)
+                }
+                logger.info("metrics", metadata: ["address": "\(door.address)"])
+            } catch {
+                guard BootClock.now() >= end else { return false }
+                logger.error("\(error)")
+            }
+            return true
+        }
+        guard !listen() else { return }
+        NamedThread.detach("metrics") {
+            repeat { BootClock.sleep(Limits.retryLast) } while !listen()
+        }
+    }
+
+    private static func directory(
+        _ path: String, in fileSystem: FileSystem
+    ) throws(MartletError) -> InodeID {
+        let found: Attributes
+        do throws(FileError) {
+            found = try fileSystem.resolve(path, followLast: true)
+        } catch {
+            var failure = MartletError(file: error, path)
+            if error == .notFound, let key = fileSystem.ownKey, key.root != .root {
+                failure.message += ". With this key, / is \(key.path.shown)"
+                let (parts, prefix) = (path.split(separator: "/"), key.path.split(separator: "/"))
+                if parts.starts(with: prefix) {
+                    let rest = parts.dropFirst(prefix.count).joined(separator: "/")
+                    failure.message += ": mount CELL:/\(rest)"
+                }
+            }
+            throw failure
+        }
+        guard found.kind == .directory else {
+            throw MartletError(.failed, "\(path): not a directory in the cell")
+        }
+        return found.inode
+    }
+}
