@@ -54,6 +54,18 @@ private func repairing(to disk: UInt64? = nil, waits: WaitReason? = nil) -> Samp
         #expect(try obstacle(of: 1, in: repairing(waits: .noPlace([]))) == nil)
     }
 
+    @Test("After an outage, a server waits only for the sets that have evicted it")
+    func outage() throws {
+        let cell = repairing(waits: .absent(seconds: 9))
+        var set = cell.set
+        set.copies = SampleCell().set.copies
+        let waiting = try (1...4).filter { (server: UInt64) in
+            try RejoinCheck(recovered: [cell.server(server).id: [:]])
+                .obstacleAfterOutage(in: cell.overview(.all([set])), OlderLeader()) != nil
+        }
+        #expect(waiting == [3])
+    }
+
     @Test("An empty server waits only for sets that it receives, or that its predecessor had")
     func emptyServer() throws {
         var cell = repairing(waits: .absent(seconds: 9))

@@ -146,7 +146,7 @@ def class_parameters() -> None:
     await_event("block", "block volumes")
     handle = claim("limited", storageClassName="limited")
     (volume,) = json.loads(operator("martlet volume list --json"))["volumes"]
-    expect((volume["path"], volume["goal"]), (f"/kubernetes/volumes/{handle}", 2))
+    expect((volume["id"], volume["goal"]), (f"/kubernetes/volumes/{handle}", 2))
     pod("user", "limited")
     expect_failure("quota exceeded", lambda: shell("user", "cd /data; touch $(seq 60)"))
 

@@ -98,7 +98,7 @@ def controller_socket() -> Path:
 
 def cell_volumes() -> list[str]:
     listing = json.loads(operator("martlet volume list --json"))
-    return [volume["path"] for volume in listing["volumes"]]
+    return [volume["id"] for volume in listing["volumes"]]
 
 
 # Claims and pods, in the namespace `default`

@@ -46,9 +46,25 @@ package struct RejoinCheck: Sendable {
             return former.contains(set.id) || isTarget || hasLostDisk
                 ? shortage(of: set, cell) : nil
         }
-        return waiting.first.map { first in
-            "\(waiting.count) of this server's replica sets; \(first)"
+        return summary(of: waiting)
+    }
+
+    /// The same for a server that was ready, and has then lost contact with the leader. Only the
+    /// sets that have evicted it count, so an election does not make it wait for other servers.
+    package func obstacleAfterOutage(in cell: CellOverview, _ source: some SetSource)
+        throws(MartletError) -> String?
+    {
+        let disks = Set(servers.compactMap { cell.server($0) }.flatMap(\.disks).map(\.disk))
+        let cell = try cell.loading([.irregular], from: source)
+        let evicting = cell.sets.filter { set in
+            disks.isDisjoint(with: set.configuration.members)
+                && set.copies.contains { disks.contains($0.disk) }
         }
+        return summary(of: evicting.compactMap { shortage(of: $0, cell) })
+    }
+
+    private func summary(of causes: [String]) -> String? {
+        causes.first.map { "\(causes.count) of this server's replica sets; \($0)" }
     }
 
     private func hasLostDisk(_ own: [ServerStatus], in cell: CellOverview) -> Bool {

@@ -3,7 +3,6 @@
 // Invariants:
 //  1. One thread asks the leader, at most twice a second, and only while a request waits.
 //  2. A server that was ready stays so without a query, until a disk loses contact with the leader.
-//     The restart of another server therefore does not affect this one.
 
 import Base
 import ChunkServer
@@ -82,9 +81,13 @@ final class ReadinessCheck: Sendable {
                 label: "readiness check", cacheBytes: 1 << 20, deadline: Self.timeout)
             let admin = try Admin(connectingTo: target, options)
             defer { admin.close() }
-            if let cause = try rejoin.obstacle(in: try admin.overview(with: []), admin) {
-                return .waiting(for: cause)
-            }
+            let cell = try admin.overview(with: [])
+            let wasReady = state.withLock { $0.verified?.count } == servers.count
+            let cause =
+                wasReady
+                ? try rejoin.obstacleAfterOutage(in: cell, admin)
+                : try rejoin.obstacle(in: cell, admin)
+            if let cause { return .waiting(for: cause) }
         } catch {
             return .waiting(for: "the leader to list this server's sets: \(error.message)")
         }
