@@ -1,5 +1,5 @@
-// A mount whose process can be replaced, and the kernel in front of it. The kernel keeps its handles
-// and its unanswered calls, and treats those as `InheritedRequests` does.
+// A mount whose process can be replaced, and the kernel in front of it. The kernel keeps its
+// handles and its unanswered calls, and treats those as `InheritedRequests` does.
 
 import Base
 import Client

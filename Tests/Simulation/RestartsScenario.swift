@@ -339,7 +339,6 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
             server.program.process.losesRequest = { _ in true }
             opened.handle = server.keep(
                 try server.files.open(inode, options: OpenOptions(read: true)).0)
-            reached.insert("opened-under-lease")
         }
         mount.crash()
         perform(observer) { try $0.files.unlink(directory, Program.name(2)) }

@@ -54,6 +54,8 @@ package struct InvalidationOrder: Sendable {
     package mutating func noteEarlierSize(_ size: UInt64) {
         if size > sizeBound { (sizeBound, needsReply) = (size, true) }
     }
+    /// The kernel may assume any size. The next reply that it accepts corrects that.
+    package mutating func forgetSize() { sizeBound = .max }
     /// The kernel has truncated the file itself.
     package mutating func noteTruncation(to size: UInt64) { (sizeBound, hasGrown) = (size, false) }
 

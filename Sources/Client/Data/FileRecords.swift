@@ -7,6 +7,8 @@ import Caching
 struct FileRecords {
     private var unsynced = RecoveryLog.Entry.none
     private var failures = RecoveryLog.Entry.none
+    private var size = RecoveryLog.Entry.none
+    private var truncation: UInt32?
     private var failureCount: UInt64 = 0
     /// The number of errors whose report has reached a program.
     private var reported: UInt64 = 0
@@ -21,6 +23,12 @@ struct FileRecords {
         log.set(&unsynced, to: hasUnsynced ? .unsynced(inode, names.place(of: inode)) : nil)
     }
 
+    /// `truncation` is nil if the kernel may assume a larger size than the file has.
+    mutating func noteSize(of inode: InodeID, truncation: UInt32?, _ log: RecoveryLog) {
+        guard exchange(&self.truncation, with: truncation) != truncation else { return }
+        log.set(&size, to: truncation.map { .sized(inode, truncation: $0) })
+    }
+
     mutating func noteReported(
         _ count: UInt64, of inode: InodeID, _ buffer: borrowing WriteBuffer, _ log: RecoveryLog
     ) {
@@ -28,7 +36,10 @@ struct FileRecords {
     }
 
     /// The file has left the table of open files.
-    mutating func end(_ log: RecoveryLog) { log.set(&failures, to: nil) }
+    mutating func end(_ log: RecoveryLog) {
+        log.set(&failures, to: nil)
+        log.set(&size, to: nil)
+    }
 
     private mutating func recordFailures(
         _ inode: InodeID, _ buffer: borrowing WriteBuffer, _ log: RecoveryLog

@@ -70,6 +70,16 @@ final class OpenInode: Sendable {
     func record(_ state: inout InodeState) {
         if let recovery { state.records.update(inode, state.buffer, recovery, names) }
     }
+    /// Lets a successor know that the kernel's size of the file is not too large (K34). An outdated
+    /// record is harmless, so it is only written at an open, a truncation and a suspension.
+    func recordSize() {
+        guard let recovery else { return }
+        state.withLock { state in
+            let isBounded = state.pages.order.sizeBound <= state.size
+            state.records.noteSize(
+                of: inode, truncation: isBounded ? state.map.truncation : nil, recovery)
+        }
+    }
     /// The errors that handles have taken so far have reached their programs.
     func confirmReports() {
         guard let recovery else { return }

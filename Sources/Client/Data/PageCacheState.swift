@@ -40,11 +40,11 @@ struct PageCacheState {
     mutating func inherit(_ trust: PageRetention.Trust) {
         (retention, isCached) = (PageRetention(trust), true)
     }
-    /// The kernel has the file open from an earlier process, with any pages and any size (K34).
-    mutating func distrust() {
+    /// The kernel has the file open from an earlier process, with any pages (K34). If the file
+    /// may be shorter than the kernel assumes, each short read must follow the invalidation.
+    mutating func distrust(mayBeShorter: Bool) {
         inherit(.diverged)
-        order.noteEarlierSize(.max)
-        order.noteGrowth()
+        if mayBeShorter { order.forgetSize() }
         invalidate()
     }
     /// The kernel drops the pages of a file that it empties.

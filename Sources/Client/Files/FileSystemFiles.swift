@@ -119,7 +119,9 @@ extension FileSystem {
 
     /// Makes a handle survive this process. `request` is the kernel's number of the open.
     package func keep(_ file: OpenFile, isDirect: Bool, request: UInt64) {
-        if let log = data.recovery { file.record(isDirect: isDirect, request: request, in: log) }
+        guard let log = data.recovery else { return }
+        file.record(isDirect: isDirect, request: request, in: log)
+        file.node.recordSize()
     }
     /// Follows a reply with an error. Until then, a successor would report the error again (K33).
     package func confirmReports(of file: OpenFile) {
@@ -695,6 +697,7 @@ extension FileSystem {
             try data.flusher.settleClosedFiles(before: node.inode, deadline)
         }
         defer { data.gate.end(turn) }
+        defer { node.recordSize() }
         if mayDestroy { try data.flusher.checkClosedFiles(deadline) }
         if size == 0, let emptied = try empty(node, deadline) { return emptied }
         try data.flusher.settle(node, deadline)

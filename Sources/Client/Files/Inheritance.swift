@@ -27,6 +27,8 @@ struct Inheritance {
     /// The inodes whose changes may be lost, in ascending order.
     private(set) var unsynced: [InodeID] = []
     private(set) var failures: [InodeID: Failures] = [:]
+    /// The truncation numbers under which the kernel's sizes were not too large.
+    private(set) var truncations: [InodeID: UInt32] = [:]
     private(set) var retained: [InodeID] = []
     private(set) var aliases: [(node: UInt64, parent: UInt64, entry: Entry)] = []
     /// The records of sessions and of their journals, which the end of the sessions makes void.
@@ -57,7 +59,7 @@ struct Inheritance {
                 if !abandoned.contains(handle.request) { handles[handle.number] = handle }
                 replacedEntries.append(entry)
             case .losses, .lostPath, .lostIn: losses.inherit(record, entry)
-            case .settled, .unsynced, .failures, .retained:
+            case .settled, .unsynced, .failures, .retained, .sized:
                 add(record, names)
                 replacedEntries.append(entry)
             }
@@ -83,6 +85,8 @@ struct Inheritance {
             failures[inode] = Failures(
                 count: max(count, other?.count ?? 0),
                 reported: min(reported, other?.reported ?? .max), error: error)
+        case .sized(let inode, let truncation):
+            truncations[inode] = min(truncation, truncations[inode] ?? .max)
         case .retained(let inode): retained.append(inode)
         default: break
         }

@@ -178,14 +178,11 @@ package final class ReplyOrder: Sendable {
     /// Counts a handle that the kernel has from an earlier process, and queues the invalidation of
     /// its file (K34). `didClose` must follow.
     package func inherit(_ file: OpenFile) {
-        let shown = file.node.state.withLock { state in
-            state.pages.distrust()
-            return state.shown
-        }
+        let shown = file.node.state.withLock { $0.shown }
         if !references.contains(file.inode) {
             references.add(file.inode, named: nil, InodeReferences.Copy(shown)) { _ in }
         }
-        references.update(file.inode) { $0.handles += 1 }
+        references.update(file.inode) { ($0.handles, $0.mayLackSize) = ($0.handles + 1, true) }
         queue.follow()
         queue.request(file.node)
     }

@@ -33,6 +33,7 @@ package final class Suspension {
     /// may follow. Errors: noSpace, timedOut.
     package func complete(until end: Instant) throws(FileError) {
         try prepare(until: end)
+        for node in client.table.nodes { node.recordSize() }
         guard let session = client.masters.liveSession else { return }
         // Access times are not worth a failed restart.
         try? client.accesses.send(through: client.metadata, session)

@@ -67,7 +67,9 @@ private struct Takeover {
         for entry in inheritance.sessionEntries { log.remove(entry) }
         let handles = try reopen()
         restoreHolds(handles, in: session)
-        reportLosses(Set(inheritance.unsynced + failed).sorted())
+        let lost = Set(inheritance.unsynced + failed)
+        distrustKernel(about: handles, lost: lost)
+        reportLosses(lost.sorted())
         for entry in inheritance.replacedEntries + failedEntries { log.remove(entry) }
         client.table.endTakeover()
         return InheritedState(
@@ -206,6 +208,17 @@ private struct Takeover {
                     hold.lock, through: file, in: hold.session == session.id ? session : ended)
             }
             log.remove(hold.entry)
+        }
+    }
+
+    private func distrustKernel(about handles: [InheritedState.Handle], lost: Set<InodeID>) {
+        for node in handles.map(\.file.node) {
+            let hasLoss = lost.contains(node.inode) || inheritance.failures[node.inode] != nil
+            node.state.withLock { state in
+                let isCut = inheritance.truncations[node.inode] != state.map.truncation
+                state.pages.distrust(mayBeShorter: hasLoss || isCut)
+            }
+            node.recordSize()
         }
     }
 

@@ -26,6 +26,8 @@ enum RecoveryRecord: Equatable {
     case retained(InodeID)
     /// The kernel knows a directory under a second node number.
     case alias(node: UInt64, parent: UInt64)
+    /// While an open file has this truncation number, the kernel does not overestimate its size.
+    case sized(InodeID, truncation: UInt32)
     /// The name of a directory, for the paths in messages.
     case directory(InodeID, NamePlace)
 
@@ -78,6 +80,10 @@ extension RecoveryRecord {
             writer.write(11 as UInt8)
             writer.write(inode)
         case .alias(let node, let parent): writer.put(tag: 12, node, parent)
+        case .sized(let inode, let truncation):
+            writer.write(14 as UInt8)
+            writer.write(inode)
+            writer.write(truncation)
         case .directory(let inode, let place):
             writer.write(13 as UInt8)
             writer.write(inode)
@@ -108,6 +114,7 @@ extension RecoveryRecord {
         case 11: self = .retained(try reader.get())
         case 12: self = try .alias(node: reader.get(), parent: reader.get())
         case 13: self = try .directory(reader.get(), Self.readPlace(&reader))
+        case 14: self = try .sized(reader.get(), truncation: reader.get())
         case let tag: throw .invalid(field: "recovery record", value: UInt64(tag))
         }
     }

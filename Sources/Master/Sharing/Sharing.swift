@@ -188,7 +188,7 @@ struct Sharing: Sendable {
         let (inode, now) = (context.metadata.tree.child(place.parent, place.name), context.now)
         var found = Set(lookups.sessions(.name(place), now: now))
         if let inode { found.formUnion(lookups.sessions(.inode(inode), now: now)) }
-        // A client that has not returned its lease is silent, and may have opened the file under it.
+        // A silent client has not returned its lease, and may have opened the file under it.
         found.formUnion(leases.holders(of: place.parent))
         if retains { found.insert(remover) } else { found.remove(remover) }
         found.formUnion(files.unknown(now: now))

@@ -71,7 +71,7 @@ struct Handover {
         case .tooLarge: "the mount has more open files and locks than its recovery log can hold"
         case .accessDenied: "the mount's key is revoked or has expired"
         default:
-            "the mount could not store its pending writes: \(String(cString: strerror(error.errno)))"
+            "\(SystemCallError("storing the pending writes", code: error.errno))"
         }
     }
 }

@@ -52,7 +52,7 @@ package final class MountMemory: @unchecked Sendable {
         guard header[1] == Self.version else {
             throw .fuse(
                 "the mount's recovery log has format \(header[1]), but this program reads only "
-                    + "format \(Self.version); use the release that serves the mount, or a newer one"
+                    + "format \(Self.version); use the mount's release or a newer one"
             )
         }
         try self.init(mapping: descriptor)

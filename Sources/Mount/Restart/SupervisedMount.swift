@@ -99,7 +99,7 @@ package final class SupervisedMount: Sendable {
         guard state.farewell != nil else { throw state.error }
     }
 
-    /// The process id cannot have been reused, because the status precedes the reaping.
+    /// The process id cannot have been reused, because the reaping also sets the status.
     package func signal(_ number: Int32) {
         observed.withLock { if $0.status == nil { kill(process, number) } }
     }
@@ -121,9 +121,9 @@ package final class SupervisedMount: Sendable {
             if deadStatus != nil { break }
             deadStatus = ThreadState(of: process)?.exitStatus
         }
-        let status = deadStatus ?? MountPoint.end(of: process, reaps: false)
-        observed.update { $0.status = status }
-        _ = MountPoint.end(of: process)
+        if let deadStatus { observed.update { $0.status = deadStatus } }
+        _ = MountPoint.end(of: process, reaps: false)
+        observed.update { $0.status = MountPoint.end(of: process) }
     }
 
     private func apply(_ message: MountMessage, _ didServe: (MountService) -> Void) {
