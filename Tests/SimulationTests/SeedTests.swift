@@ -257,6 +257,13 @@ private func expectNoFailure(
             probes: ["stopped", "killed", "partitioned", "replica-lost", "quota-full", "keys"])
     }
 
+    @Test("A mount's successor keeps its locks and files, and reports every loss (K30 to K34)")
+    func restarts() async throws {
+        try await expectNoFailure(
+            "restarts", from: 0, count: 560, batch: 28,
+            probes: ["call-failed", "crash-in-takeover", "loss-reported", "restarts-only"])
+    }
+
     @Test("The chunk servers alone restore every unchanged file at any instant (A1 to A6)")
     func archive() async throws {
         try await expectNoFailure("archive", from: 0, count: 10, probes: ["checked-after-deletion"])

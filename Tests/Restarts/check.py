@@ -1,0 +1,275 @@
+"""check.py CASE [ARGUMENT...]: restarts and kills the mounts of the cell in MARTLET_CELL.
+
+RestartTests runs these cases. `load` and `postgres` also print the length of the pauses.
+"""
+
+import ctypes
+import fcntl
+import mmap
+import os
+import shutil
+import signal
+import struct
+import subprocess
+import sys
+from pathlib import Path
+
+import loads
+from mounts import (
+    CELL,
+    FOLDER,
+    PROGRAM,
+    Call,
+    Command,
+    Mount,
+    error_of,
+    eventually,
+    martlet,
+    stopped,
+)
+
+
+def is_free(path, lock, *arguments):
+    """Whether another process can take a lock."""
+    script = f"import fcntl; fcntl.{lock}(open('{path}', 'r+'), 6, *{arguments})"
+    return subprocess.run([sys.executable, "-c", script], stderr=subprocess.DEVNULL).returncode == 0
+
+
+def write(path, content, flags=0):
+    """Returns the descriptor of a new, durable file."""
+    file = os.open(path, os.O_RDWR | os.O_CREAT | flags)
+    os.write(file, content)
+    os.fsync(file)
+    return file
+
+
+def survive(mount, other, name, replace):
+    """Everything that a program can hold keeps working after `replace`."""
+    home, seen = mount / name, other / name
+    (home / "list").mkdir(parents=True)
+    for number in range(1500):
+        (home / f"list/{number:0200}").touch()
+    data, removed = write(home / "data", b"a" * 8192), write(home / "removed", b"removed")
+    os.unlink(home / "removed")
+    nameless = os.open(home, os.O_RDWR | os.O_TMPFILE)
+    os.write(nameless, b"nameless")
+    os.fsync(nameless)
+    os.close(write(home / "bound", b"bound"))
+    bound = FOLDER / f"{name}-bound"
+    bound.touch()
+    subprocess.run(["mount", "--bind", home / "bound", bound], check=True)
+    os.unlink(home / "bound")
+    mapping = mmap.mmap(data, 8192)
+    mapping[4096:4100] = b"dirt"
+    whole, ranges = write(home / "whole", b""), write(home / "ranges", b"")
+    listing = os.scandir(home / "list")
+    names = [next(listing).name for _ in range(10)]
+    blocker = write(other / f"{name}-wanted", b"")
+    fcntl.flock(blocker, fcntl.LOCK_EX)
+    waiter = Call(fcntl.flock, os.open(mount / f"{name}-wanted", os.O_RDWR), fcntl.LOCK_EX)
+    waiter.wait_until_blocked()
+    os.chdir(home)
+    martlet("sync", mount.path)
+    # These locks are still in the journal.
+    fcntl.flock(whole, fcntl.LOCK_EX)
+    fcntl.lockf(ranges, fcntl.LOCK_EX, 10, 0)
+    fcntl.lockf(ranges, fcntl.LOCK_UN, 2, 4)
+
+    replace()
+
+    assert os.pread(removed, 99, 0) == b"removed" and os.pread(nameless, 99, 0) == b"nameless"
+    assert bound.read_bytes() == b"bound"
+    assert Path("data").stat().st_size == 8192
+    assert len(set(names + [entry.name for entry in listing])) == 1500
+    os.pwrite(data, b"new", 0)
+    mapping[4100:4104] = b"more"
+    mapping.flush()
+    os.fsync(data)
+    content = (seen / "data").read_bytes()
+    assert content[:4] == b"newa" and content[4096:4104] == b"dirtmore"
+    assert not is_free(seen / "whole", "flock")
+    assert [is_free(seen / "ranges", "lockf", 1, byte) for byte in (3, 4, 6)] == [False, True, False]
+    assert waiter.is_alive()
+    os.close(blocker)
+    waiter.result()
+    assert not is_free(other / f"{name}-wanted", "flock")
+    os.close(ranges)
+    fcntl.flock(whole, fcntl.LOCK_UN)
+    assert is_free(seen / "whole", "flock") and is_free(seen / "ranges", "lockf")
+    os.chdir("/")
+    subprocess.run(["umount", bound], check=True)
+
+
+def restart():
+    """A new program takes over, with unsynced writes and new options."""
+    newer = FOLDER / "newer"
+    shutil.copy(PROGRAM, newer)
+    with Mount("restarted", "cache=8MiB") as mount, Mount("other") as other:
+
+        def replace():
+            (mount / "unsynced").write_text("unsynced")
+            mount.restart("-o", "cache=16MiB", program=newer)
+
+        survive(mount, other, "restart", replace)
+        assert (other / "unsynced").read_text() == "unsynced"
+        assert os.readlink(f"/proc/{mount.server}/exe") == str(newer)
+        assert Path(f"/proc/{mount.server}/comm").read_text() == "martlet\n"
+        arguments = Path(f"/proc/{mount.server}/cmdline").read_text()
+        assert "cache=16MiB" in arguments and "cache=8MiB" not in arguments
+        assert (mount.restarts("request"), mount.restarts("crash")) == (1, 0)
+        assert "was restarted" in martlet("events")
+        martlet("sync", mount.path)
+
+
+def refusals():
+    """A restart that cannot succeed leaves the old process serving."""
+    martlet("mkdir", "/refusals")
+    key = FOLDER / "refusals.key"
+    martlet("key", "new", "refusals", "--path", "/refusals", "--output", key)
+    with Mount("refusing") as mount:
+        file = write(mount / "refusals/file", b"old")
+        assert "not a Martlet mount" in martlet("mount", "--restart", FOLDER, status=8)
+        assert "cannot change the option 'ro'" in mount.restart("-o", "ro", status=2)
+        assert "missing.key" in mount.restart("-o", "key=missing.key", status=1)
+        assert "is not the mount's key" in mount.restart("--key", key, status=1)
+        late = Command("mount", "--restart", mount.path, "--deadline", "5")
+        with stopped("chunkserver"):
+            os.pwrite(file, b"new", 0)
+            assert "before the deadline" in late.run(status=1)
+        os.fsync(file)
+        assert martlet("cat", "/refusals/file") == "new" and mount.restarts("request") == 0
+        os.close(file)
+        martlet("umount", mount.path)
+
+
+def keeper():
+    """The same things survive a crash, also after a restart has changed the program."""
+    newer = FOLDER / "newer-kept"
+    shutil.copy(PROGRAM, newer)
+    with Mount("kept", "keeper") as mount, Mount("other") as other:
+        mount.restart(program=newer)
+        survive(mount, other, "keeper", mount.kill)
+        assert os.readlink(f"/proc/{mount.server}/exe") == str(newer)
+        assert (mount.restarts("request"), mount.restarts("crash")) == (1, 1)
+        assert "crashed and was replaced" in martlet("events")
+        martlet("sync", mount.path)
+
+
+def open_uncached(mount, name):
+    """Returns a descriptor whose first page is cached, and whose page at 40 MiB is not."""
+    file = write(mount / name, b"first")
+    os.pwrite(file, b"last", 40 << 20)
+    os.fsync(file)
+    os.close(file)
+    mount.restart()
+    file = os.open(mount / name, os.O_RDONLY)
+    os.pread(file, 5, 0)
+    return file
+
+
+def wait_for_blocked_invalidation(mount):
+    """Without a leader, the mount drops the kernel's pages. That waits for a page being read."""
+    tasks = Path(f"/proc/{mount.server}/task")
+    eventually("an invalidation blocks", lambda: any(
+        "(invalidate) D" in stat.read_text() for stat in tasks.glob("*/stat")))
+
+
+def calls():
+    """A crash repeats a read, fails a change, and reports a lost write once."""
+    with Mount("calls", "keeper") as mount:
+        read = open_uncached(mount, "read")
+        log, changed = write(mount / "log", b"synced", os.O_APPEND), write(mount / "changed", b"")
+        root = os.open(mount.path, os.O_RDONLY)
+        with stopped("chunkserver"):
+            os.write(log, b" lost")
+            reader = Call(os.pread, read, 4, 40 << 20).wait_until_blocked()
+            syncer = Call(os.fsync, log).wait_until_blocked()
+            with stopped("master"):
+                changer = Call(os.ftruncate, changed, 5).wait_until_blocked()
+                wait_for_blocked_invalidation(mount)
+                mount.kill(waits=False)
+                eventually("the keeper notices", lambda: "successor" in mount.log.read_text())
+        assert reader.result() == b"last"
+        assert error_of(syncer.result) == "EIO" and error_of(os.fsync, log) is None
+        assert error_of(changer.result) == "EIO"
+        assert os.pread(log, 99, 0) in (b"synced", b"synced lost")
+        assert error_of(os.fsync, root) == "EIO" and error_of(os.fsync, root) is None
+        for file in read, log, changed, root:
+            os.close(file)
+        assert "/log" in martlet("umount", mount.path, status=1)
+
+
+def both_killed():
+    """If the keeper dies too, the next mount ends the calls that the dead process has left."""
+    with Mount("both", "keeper") as mount:
+        read = open_uncached(mount, "both")
+        again = Command("mount", CELL, mount.path)
+        with stopped("chunkserver"):
+            reader = Call(os.pread, read, 4, 40 << 20).wait_until_blocked()
+            with stopped("master"):
+                wait_for_blocked_invalidation(mount)
+                server = mount.server
+                os.kill(server, signal.SIGSTOP)
+                mount.process.kill()
+                os.kill(server, signal.SIGKILL)
+                eventually("the process dies", lambda: ") Z" in Path(f"/proc/{server}/stat").read_text())
+        again.run()
+        assert error_of(reader.result) in ("ENOTCONN", "ECONNABORTED", "EIO")
+        martlet("umount", mount.path)
+
+
+def crash_loop():
+    """The keeper gives up at its limit, and the mount can be mounted again."""
+    with Mount("looping", "keeper=2") as mount:
+        os.close(write(mount / "looping", b"synced"))
+        file = os.open(mount / "looping", os.O_RDONLY)
+        mount.kill()
+        assert os.pread(file, 99, 0) == b"synced"
+        mount.kill(waits=False)
+        assert mount.process.wait(60) == 1 and "2 times within a minute" in mount.log.read_text()
+        assert error_of(os.stat, mount / "looping") == "ENOTCONN"
+        with Mount("looping", "keeper") as again:
+            server = again.server
+            again.process.send_signal(signal.SIGTERM)
+            assert again.process.wait(60) == 0 and not Path(f"/proc/{server}").exists()
+
+
+def idmap():
+    """With the option, a bind mount can shift the owners. An older kernel refuses it."""
+    libc = ctypes.CDLL(None, use_errno=True)
+    child = subprocess.Popen(["unshare", "-U", "cat"], stdin=subprocess.PIPE)
+    namespace = f"/proc/{child.pid}/ns/user"
+    eventually("unshare", lambda: os.readlink(namespace) != os.readlink("/proc/self/ns/user"))
+    for kind in "ug":
+        Path(f"/proc/{child.pid}/{kind}id_map").write_text("0 100000 65536")
+    attributes = struct.pack("4Q", 0x100000, 0, 0, os.open(namespace, os.O_RDONLY))
+    child.communicate()
+    if tuple(map(int, os.uname().release.split(".")[:2])) < (6, 12):
+        (FOLDER / "mapped").mkdir()
+        assert "6.12" in martlet("mount", CELL, FOLDER / "mapped", "-o", "idmap", status=1)
+        return
+    with Mount("mapped", "idmap") as mount:
+        (mount / "idmap").mkdir()
+        (mount / "idmap").chmod(0o777)
+        shifted = FOLDER / "shifted"
+        shifted.mkdir()
+        tree = libc.open_tree(-100, bytes(mount / "idmap"), 1 | os.O_CLOEXEC)
+        assert libc.mount_setattr(tree, b"", 0x1000, attributes, 32) == 0, ctypes.get_errno()
+        assert libc.move_mount(tree, b"", -100, bytes(shifted), 4) == 0, ctypes.get_errno()
+        os.close(tree)
+        mount.restart()
+        script = "echo a > file && mkdir d && ln -s file l && chmod u+s file && echo b >> file"
+        subprocess.run(["sh", "-c", script], cwd=shifted, user=101000, group=101001, check=True)
+        for name in "file", "d", "l":
+            inside, outside = (mount / f"idmap/{name}").lstat(), (shifted / name).lstat()
+            assert (inside.st_uid, inside.st_gid, outside.st_uid) == (1000, 1001, 101000)
+        assert not (mount / "idmap/file").stat().st_mode & 0o4000
+        os.setxattr(mount / "idmap/file", "trusted.a", b"")
+        assert os.listxattr(mount / "idmap/file") == ["trusted.a"]
+        subprocess.run(["umount", shifted], check=True)
+
+
+if __name__ == "__main__":
+    cases = [restart, refusals, keeper, calls, both_killed, crash_loop, idmap]
+    cases += [loads.load, loads.many, loads.postgres]
+    {case.__name__: case for case in cases}[sys.argv[1]](*sys.argv[2:])
