@@ -1,6 +1,7 @@
 // The start of the request that one reader thread is serving, in the mount's shared memory. The
 // kernel itself writes it there, so no request can be taken without a trace (K35).
 
+import CFuse
 import Glibc
 
 struct RequestSlot: @unchecked Sendable {
