@@ -130,6 +130,8 @@ def refusals():
         file = write(mount / "refusals/file", b"old")
         assert "not a Martlet mount" in martlet("mount", "--restart", FOLDER, status=8)
         assert "cannot change the option 'ro'" in mount.restart("-o", "ro", status=2)
+        shutil.copy(key, mount / "refusals/key")
+        assert "is on the mount" in mount.restart("--key", mount / "refusals/key", status=2)
         assert "missing.key" in mount.restart("-o", "key=missing.key", status=1)
         assert "is not the mount's key" in mount.restart("--key", key, status=1)
         late = Command("mount", "--restart", mount.path, "--deadline", "5")

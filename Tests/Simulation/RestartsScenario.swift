@@ -330,7 +330,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
             directory = try program.makeDirectory(7, in: .root)
             try program.put(2, [1], in: directory)
         }
-        inMount { [self] server in
+        inMount { server in
             for _ in 0..<20 {
                 _ = try server.program.list(directory)
                 server.program.sleep(.milliseconds(200))

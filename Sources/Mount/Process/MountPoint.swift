@@ -77,6 +77,15 @@ package struct MountEntry: Hashable, Sendable {
         return nil
     }
 
+    /// Whether a file is on this file system.
+    package func contains(_ file: String) -> Bool {
+        var status = stat()
+        guard stat(file, &status) == 0 else { return false }
+        // See makedev(3).
+        let number = UInt64(status.st_dev)
+        return device == "\(number >> 8 & 0xFFF):\(number & 0xFF | number >> 12 & 0xFFFF_FF00)"
+    }
+
     /// All mounts of a process's namespace, in mounting order.
     package static func all(of process: String = "self") -> [MountEntry] {
         guard let file = fopen("/proc/\(process)/mountinfo", "re") else { return [] }

@@ -141,6 +141,12 @@ struct MountCommand: ParsableCommand {
         guard let entry = point.entry, point.isMartlet else {
             throw MartletError(.notFound, "\(point.path): not a Martlet mount")
         }
+        if let file = [ownProgram(), key ?? settings.key ?? ""].first(where: entry.contains) {
+            throw MartletError(
+                .usage,
+                "\(file) is on the mount, which cannot be read while it restarts; copy it elsewhere"
+            )
+        }
         // The mount process has another working directory.
         let keyWords = (key ?? settings.key).map { ["key=\"\(LocalFile.absolute($0))\""] } ?? []
         let words = settings.words.filter { MountOptions.name(of: $0) != "key" } + keyWords
