@@ -29,6 +29,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
     private(set) var isStopping = false
     /// Delegated to the mount, until the other client uses it.
     private var own = InodeID.root
+    private var faultsEnd: Instant?
 
     init(seed: UInt64, random: inout SeededRandom) {
         let staged = Story.allCases.count - 1
@@ -61,6 +62,14 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
     }
 
     // MARK: Steps
+
+    override func wait(_ interval: Interval) {
+        super.wait(interval)
+        if let end = faultsEnd, world.now >= end {
+            faultsEnd = nil
+            chaos?.calm()
+        }
+    }
 
     private func inMount(_ body: @escaping @Sendable (RestartableMount.Server) throws -> Void) {
         waitUntil("the takeover") { mount.isServing }
@@ -161,7 +170,9 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         if random.chance(1, of: 3) {
             let swarm = Swarm(random: &random, allowed: [.kill, .pause, .secede, .slowDisk])
             chaos = Chaos(world: world, swarm: swarm, random: &random)
-            chaos?.begin(until: world.now + .seconds(3))
+            let end = world.now + .seconds(3)
+            chaos?.begin(until: end)
+            faultsEnd = end
         }
         for round in 0..<count {
             if crashes, round > 0, random.chance(1, of: 2) {
@@ -177,7 +188,6 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
             waitRandomly(upTo: 100)
             mount.start()
         }
-        chaos?.calm()
         waitUntil("the takeover") { mount.isServing }
         waitRandomly(upTo: 300)
     }
