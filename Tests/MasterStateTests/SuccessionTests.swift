@@ -104,6 +104,22 @@ import Testing
         #expect(cell.metadata.tree.delegation(over: grown)?.holder == old)
     }
 
+    @Test("The last step waits for the size of an orphan, which no delegation blocks")
+    mutating func longerOrphan() throws {
+        let directory = cell.create("own", .directory)
+        let grown = cell.create("grown", in: directory, set: cell.sets[0])
+        cell.succeeds(.delegate([directory], names: 10))
+        cell.succeeds(.lock(.end(of: grown)))
+        #expect(cell.unlink("grown", in: directory, holders: [old]) == .done)
+        supersede(old, nonce: 1)
+        fence()
+        #expect(cell.change(.succeed(.finish)) == .retry)
+        var end = try #require(cell.metadata.owedEnds(through: .max, limit: 1) { _ in true }.first)
+        end.from = 9
+        cell.expect(.done, .confirmEnds([end]))
+        #expect(cell.change(.succeed(.finish)) == .done && cell.attributes(grown)?.size == 9)
+    }
+
     @Test("Repeating a journal's lock changes gives its final state, whatever part was committed")
     mutating func replay() {
         let directory = cell.create("own", .directory)

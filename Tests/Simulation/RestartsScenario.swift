@@ -20,7 +20,7 @@ import Wire
 final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
     private enum Story: String, CaseIterable {
         case lateWrite, cachedNames, lostPages, expired, slowTakeover, leasedOpen, repeatedReport
-        case programs
+        case syncedOrphan, programs
     }
     private static let mostProcesses = 6
 
@@ -58,6 +58,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         case .slowTakeover: delayTakeover()
         case .leasedOpen: removeLeasedFile()
         case .repeatedReport: crashBeforeReport()
+        case .syncedOrphan: crashWithSyncedOrphan()
         }
     }
 
@@ -354,6 +355,19 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         perform(observer) { try $0.files.unlink(directory, Program.name(2)) }
         mount.start()
         expectContent([1], opened, "orphans")
+    }
+
+    /// The masters do not know the size of a synced file when it is removed. Its directory may then
+    /// be recalled.
+    private func crashWithSyncedOrphan() {
+        let opened = open(2, Program.content(2), in: own)
+        inMount { [self] server in
+            try server.files.unlink(own, Program.name(2))
+            try server.files.syncNames()
+        }
+        if random.chance(1, of: 2) { perform(observer) { [self] in _ = try $0.list(own) } }
+        replaceProcess()
+        expectContent(Program.content(2), opened, "orphans")
     }
 
     /// A sync takes the error of a loss, and the process dies before the reply.

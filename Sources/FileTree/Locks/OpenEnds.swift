@@ -40,7 +40,9 @@ extension FileTree {
         let directories = Set(directories)
         guard locks.openEndCount > 0, !directories.isEmpty else { return }
         for inode in locks.lockedInodes(of: session) where isEndOpen(inode, by: session) {
-            if home(of: inode).map(directories.contains) ?? true { closeEnd(of: inode) }
+            // The session keeps its orphans, and a successor needs their sizes (K32).
+            let isOrphan = context.format >= Feature.successions.format && !isLinked(inode)
+            if home(of: inode).map(directories.contains) ?? !isOrphan { closeEnd(of: inode) }
         }
     }
 
@@ -98,6 +100,15 @@ extension FileTree {
         setSize(slot, inodes[slot].size + UInt64(max(end.from, known.from) - known.from))
         touch(slot)
         closeEnd(of: file)
+    }
+
+    /// Whether an expired session may have extended an orphan. No delegation blocks such a file.
+    package func hasLongerOrphan(_ session: SessionID) -> Bool {
+        locks.openEndCount > 0
+            && locks.lockedInodes(of: session).contains {
+                isEndOpen($0, by: session, isLonger: true) && !isLinked($0)
+                    && knownEnd(of: $0) != nil
+            }
     }
 
     /// Whether a directory or a file is delegated to the session.

@@ -73,6 +73,7 @@ extension MasterState {
         case .claim(let owners): try tree.passLocks(of: owners, from: earlier, to: session)
         case .replay(let changes): try tree.replay(changes, of: earlier, for: session)
         case .finish:
+            guard !earlier.contains(where: { tree.hasLongerOrphan($0) }) else { return .retry }
             predecessors.remove(of: session)
             for old in earlier { tree.freeLocks(of: old, at: time) }
         }
