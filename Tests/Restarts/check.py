@@ -88,7 +88,11 @@ def survive(mount, other, name, replace):
     content = (seen / "data").read_bytes()
     assert content[:4] == b"newa" and content[4096:4104] == b"dirtmore"
     assert not is_free(seen / "whole", "flock")
-    assert [is_free(seen / "ranges", "lockf", 1, byte) for byte in (3, 4, 6)] == [False, True, False]
+    assert [is_free(seen / "ranges", "lockf", 1, byte) for byte in (3, 4, 6)] == [
+        False,
+        True,
+        False,
+    ]
     assert waiter.is_alive()
     os.close(blocker)
     waiter.result()
@@ -172,8 +176,10 @@ def open_uncached(mount, name):
 def wait_for_blocked_invalidation(mount):
     """Without a leader, the mount drops the kernel's pages. That waits for a page being read."""
     tasks = Path(f"/proc/{mount.server}/task")
-    eventually("an invalidation blocks", lambda: any(
-        "(invalidate) D" in stat.read_text() for stat in tasks.glob("*/stat")))
+    eventually(
+        "an invalidation blocks",
+        lambda: any("(invalidate) D" in stat.read_text() for stat in tasks.glob("*/stat")),
+    )
 
 
 def calls():
@@ -214,7 +220,9 @@ def both_killed():
                 os.kill(server, signal.SIGSTOP)
                 mount.process.kill()
                 os.kill(server, signal.SIGKILL)
-                eventually("the process dies", lambda: ") Z" in Path(f"/proc/{server}/stat").read_text())
+                eventually(
+                    "the process dies", lambda: ") Z" in Path(f"/proc/{server}/stat").read_text()
+                )
         again.run()
         assert error_of(reader.result) in ("ENOTCONN", "ECONNABORTED", "EIO")
         martlet("umount", mount.path)

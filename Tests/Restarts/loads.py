@@ -29,7 +29,8 @@ class Run:
     def start(self, program, *arguments):
         steps = self.steps[f"{program.__name__} {len(self.steps)}"] = multiprocessing.Value("q")
         self.processes.append(
-            multiprocessing.Process(target=program, args=(self, steps, *arguments), daemon=True))
+            multiprocessing.Process(target=program, args=(self, steps, *arguments), daemon=True)
+        )
         self.processes[-1].start()
 
     def fails(self, call, *arguments):
@@ -44,6 +45,7 @@ class Run:
 
     def wait_for_progress(self):
         for name, steps in self.steps.items():
+
             def has_moved(steps=steps, start=steps.value):
                 assert all(process.is_alive() for process in self.processes), "a program has failed"
                 return steps.value > start + 1
@@ -73,11 +75,11 @@ def exercise(run, steps, path):
         # A mapping would get SIGBUS beyond the size that a crash leaves.
         if kind == 1 and start + len(data) <= len(model) and not run.crashes:
             with mmap.mmap(file, len(model)) as mapping:
-                mapping[start:start + len(data)] = data
+                mapping[start : start + len(data)] = data
         else:
-            data = data[:os.pwrite(file, data, start)]
+            data = data[: os.pwrite(file, data, start)]
         model.extend(bytes(max(0, start - len(model))))
-        model[start:start + len(data)] = data
+        model[start : start + len(data)] = data
 
     while not run.stop.is_set():
         has_failed = any([run.fails(change) for _ in range(choices.randrange(1, 5))])
@@ -89,9 +91,12 @@ def exercise(run, steps, path):
         os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
         found = os.pread(file, 1 << 20, 0)
         if found != model:
-            wrong = [at for at, pair in enumerate(zip(found, model, strict=False)) if len(set(pair)) > 1]
+            wrong = [
+                at for at, pair in enumerate(zip(found, model, strict=False)) if len(set(pair)) > 1
+            ]
             raise AssertionError(
-                f"{len(found)} bytes for {len(model)}; wrong: {wrong[:1] + wrong[-1:]}; {history[-6:]}")
+                f"{len(found)} bytes for {len(model)}; wrong: {wrong[:1] + wrong[-1:]}; {history[-6:]}"
+            )
         steps.value += 1
 
 
@@ -139,7 +144,7 @@ def commit(run, steps, path):
             database = database or sqlite3.connect(path, isolation_level=None)
             if run.stop.is_set():
                 assert database.execute("pragma integrity_check").fetchall() == [("ok",)]
-                assert set(committed) <= {n for n, in database.execute("select n from t")}
+                assert set(committed) <= {n for (n,) in database.execute("select n from t")}
                 return
             # Without EXTRA, SQLite does not sync the removal of its journal.
             database.execute("pragma synchronous = extra")
@@ -168,8 +173,10 @@ def replace_repeatedly(mount, how, count, between):
             time.sleep(0.005)
         replacement.result()
     between()
-    print(f"{count} times {how}: median pause {statistics.median(pauses):.2f} s, "
-          f"longest {max(pauses):.2f} s")
+    print(
+        f"{count} times {how}: median pause {statistics.median(pauses):.2f} s, "
+        f"longest {max(pauses):.2f} s"
+    )
 
 
 def load(how, count):
@@ -208,7 +215,7 @@ def many(count):
         for how in "restart", "kill":
             replace_repeatedly(mount, how, 3, lambda: None)
         assert all(os.pread(file, 9, 0) == b"data" for file in files)
-        for name in names[::len(names) // 100]:
+        for name in names[:: len(names) // 100]:
             with open(other / name) as file:
                 try:
                     fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -223,10 +230,16 @@ def postgres(how, count):
     sockets = FOLDER / f"sockets-{how}"
     sockets.mkdir()
     sockets.chmod(0o777)
-    settings = {"user": 65534, "cwd": "/", "env": {"PGHOST": str(sockets), "PGDATABASE": "postgres"}}
+    settings = {
+        "user": 65534,
+        "cwd": "/",
+        "env": {"PGHOST": str(sockets), "PGDATABASE": "postgres"},
+    }
 
     def call(program, *words):
-        return subprocess.run([programs / program, *words], capture_output=True, text=True, **settings)
+        return subprocess.run(
+            [programs / program, *words], capture_output=True, text=True, **settings
+        )
 
     with Mount(f"postgres-{how}", "keeper=1000") as mount:
         data = mount / f"postgres-{how}"
@@ -245,8 +258,13 @@ def postgres(how, count):
                 words = [programs / "postgres", "-D", data, "-k", sockets, "-h", ""]
                 server = subprocess.Popen(words, stderr=log, **settings)
             number = len(committed) * 1000 + random.randrange(1000)
-            result = call("psql", "-c", "create table if not exists t (n int)",
-                          "-c", f"insert into t values ({number})")
+            result = call(
+                "psql",
+                "-c",
+                "create table if not exists t (n int)",
+                "-c",
+                f"insert into t values ({number})",
+            )
             if "INSERT 0 1" not in result.stdout:
                 assert not committed or how == "kill", result.stderr
                 return False
@@ -266,8 +284,12 @@ def postgres(how, count):
         try:
             replace_repeatedly(mount, how, int(count), commit_rows)
             assert set(committed) <= set(map(int, call("psql", "-Atc", "table t").stdout.split()))
-            sums = call("psql", "-Atc", """select (select sum(abalance) from pgbench_accounts),
-                (select sum(bbalance) from pgbench_branches), sum(delta) from pgbench_history""")
+            sums = call(
+                "psql",
+                "-Atc",
+                """select (select sum(abalance) from pgbench_accounts),
+                (select sum(bbalance) from pgbench_branches), sum(delta) from pgbench_history""",
+            )
             assert len(set(sums.stdout.strip().split("|"))) == 1 and sums.returncode == 0, sums
             assert how == "kill" or "ERROR" not in Path(log.name).read_text()
             print(f"{len(committed)} committed rows are present, and the balances agree")

@@ -15,6 +15,7 @@ from pathlib import Path
 PROGRAM = os.environ["MARTLET"]
 CELL = Path(os.environ["MARTLET_CELL"])
 FOLDER = CELL.parent
+PATIENCE = int(os.environ.get("PATIENCE", 120))
 MNT_FORCE, MNT_DETACH = 1, 2
 
 
@@ -34,7 +35,10 @@ class Command:
     def __init__(self, *words):
         self.process = subprocess.Popen(
             ["sh", "-c", 'read _ && exec "$@"', "-", PROGRAM, *words],
-            stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+            stdin=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
 
     def run(self, status=0):
         errors = self.process.communicate("\n", 300)[1]
@@ -42,7 +46,7 @@ class Command:
         return errors
 
 
-def eventually(what, holds, limit=int(os.environ.get("PATIENCE", 120))):
+def eventually(what, holds, limit=PATIENCE):
     end = time.monotonic() + limit
     while not (result := holds()):
         assert time.monotonic() < end, f"timed out until {what}"
@@ -75,6 +79,7 @@ class Call(threading.Thread):
 
     def wait_until_blocked(self):
         """Returns once the thread waits for the reply to a FUSE request, or for a page."""
+
         def is_blocked():
             assert self.is_alive(), f"the call has returned: {self.value or self.error}"
             place = Path(f"/proc/self/task/{self.native_id}/wchan").read_text()
