@@ -27,4 +27,25 @@ import Wire
         try client.flush(file)
         client.close()
     }
+
+    @Test("The late withdrawal of an earlier attempt does not interrupt a change")
+    func lateWithdrawal() throws {
+        let cell = try FakeCell()
+        let client = try cell.client()
+        _ = try client.make("first")
+        final class Attempts: Sendable {
+            let count = Atomic<Int>(0)
+        }
+        let attempts = Attempts()
+        cell.setFaults {
+            $0.metadata = { request in
+                guard case .change(.create) = request.body else { return nil }
+                let isFirst = attempts.count.wrappingAdd(1, ordering: .relaxed).newValue == 1
+                return isFirst ? .outcome(.failed(.interrupted)) : nil
+            }
+        }
+        _ = try client.make("second")
+        #expect(attempts.count.load(ordering: .relaxed) == 2)
+        client.close()
+    }
 }

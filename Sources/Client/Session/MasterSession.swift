@@ -337,6 +337,9 @@ extension MasterSession {
             case .outcome(.failed(.busy)):
                 logWait(master, "the leader is overloaded")
                 try pause(&overload, deadline, atMost: Limits.retryLast)
+            // The withdrawal of an earlier attempt can arrive late and remove this one. If the
+            // call itself was cancelled, the loop ends at its check of the deadline.
+            case .outcome(.failed(.interrupted)): continue
             case .outcome(.failed(let error)): throw error
             default: return (reply, isRepeated)
             }
