@@ -94,9 +94,8 @@ def exercise(run, steps, path):
             wrong = [
                 at for at, pair in enumerate(zip(found, model, strict=False)) if len(set(pair)) > 1
             ]
-            raise AssertionError(
-                f"{len(found)} bytes for {len(model)}; wrong: {wrong[:1] + wrong[-1:]}; {history[-6:]}"
-            )
+            sizes = f"{len(found)} bytes for {len(model)}"
+            raise AssertionError(f"{sizes}; wrong: {wrong[:1] + wrong[-1:]}; {history[-6:]}")
         steps.value += 1
 
 
