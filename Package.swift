@@ -125,6 +125,11 @@ let package = Package(
             path: "Sources/martlet", files: ["Page/index.html", "Page/page.css", "Page/page.js"],
             settings: unoptimized),
 
+        // The Kubernetes driver without gRPC. Its program is declared below.
+        module(
+            "CSIDriver", "Base", "Platform", "Wire", "Transport", "Client", "Mount", "MartletKit",
+            "VolumeTools", "MartletAdmin", log, settings: unoptimized),
+
         // Test tools.
         module("DiskModel", "Base", "Store", path: "Tests/DiskModel"),
         module(
@@ -149,8 +154,9 @@ let package = Package(
         tests("CachingTests", "Base", "Caching", optimized: true),
         tests("ChunkServerTests", "Base", "Store", "Wire", "Node", "ChunkServer", "DiskModel"),
         tests("ClientTests", "Base", "Platform", "Wire", "Transport", "Client", nioCore, nioPosix),
-        tests("ClusterTests", "Base", "MartletKit"),
+        tests("ClusterTests", "Base", "Platform", "Wire", "MartletKit", "CSIDriver"),
         tests("ConsensusTests", "Base", "Consensus", optimized: true),
+        tests("CSIDriverTests", "Base", "MartletKit", "CSIDriver"),
         tests("ExplorationTests", "Base", "Exploration"),
         tests(
             "MartletAdminTests", "Base", "Platform", "Placement", "Wire", "Transport", "Supervisor",
@@ -172,6 +178,32 @@ let package = Package(
         tests("WireTests", "Base", "MasterState", "Wire"),
     ]
 )
+
+// gRPC brings Foundation and a second BoringSSL, so only a build that asks for it fetches it.
+if Context.environment["MARTLET_CSI"]?.isEmpty == false {
+    package.dependencies += [
+        .package(url: "https://github.com/grpc/grpc-swift-2", .upToNextMinor(from: "2.4.0")),
+        .package(
+            url: "https://github.com/grpc/grpc-swift-nio-transport", .upToNextMinor(from: "2.9.0")),
+        .package(url: "https://github.com/grpc/grpc-swift-protobuf", .upToNextMinor(from: "2.4.0")),
+        .package(
+            url: "https://github.com/apple/swift-protobuf", .upToNextMinor(from: "1.39.0"),
+            traits: []),
+    ]
+    let grpc: Target.Dependency = .product(name: "GRPCCore", package: "grpc-swift-2")
+    let grpcPosix: Target.Dependency = .product(
+        name: "GRPCNIOTransportHTTP2Posix", package: "grpc-swift-nio-transport")
+    let grpcProtobuf: Target.Dependency = .product(
+        name: "GRPCProtobuf", package: "grpc-swift-protobuf")
+    let protobuf: Target.Dependency = .product(name: "SwiftProtobuf", package: "swift-protobuf")
+    let driver = program(
+        "martlet-csi", "Base", "Platform", "Wire", "Transport", "MartletKit", "MartletAdmin",
+        "CSIDriver", log, arguments, grpc, grpcPosix, grpcProtobuf, protobuf,
+        path: "Sources/martlet-csi", settings: unoptimized)
+    driver.exclude = ["Messages/csi.proto", "Messages/registration.proto"]
+    package.targets.append(driver)
+    package.products.append(.executable(name: "martlet-csi", targets: ["martlet-csi"]))
+}
 
 // SwiftPM links all test targets into one program. MARTLET_TESTS names the ones to build.
 if let selected = Context.environment["MARTLET_TESTS"]?.split(separator: " "), !selected.isEmpty {

@@ -16,7 +16,7 @@ struct TextFile {
     let path: String
     let lines: [String]
     var isSwift: Bool { path.hasSuffix(".swift") }
-    var isGenerated: Bool { lines.first?.contains("generated") ?? false }
+    var isGenerated: Bool { name.hasSuffix(".pb.swift") }
     var name: String { String(path.split(separator: "/").last ?? "") }
 
     /// The code of each line: without comment and without the text of string literals.
@@ -98,13 +98,16 @@ enum Repository {
             + files(in: ".ci") + single.compactMap(file)
     }
 
-    /// All targets, from the dump that MARTLET_PACKAGE names, or else from the text.
+    /// All targets, from the dump that MARTLET_PACKAGE names, or else from the text. A dump lacks
+    /// the targets that depend on a variable.
     static let targets: [TargetDescription] = {
         let named = ProcessInfo.processInfo.environment["MARTLET_PACKAGE"]
-        if let named, let dump = FileManager.default.contents(atPath: named) {
-            return targets(dump: dump)
+        let written = targets(text: file("Package.swift")?.lines ?? [])
+        guard let named, let dump = FileManager.default.contents(atPath: named) else {
+            return written
         }
-        return targets(text: file("Package.swift")?.lines ?? [])
+        let dumped = targets(dump: dump)
+        return dumped + written.filter { target in !dumped.contains { $0.name == target.name } }
     }()
 
     private static func targets(dump: Data) -> [TargetDescription] {
@@ -129,6 +132,8 @@ enum Repository {
         let known = [
             "log": "Logging", "nioCore": "NIOCore", "nioPosix": "NIOPosix", "nioHTTP": "NIOHTTP1",
             "nioSSL": "NIOSSL", "deque": "DequeModule", "arguments": "ArgumentParser",
+            "grpc": "GRPCCore", "grpcPosix": "GRPCNIOTransportHTTP2Posix",
+            "grpcProtobuf": "GRPCProtobuf", "protobuf": "SwiftProtobuf",
         ]
         return body.matches(of: call).map { match in
             var path: String?

@@ -15,7 +15,7 @@ private let shellFiles: Set<String> = [
 /// Who may speak to the system directly.
 private let systemModules: Set<String> = [
     "Platform", "Storage", "Transport", "Node", "Client", "Mount", "MartletKit", "MartletAdmin",
-    "VolumeTools", "martlet",
+    "VolumeTools", "martlet", "CSIDriver", "martlet-csi",
 ]
 
 private func isPure(_ file: TextFile) -> Bool {
