@@ -9,6 +9,7 @@ from . import api, csi, processes
 from .base import Failure, expect, expect_failure, succeeds, wait
 from .site import (
     DRIVER,
+    NODE_SOCKET,
     await_event,
     await_release,
     cell_volumes,
@@ -19,6 +20,7 @@ from .site import (
     remove,
     request_claim,
     shell,
+    staging_path,
     static_claim,
     test,
 )
@@ -60,7 +62,7 @@ def sub_path() -> None:
 @test
 def quota() -> None:
     """The size of a claim is a quota, which grows while a pod uses it."""
-    claim("small", "16Mi")
+    handle = claim("small", "16Mi")
     pod("writer", "small")
     size = "df -k /data | awk 'END { print $(NF - 4) }'"
     fill = "dd if=/dev/zero of=/data/file bs=1M count=24 conv=fsync"
@@ -74,15 +76,9 @@ def quota() -> None:
     )
     shell("writer", fill)
     wait("df shows the new size", lambda: shell("writer", size) == "65536")
-
-    def reported() -> list[int]:
-        summary = json.loads(api.request("GET", "/api/v1/nodes/node-1/proxy/stats/summary"))
-        volumes = [volume for each in summary["pods"] for volume in each.get("volume", [])]
-        return [
-            each["usedBytes"] for each in volumes if each.get("pvcRef", {}).get("name") == "small"
-        ]
-
-    wait("the kubelet reports the usage", lambda: reported() == [24 << 20])
+    reply = csi.call(NODE_SOCKET, "NodeGetVolumeStats", {1: handle, 2: staging_path(handle)})
+    usage = csi.decode(reply[1])
+    expect((usage[2], usage[3]), (64 << 20, 24 << 20))
 
 
 @test

@@ -77,6 +77,17 @@ def frozen(handle: str) -> Iterator[None]:
         signal_all(pids, signal.SIGCONT)
 
 
+def unstage(handle: str) -> None:
+    """The kubelet would first call stat(2) on the mount, and wait for as long as that hangs."""
+    csi.call(NODE_SOCKET, "NodeUnstageVolume", {1: handle, 2: staging_path(handle)})
+    wait("all volumes are unstaged", lambda: not martlet_mounts())
+
+
+def evict(name: str) -> None:
+    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}
+    api.request("POST", f"{api.location('pods', NAMESPACE)}/{name}/eviction", eviction)
+
+
 def stored(handle: str, name: str) -> str:
     return operator(f"martlet cat /kubernetes/volumes/{handle}/data/{name}")
 
@@ -121,9 +132,9 @@ def recursive_cleanup() -> None:
     handle = claim("data")
     pod("user", "data")
     shell("user", "mkdir /data/tree; echo precious >/data/tree/file; sync /data/tree/file")
-    unstage = {1: handle, 2: staging_path(handle)}
+    request = {1: handle, 2: staging_path(handle)}
     expect_failure(
-        "FAILED_PRECONDITION", lambda: csi.call(NODE_SOCKET, "NodeUnstageVolume", unstage)
+        "FAILED_PRECONDITION", lambda: csi.call(NODE_SOCKET, "NodeUnstageVolume", request)
     )
     with open(target_path("user", handle) + "/tree/file") as busy:
         remove("pods", "user")
@@ -186,7 +197,7 @@ def stuck_pod() -> None:
     run("umount", "--lazy", staging_path(handles["missing"]))
     with frozen(handles["hung"]):
         remove("pods", *handles)
-        wait("the volumes are unstaged", lambda: not martlet_mounts())
+        unstage(handles["hung"])
 
 
 @test
@@ -226,11 +237,13 @@ def stray_clone() -> None:
     shell("writer", "cd /data; mkdir tree; cd tree; touch $(seq 500); sync .")
     socket = controller_socket()
     request = {1: "stray", 2: {1: 1 << 30}, 3: csi.capability(), 6: {2: {1: handle}}}
-    # The clone's snapshot waits for the write lease of the hung mount.
-    shell("writer", "echo dirty >/data/file")
+    # The clone's snapshot waits for the write lease of the hung mount. The listing recalls the
+    # delegation of the top directory, for which the call would wait before it begins.
+    operator(f"martlet ls /kubernetes/volumes/{handle}/data")
+    shell("writer", "echo dirty >/data/tree/1")
     with ThreadPoolExecutor(1) as pool, frozen(handle):
         call = pool.submit(csi.call, socket, "CreateVolume", request)
-        wait("the clone begins", lambda: "/kubernetes/volumes/stray" in cell_volumes())
+        wait("the clone begins", lambda: "/kubernetes/volumes/stray" in cell_volumes(), limit=60)
         signal_all(processes.with_arguments("martlet-csi", "controller"), signal.SIGKILL)
         expect_failure("", call.result)
     wait("the clone is removed", lambda: cell_volumes() == [f"/kubernetes/volumes/{handle}"])
@@ -291,13 +304,8 @@ def hung_shutdown() -> None:
         run("kubectl", "delete", "pods", f"--namespace={NAMESPACE}", f"--selector={servers}")
         drain = "--force --ignore-daemonsets --delete-emptydir-data"
         run("kubectl", "drain", "node-1", *drain.split())
-        wait("the volume is unstaged", lambda: not martlet_mounts())
+        unstage(handle)
     finally:
         run("kubectl", "uncordon", "node-1")
     await_release()
     expect(stored(handle, "file"), "synced")
-
-
-def evict(name: str) -> None:
-    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}
-    api.request("POST", f"{api.location('pods', NAMESPACE)}/{name}/eviction", eviction)

@@ -1,5 +1,6 @@
 """Unpack the programs of the cluster into a folder, and build the image of the test pods."""
 
+import re
 import shutil
 import sys
 import tempfile
@@ -46,8 +47,12 @@ def write_test_image(packages: Path, archive: Path) -> None:
         busybox = shutil.copy(next(packages.glob("debian/**/bin/busybox")), programs)
         for applet in set(run(busybox, "--list").split()) - {"busybox"}:
             (programs / applet).symlink_to("busybox")
+        # Debian's BusyBox has no flock.
+        for file in ["/usr/bin/flock", *re.findall(r"(/\S+) \(0x", run("ldd", "/usr/bin/flock"))]:
+            Path(scratch + file).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(file, scratch + file)
         shutil.copy(Path(__file__).with_name("writer.sh"), programs)
         idle = ["sh", "-c", "trap exit TERM; while :; do sleep 3600 & wait; done", "idle"]
         write_image(
-            archive, TEST_IMAGE, [Path(scratch)], {"Entrypoint": idle, "Env": ["PATH=/bin"]}
+            archive, TEST_IMAGE, [Path(scratch)], {"Entrypoint": idle, "Env": ["PATH=/bin:/usr/bin"]}
         )
