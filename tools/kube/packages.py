@@ -54,5 +54,8 @@ def write_test_image(packages: Path, archive: Path) -> None:
         shutil.copy(Path(__file__).with_name("writer.sh"), programs)
         idle = ["sh", "-c", "trap exit TERM; while :; do sleep 3600 & wait; done", "idle"]
         write_image(
-            archive, TEST_IMAGE, [Path(scratch)], {"Entrypoint": idle, "Env": ["PATH=/bin:/usr/bin"]}
+            archive,
+            TEST_IMAGE,
+            [Path(scratch)],
+            {"Entrypoint": idle, "Env": ["PATH=/bin:/usr/bin"]},
         )

@@ -35,18 +35,18 @@ def attempt(name: str) -> bool:
 
 def main(names: list[str]) -> int:
     passed = failed = 0
+    needs_check = True
     try:
         for name in names:
-            # A test may have left a broken release, or objects, behind.
-            if passed == 0 or failed:
+            # An earlier run or a failed test may have left objects or a broken release.
+            if needs_check:
                 if not api.items("deployments", site.NAMESPACE):
                     site.install()
                 site.await_release()
                 site.clean_up()
-            if attempt(name):
-                passed += 1
-            else:
-                failed += 1
+            needs_check = not attempt(name)
+            passed += not needs_check
+            failed += needs_check
     except Failure as failure:
         print(f"the tests cannot go on: {failure}")
         succeeds(describe_cluster)
