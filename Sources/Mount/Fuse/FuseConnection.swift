@@ -67,6 +67,7 @@ struct FuseConnection: @unchecked Sendable {
         let buffer = Self.makeBuffer()
         defer { buffer.deallocate() }
         memory.initSlot.copy(to: buffer)
+        if operations.options.allowsIDMaps { NewerCapabilities.requestIDMaps() }
         Self.nextReply.store(.repeated, ordering: .relaxed)
         process(buffer, count: memory.initSlot.length)
     }

@@ -22,6 +22,7 @@ enum FuseOpcode {
     static let repeatable: Set<UInt32> = [
         1, 3, 5, 15, 17, 18, 20, 22, 23, 25, 27, 28, 29, 30, 31, 32, 33, 34, 40, 44, 46, 50, 52,
     ]
+    fileprivate static let setExtended: UInt32 = 21
     fileprivate static let initialize: UInt32 = 26
     fileprivate static let create: UInt32 = 35
     /// The kernel sends this only to file systems on block devices.
@@ -40,10 +41,19 @@ enum FuseOpcode {
         // An O_TMPFILE request has the name "/", which no other file can have.
         case makeNameless: known = create
         case statx: known = mapBlock
+        case setExtended: return shortenExtended(request)
         case initialize: return NewerCapabilities.noteOffer(request)
         default: return
         }
         request.mem.storeBytes(of: known, toByteOffset: 4, as: UInt32.self)
+    }
+
+    /// Removes the last 8 bytes of a long fuse_setxattr_in, and moves their only flag to `flags`.
+    private static func shortenExtended(_ request: fuse_buf) {
+        guard NewerCapabilities.reportsSetGroup else { return }
+        let words = request.mem.assumingMemoryBound(to: Int32.self)
+        if words[12] & 1 != 0 { words[11] |= NewerCapabilities.clearsSetGroup }
+        memmove(request.mem + 48, request.mem + 56, request.size - 56)
     }
 }
 
@@ -93,6 +103,8 @@ enum NewerCapabilities {
     /// libfuse requests PARALLEL_DIROPS, but omits it from its reply. The kernel then serializes
     /// lookups under a lock that even SIGKILL cannot interrupt.
     private static let parallelLookups: UInt32 = 1 << 18
+    /// SETXATTR_EXT of Linux 5.13.
+    private static let longSetExtended: UInt32 = 1 << 29
     /// INIT_EXT, which makes `flags2` valid. The other two are bits of `flags2`.
     private static let extended: UInt32 = 1 << 30
     /// DIRECT_IO_ALLOW_MMAP of Linux 6.6, and ALLOW_IDMAP of Linux 6.12.
@@ -104,6 +116,12 @@ enum NewerCapabilities {
     /// Whether a handle with direct I/O accepts MAP_SHARED.
     static var allowsDirectMapping: Bool { offered.load(ordering: .relaxed) & directMapping != 0 }
     static var offersIDMaps: Bool { offered.load(ordering: .relaxed) & idMaps != 0 }
+    /// Whether the kernel decides if a new ACL clears set-gid. Only the kernel knows the caller's
+    /// groups on an idmapped mount. It then adds `clearsSetGroup` to the flags of setxattr.
+    static var reportsSetGroup: Bool {
+        offersIDMaps && wanted.load(ordering: .relaxed) & idMaps != 0
+    }
+    static let clearsSetGroup: Int32 = 1 << 30
     static func requestIDMaps() { wanted.bitwiseOr(idMaps, ordering: .relaxed) }
 
     /// Reads the fuse_init_in that follows the header of 40 bytes.
@@ -115,7 +133,7 @@ enum NewerCapabilities {
     static func accept(in reply: UnsafeMutableRawPointer) {
         let words = reply.assumingMemoryBound(to: UInt32.self)
         let agreed = offered.load(ordering: .relaxed) & wanted.load(ordering: .relaxed)
-        words[3] |= parallelLookups
+        words[3] |= parallelLookups | (reportsSetGroup ? longSetExtended : 0)
         guard agreed != 0 else { return }
         words[3] |= extended
         words[8] |= agreed

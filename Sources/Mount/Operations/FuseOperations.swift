@@ -420,7 +420,8 @@ extension FuseOperations {
         _ value: UnsafeRawBufferPointer, _ flags: Int32
     ) {
         request.perform { (cancellation) throws(FileError) in
-            guard flags & ~(MARTLET_XATTR_CREATE | MARTLET_XATTR_REPLACE) == 0 else {
+            let clearing = NewerCapabilities.clearsSetGroup
+            guard flags & ~(MARTLET_XATTR_CREATE | MARTLET_XATTR_REPLACE | clearing) == 0 else {
                 throw .invalid
             }
             var wanted: ExtendedFlags = []
@@ -440,7 +441,10 @@ extension FuseOperations {
             // A default ACL does not change the mode.
             guard strcmp(name, "system.posix_acl_access") == 0 else { return }
             // A caller outside the file's group must not keep set-gid on it.
-            let isPrivileged = request.caller.user == 0 || request.isMember(of: file.group)
+            let isPrivileged =
+                NewerCapabilities.reportsSetGroup
+                ? flags & clearing == 0
+                : request.caller.user == 0 || request.isMember(of: file.group)
             if file.mode & 0o2000 != 0, !isPrivileged {
                 var changes = AttributeChanges()
                 changes.mode = file.mode & ~0o2000
