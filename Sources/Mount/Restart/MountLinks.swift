@@ -31,9 +31,13 @@ package struct MountLinks: Sendable {
     /// To the `martlet mount --restart` that waits for this process.
     package var requester: DescriptorChannel?
     package var inherited: MountDescriptors?
+    /// A copy of the key file in memory, from the keeper.
+    var keys: Descriptor?
     package var roles: Set<Role> = []
 
     package init() {}
+
+    package var keyPath: String? { keys?.path }
 
     /// Adopts the descriptors that the option names, and closes all others above standard error.
     /// Must be called before any thread starts. Returns nil if the text is malformed.
@@ -57,6 +61,7 @@ package struct MountLinks: Sendable {
         let descriptors = numbers.mapValues { Descriptor(owning: $0) }
         parent = descriptors["parent"].map { DescriptorChannel($0) }
         requester = descriptors["requester"].map { DescriptorChannel($0) }
+        keys = descriptors["keys"]
         if let fuse = descriptors["fuse"], let log = descriptors["log"] {
             inherited = MountDescriptors(fuse: fuse, log: log)
         }
@@ -67,7 +72,7 @@ package struct MountLinks: Sendable {
     private var descriptors: [(name: String, number: Int32)] {
         let all = [
             ("parent", parent?.socket), ("requester", requester?.socket),
-            ("fuse", inherited?.fuse), ("log", inherited?.log),
+            ("fuse", inherited?.fuse), ("log", inherited?.log), ("keys", keys),
         ]
         return all.compactMap { name, descriptor in descriptor.map { (name, $0.number) } }
     }
@@ -115,6 +120,16 @@ package struct MountLinks: Sendable {
 extension Descriptor {
     /// A path that names the file in this process and in its new children, even if it was deleted.
     var path: String { "/proc/self/fd/\(number)" }
+
+    /// A file in memory that only its owner can read.
+    static func privateFile(_ text: String) throws(SystemCallError) -> Descriptor {
+        let file = try Descriptor(martlet_memory_file("martlet keys"), from: "memfd_create")
+        let count = text.utf8.count
+        guard fchmod(file.number, 0o600) == 0, pwrite(file.number, text, count, 0) == count else {
+            throw SystemCallError("writing a file in memory")
+        }
+        return file
+    }
 
     /// The file of the running program.
     static func ownProgram() throws(SystemCallError) -> Descriptor {

@@ -7,11 +7,13 @@
 
 import ArgumentParser
 import Base
+import Client
 import Glibc
 import MartletKit
 import Mount
 import Platform
 import Transport
+import Wire
 
 struct MountCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -79,7 +81,7 @@ struct MountCommand: ParsableCommand {
         do {
             let source = MountSource(self.source)
             let address = try CellChoice(source.cell, key: key ?? settings.key).address
-            let target = try address.target()
+            let target = try Self.target(of: source, address, links)
             try FuseSession.checkLibrary()
             if links.inherited == nil { try Self.prepare(point, named: mountpoint) }
             guard foreground else { return try detach(source, address, point, settings) }
@@ -100,6 +102,18 @@ struct MountCommand: ParsableCommand {
             }
             throw failure
         }
+    }
+
+    /// Uses the keeper's copy of the keys if the key file is gone, or now has another client's key.
+    private static func target(of source: MountSource, _ address: CellAddress, _ links: MountLinks)
+        throws -> CellTarget
+    {
+        guard let copy = links.keyPath else { return try address.target() }
+        let kept = try CellChoice(source.cell, key: copy).address.target()
+        guard let found = try? address.target(), found.cell == kept.cell,
+            found.keys.current.client?.id == kept.keys.current.client?.id
+        else { return kept }
+        return found
     }
 
     private static func prepare(_ point: MountPoint, named name: String) throws {

@@ -32,10 +32,14 @@ struct MountServer {
         }
         FuseSession.prepareProcess()
         startLogging(to: logPath)
-        if let crashLimit = options.crashLimit, !links.roles.contains(.kept) {
-            return MountKeeper(settings, crashLimit: crashLimit, log: Logger(label: "keeper")).run()
-        }
         KeyFile.follow(keyPath, target.keys, of: target.cell)
+        if let crashLimit = options.crashLimit, !links.roles.contains(.kept) {
+            let keeper = MountKeeper(settings, crashLimit: crashLimit, log: Logger(label: "keeper"))
+            {
+                [target] in KeyFile(target.keys.all, of: target.cell).text
+            }
+            return keeper.run()
+        }
         let logger = Logger(label: "mount")
         let session = try settings.whileStarting { try start(logger) }
         if let address = options.metrics { serveMetrics(of: session, on: address, logger) }
