@@ -314,6 +314,7 @@ package final class FuseSession: Sendable {
         _ program: Descriptor, _ arguments: [String], for requester: DescriptorChannel,
         until end: Instant
     ) -> String {
+        requester.report(.restarting)
         memory[.key] = fileSystem.ownKey?.id ?? 0
         var next = links
         (next.inherited, next.requester) = (descriptors, requester)

@@ -19,6 +19,8 @@ enum MountMessage: Sendable {
     case restart(until: Instant, options: String, program: Descriptor)
     // From the mount process.
     case serving(MountService)
+    /// It is this request's turn.
+    case restarting
     case restarted
     case suspended
     /// With a description of the lost changes, if there were any.
@@ -38,6 +40,7 @@ enum MountMessage: Sendable {
                 MountService(
                     descriptors: MountDescriptors(fuse: descriptors[0], log: descriptors[1]),
                     program: descriptors[2], arguments: Array(words.dropFirst(2)), device: text))
+        case "restarting": self = .restarting
         case "restarted": self = .restarted
         case "suspended": self = .suspended
         case "unmounted": self = .unmounted(loss: text)
@@ -57,6 +60,7 @@ extension DescriptorChannel {
             try send(
                 ["serving", service.device ?? ""] + service.arguments,
                 [service.descriptors.fuse, service.descriptors.log, service.program])
+        case .restarting: try send(["restarting"])
         case .restarted: try send(["restarted"])
         case .suspended: try send(["suspended"])
         case .unmounted(let loss): try send(["unmounted", loss ?? ""])

@@ -18,16 +18,7 @@ package enum MountRestart {
             throw MountProcessError("only root and the user who mounted it can restart a mount")
         }
         let end = BootClock.now() + limit
-        let channel = try connect(to: entry, until: end)
-        let reply: MountMessage?
-        do throws(SystemCallError) {
-            try channel.send(.restart(until: end, options: options, program: try .ownProgram()))
-            reply = try channel.receiveMessage(
-                within: end + SupervisedMount.grace - BootClock.now())
-        } catch {
-            guard error.code == EPIPE else { throw MountProcessError("\(error)") }
-            throw MountProcessError("the mount process has ended; its log gives the cause")
-        }
+        let reply = try exchange(with: entry, options, until: end)
         switch reply {
         case .restarted?: return
         case .failed(let cause)?: throw MountProcessError(cause)
@@ -35,6 +26,32 @@ package enum MountRestart {
             throw MountProcessError(
                 "the mount process has not confirmed the restart; its log says what it waits for",
                 isTimeout: true)
+        }
+    }
+
+    /// Repeats the request if another restart, or a crash, replaces the process before its turn.
+    private static func exchange(with entry: MountEntry, _ options: String, until end: Instant)
+        throws(MountProcessError) -> MountMessage?
+    {
+        while true {
+            let channel = try connect(to: entry, until: end)
+            var hasBegun = false
+            do throws(SystemCallError) {
+                try channel.send(.restart(until: end, options: options, program: try .ownProgram()))
+                while true {
+                    let limit = end + SupervisedMount.grace - BootClock.now()
+                    let reply = try channel.receiveMessage(within: limit)
+                    guard case .restarting? = reply else { return reply }
+                    hasBegun = true
+                }
+            } catch {
+                guard error.code == EPIPE || error.code == ECONNRESET else {
+                    throw MountProcessError("\(error)")
+                }
+                guard !hasBegun, BootClock.now() < end else {
+                    throw MountProcessError("the mount process has ended; its log gives the cause")
+                }
+            }
         }
     }
 
