@@ -83,7 +83,7 @@ final class LossLog: Sendable {
                 path.utf8.count <= ClientReport.pathLength
             {
                 state.firstPaths.append(path)
-                _ = recovery?.add(.lostPath(path))
+                _ = recovery?.add(.lostPath(inode, path))
             }
         }
     }
@@ -114,7 +114,9 @@ final class LossLog: Sendable {
                 if failsDirectorySync { state.failsDirectorySync = true }
                 recordSummary(&state)
                 recovery?.remove(entry)
-            case .lostPath(let path): state.firstPaths.append(path)
+            case .lostPath(let inode, let path):
+                state.counted.set(inode, to: true)
+                state.firstPaths.append(path)
             case .lostIn(let directory):
                 state.directories.insert(directory)
                 state.directoryRecords[directory] = entry

@@ -19,7 +19,7 @@ enum RecoveryRecord: Equatable {
     case failures(InodeID, count: UInt64, reported: UInt64, FileError)
     /// The number of files with lost changes, and the syncs that have yet to report the error.
     case losses(count: UInt64, FileError, failsSync: Bool, failsDirectorySync: Bool)
-    case lostPath(String)
+    case lostPath(InodeID, String)
     /// A directory with a loss that its own `fsync` has not reported.
     case lostIn(InodeID)
     /// A removed file that the kernel still refers to.
@@ -72,8 +72,8 @@ extension RecoveryRecord {
             writer.put(tag: 7, inode, count, reported, error.rawValue)
         case .losses(let count, let error, let failsSync, let failsDirectorySync):
             writer.put(tag: 8, count, error.rawValue, failsSync, failsDirectorySync)
-        case .lostPath(let path):
-            writer.write(9 as UInt8)
+        case .lostPath(let inode, let path):
+            writer.put(tag: 9, inode)
             writer.writeBytes(path.utf8.suffix(Self.nameLength))
         case .lostIn(let directory): writer.put(tag: 10, directory)
         case .retained(let inode):
@@ -107,9 +107,10 @@ extension RecoveryRecord {
                 count: reader.get(), FileError(from: &reader), failsSync: reader.get(),
                 failsDirectorySync: reader.get())
         case 9:
+            let inode: InodeID = try reader.get()
             let bytes = try reader.readBytes(bound: Self.nameLength)
             let cut = bytes.count == Self.nameLength ? "…" : ""
-            self = .lostPath(cut + String(decoding: bytes, as: UTF8.self))
+            self = .lostPath(inode, cut + String(decoding: bytes, as: UTF8.self))
         case 10: self = .lostIn(try reader.get())
         case 11: self = .retained(try reader.get())
         case 12: self = try .alias(node: reader.get(), parent: reader.get())
