@@ -123,6 +123,9 @@ def restart():
         assert (mount.restarts("request"), mount.restarts("crash")) == (1, 0)
         assert "was restarted" in martlet("events")
         martlet("sync", mount.path)
+        for call in [Call(mount.restart) for _ in range(3)]:
+            call.result()
+        assert mount.restarts("request") == 4
 
 
 def refusals():
@@ -149,11 +152,14 @@ def refusals():
 
 
 def keeper():
-    """The same things survive a crash, also after a restart has changed the program."""
+    """The same things survive a crash, also with a new program and without the key file."""
     newer = FOLDER / "newer-kept"
     shutil.copy(PROGRAM, newer)
-    with Mount("kept", "keeper") as mount, Mount("other") as other:
+    key = FOLDER / "kept.key"
+    martlet("key", "new", "kept", "--no-root-squash", "-o", key)
+    with Mount("kept", f"keeper,key={key}") as mount, Mount("other") as other:
         mount.restart(program=newer)
+        key.unlink()
         survive(mount, other, "keeper", mount.kill)
         assert os.readlink(f"/proc/{mount.server}/exe") == str(newer)
         assert (mount.restarts("request"), mount.restarts("crash")) == (1, 1)
@@ -202,9 +208,13 @@ def calls():
         assert error_of(changer.result) == "EIO"
         assert os.pread(log, 99, 0) in (b"synced", b"synced lost")
         assert error_of(os.fsync, root) == "EIO" and error_of(os.fsync, root) is None
+        with stopped("chunkserver"):
+            os.write(log, b" lost again")
+            mount.kill(waits=False)
+        assert error_of(os.fsync, log) == "EIO"
         for file in read, log, changed, root:
             os.close(file)
-        assert "/log" in martlet("umount", mount.path, status=1)
+        assert martlet("umount", mount.path, status=1).count("/log") == 1
 
 
 def both_killed():
@@ -274,7 +284,14 @@ def idmap():
             inside, outside = (mount / f"idmap/{name}").lstat(), (shifted / name).lstat()
             assert (inside.st_uid, inside.st_gid, outside.st_uid) == (1000, 1001, 101000)
         assert not (mount / "idmap/file").stat().st_mode & 0o4000
-        os.setxattr(mount / "idmap/file", "trusted.a", b"")
+        # A new ACL clears set-gid unless the caller is in the file's group.
+        for group, expected in (101001, 0o2000), (101002, 0):
+            (mount / "idmap/d").chmod(0o2755)
+            command = ["setfacl", "-m", "u:100007:rwx", shifted / "d"]
+            subprocess.run(command, user=101000, group=group, extra_groups=[], check=True)
+            assert (mount / "idmap/d").stat().st_mode & 0o2000 == expected
+        os.setxattr(mount / "idmap/file", "trusted.a", b"value")
+        assert os.getxattr(mount / "idmap/file", "trusted.a") == b"value"
         assert os.listxattr(mount / "idmap/file") == ["trusted.a"]
         subprocess.run(["umount", shifted], check=True)
 
