@@ -114,10 +114,11 @@ extension FileTree {
 
     package func addVolumes(to sum: inout DigestSum) {
         var (encoder, writer) = (VolumeItemEncoder(), MetadataWriter(from: .volumeCounters))
-        while hasVolumes, writer.stage != nil {
+        var hasMore: Bool { writer.stage.map { $0 <= .linkConflict } ?? false }
+        while hasVolumes, hasMore {
             encoder.encodeNext(of: self, into: &writer)
             if writer.stage == .archive { writer.leave(.discardedSet) }
-            if writer.count >= 4 << 10 || writer.stage == nil {
+            if writer.count >= 4 << 10 || !hasMore {
                 let items = writer.takeBlock(writer.count)
                 sum.add { $0.append(items) }
             }
