@@ -73,7 +73,7 @@ package struct Capability: Sendable {
             let bytes = Amounts.bytes(String(word.dropFirst(name.count + 1))) ?? 0
             if (1 << 20...1 << 40).contains(bytes) { return }
             throw DriverError(
-                .invalidArgument, "mount option '\(word)': must be a size of at least 1MiB")
+                .invalidArgument, "mount option '\(word)': must be a size from 1MiB to 1TiB")
         }
         if name == "keeper" {
             if word == name || (2...1_000).contains(Int(word.dropFirst(name.count + 1)) ?? 0) {

@@ -94,7 +94,7 @@ struct MountOptions: Sendable {
         _ word: String, _ value: String, least: Int
     ) throws(MartletError) -> Int {
         guard let bytes = Amounts.bytes(value), bytes >= least, bytes <= 1 << 40 else {
-            throw MartletError(.usage, "mount option '\(word)': must be a size of at least 1MiB")
+            throw MartletError(.usage, "mount option '\(word)': must be a size from 1MiB to 1TiB")
         }
         return bytes
     }
