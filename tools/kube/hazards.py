@@ -88,6 +88,11 @@ def evict(name: str) -> None:
     api.request("POST", f"{api.location('pods', NAMESPACE)}/{name}/eviction", eviction)
 
 
+def running_servers() -> list[str]:
+    pods = pods_of("master") + pods_of("chunkserver")
+    return [name_of(each) for each in pods if "nodeName" in each["spec"]]
+
+
 def stored(handle: str, name: str) -> str:
     return operator(f"martlet cat /kubernetes/volumes/{handle}/data/{name}")
 
@@ -243,7 +248,7 @@ def stray_clone() -> None:
     shell("writer", "echo dirty >/data/tree/1")
     with ThreadPoolExecutor(1) as pool, frozen(handle):
         call = pool.submit(csi.call, socket, "CreateVolume", request)
-        wait("the clone begins", lambda: "/kubernetes/volumes/stray" in cell_volumes(), limit=60)
+        wait("the clone begins", lambda: "/kubernetes/volumes/stray" in cell_volumes())
         signal_all(processes.with_arguments("martlet-csi", "controller"), signal.SIGKILL)
         expect_failure("", call.result)
     wait("the clone is removed", lambda: cell_volumes() == [f"/kubernetes/volumes/{handle}"])
@@ -300,8 +305,9 @@ def hung_shutdown() -> None:
             evict(f"martlet-{role}-1")
             expect_failure("disruption budget", lambda: evict(f"martlet-{role}-2"))  # noqa: B023
         shell("user", "echo unsynced >/data/other")
-        servers = "app.kubernetes.io/component in (master, chunkserver)"
-        run("kubectl", "delete", "pods", f"--namespace={NAMESPACE}", f"--selector={servers}")
+        for server in running_servers():
+            api.delete("pods", server, NAMESPACE)
+        wait("all servers stop", lambda: not running_servers())
         drain = "--force --ignore-daemonsets --delete-emptydir-data"
         run("kubectl", "drain", "node-1", *drain.split())
         unstage(handle)

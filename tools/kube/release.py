@@ -176,15 +176,13 @@ def lost_disks() -> None:
 
     def lose_disk(name: str) -> None:
         api.delete("persistentvolumeclaims", f"data-{name}", NAMESPACE)
-        run("kubectl", "delete", "pod", name, "-n", NAMESPACE)
+        replace_pod(name)
 
     with verified_writes():
         lose_disk("martlet-master-2")
-        await_release()
         replace_pod("martlet-master-3")
         await_writes()
         lose_disk("martlet-chunkserver-2")
-        await_release()
         operator("martlet chunkserver can-stop martlet-chunkserver-1")
 
 
