@@ -295,6 +295,20 @@ extension MasterGroup {
         #expect(now.members.count == 3 && !now.members.contains(first))
     }
 
+    @Test("So does a disk that is removed from the cell", arguments: [false, true])
+    func learnerIsRemoved(isCounted: Bool) throws {
+        let (group, set) = try MasterGroup.withSet(servers: 5)
+        let primary = group.place(set.primary)
+        group.servers[group.place(set.backups[0])].isUp = false
+        #expect(group.run { $0.servers[primary].fills.contains { $0.set == set.set } })
+        // The cell has no record of a removed disk.
+        group.servers[primary].sets[set.set]?.learner = LearnerProgress(
+            disk: DiskID(rawValue: 99), durable: .none, isCounted: isCounted, isReady: false)
+        group.run(milliseconds: 6_000)
+        let now = try #require(group.map(set.set)?.configuration)
+        #expect(now.members.count == 3 && !now.members.contains(set.backups[0]))
+    }
+
     @Test("Without another disk to fill, or while a second member is there, it waits (C2)")
     func waits() throws {
         let (group, set) = try withSurvivor(servers: 3)

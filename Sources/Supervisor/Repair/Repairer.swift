@@ -118,9 +118,7 @@ struct Repairer: Sendable {
         }
         // Replacing a dead learner needs a new epoch only if the learner is *counted*, which means
         // that writes already wait for its acknowledgement.
-        if let learner = primary.learner,
-            learner.isCounted || !cluster.servers.disks.isGone(learner.disk, now: now)
-        {
+        if let learner = primary.learner, learner.isCounted || !isGone(learner, cluster, context) {
             return monitor(learner, of: state, &cluster, &context)
         }
         guard let task = state.task else { return }
@@ -199,6 +197,14 @@ struct Repairer: Sendable {
         return .wait(reason ?? .noPlace(PlacementPolicy.unfit(beside: set.members, in: view)))
     }
 
+    /// Unlike a member, a learner does not prevent the removal of its disk from the cell.
+    private func isGone(
+        _ learner: LearnerProgress, _ cluster: LiveCluster, _ context: MasterContext
+    ) -> Bool {
+        context.disk(learner.disk) == nil
+            || cluster.servers.disks.isGone(learner.disk, now: context.now)
+    }
+
     /// Promotes a learner that is ready, or dismisses one that is no longer wanted.
     private func monitor(
         _ learner: LearnerProgress, of state: SetState, _ cluster: inout LiveCluster,
@@ -212,9 +218,7 @@ struct Repairer: Sendable {
         guard isWanted, cluster.servers.isUsable(disk, context) else {
             cluster.sets.stopFill(of: state.id)
             // If writes already wait for the learner, only a new epoch can remove it (C9).
-            if !isWanted
-                || learner.isCounted && cluster.servers.disks.isGone(disk, now: context.now)
-            {
+            if !isWanted || learner.isCounted && isGone(learner, cluster, context) {
                 Reconfiguration.propose(members, for: state, &cluster, &context)
             }
             return
