@@ -21,7 +21,8 @@ import Testing
     private mutating func supersede(_ session: SessionID, nonce: UInt64, isSettled: Bool = false) {
         cell.session = cell.open(nonce: nonce + 1)
         let step = Succession.supersede(session, nonce: nonce, isSettled: isSettled)
-        for _ in 0..<2 { #expect(cell.change(.succeed(step)) == .done) }
+        let expected = Outcome.superseded(fenceVersion: cell.metadata.sessions.fenceVersion + 1)
+        for _ in 0..<2 { #expect(cell.change(.succeed(step)) == expected) }
     }
     private mutating func fence() {
         cell.expect(.done, .confirmFences(cell.metadata.sessions.fenceVersion))

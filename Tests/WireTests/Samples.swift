@@ -216,7 +216,7 @@ struct Samples {
         var context = ChunkContext(
             set: name(), epoch: name(), session: name(), truncation: number(), cuts: cuts())
         context.permits = list { $0.permit() }
-        context.sessionEpoch = number()
+        context.fenceVersion = number()
         return context
     }
     mutating func progress() -> ScrubProgress {

@@ -36,6 +36,8 @@ package enum Outcome: Hashable, Sendable {
     case leased(WriteLease)
     /// The inode that each item created or changed.
     case cloned([InodeID])
+    /// A version of the fence list that contains the superseded session.
+    case superseded(fenceVersion: UInt64)
 }
 
 /// What a session has to make files with by itself.
@@ -101,6 +103,7 @@ extension Outcome {
             writer.writeList(directories) { $0.write($1) }
         case .leased(let lease): writer.put(tag: 20, lease)
         case .cloned(let inodes): writer.put(tag: 21, inodes)
+        case .superseded(let version): writer.put(tag: 22, version)
         }
     }
 
@@ -134,6 +137,7 @@ extension Outcome {
                 try reader.get(atMost: Limits.grantedDirectories))
         case 20: self = try .leased(reader.get())
         case 21: self = try .cloned(reader.get())
+        case 22: self = try .superseded(fenceVersion: reader.get())
         case let tag: throw .invalid(field: "outcome", value: UInt64(tag))
         }
     }

@@ -4,8 +4,8 @@
 /// servers have fenced every predecessor.
 package enum Succession: Hashable, Sendable {
     /// Ends a session of the same key, and inherits its orphans and its predecessors. Its locks and
-    /// delegations stay in force until `finish`. `isSettled`: it has no write in flight. -> done;
-    /// or stale, if that session has already ended
+    /// delegations stay in force until `finish`. `isSettled`: it has no write in flight.
+    /// -> superseded; or stale, if that session has already ended
     case supersede(SessionID, nonce: UInt64, isSettled: Bool)
     /// Takes the locks that the predecessors hold for these owners. -> done
     case claim([FileLock])

@@ -92,7 +92,7 @@ extension ChunkServerCore {
         let promised = sets[index].replica.promised
         if context.epoch < promised { return .staleEpoch }
         // The masters' order is still on its way here.
-        if context.epoch > promised { return .notServing }
+        if context.epoch > promised || fences.isOutdated(for: context) { return .notServing }
         return sets[index].replica.isPrimary ? nil : .notPrimary
     }
 

@@ -49,6 +49,11 @@ struct Fences: Sendable {
     private var blocked: Set<Int> = []
 
     func contains(_ session: SessionID) -> Bool { sessions.contains(session) }
+    /// Whether a write needs a newer list. The request has only the low bits of that version.
+    func isOutdated(for context: ChunkContext) -> Bool {
+        let lead = UInt32(truncatingIfNeeded: version) &- context.fenceVersion
+        return context.fenceVersion != 0 && Int32(bitPattern: lead) < 0
+    }
 
     /// Installs a list. Returns false if it is not newer than the current one.
     mutating func install(_ list: FenceList, _ sets: borrowing ReplicaTable, now: Instant) -> Bool {

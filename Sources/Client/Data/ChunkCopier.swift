@@ -77,7 +77,8 @@ final class ChunkCopier: Sendable {
         let request = CopyRequest(
             context: ChunkContext(
                 set: new.set, epoch: view.configuration.epoch, session: target.session.id,
-                truncation: parts.truncation, cuts: parts.cuts, permits: writing),
+                truncation: parts.truncation, cuts: parts.cuts, permits: writing,
+                fenceVersion: target.session.fenceVersion),
             chunk: new.chunk, block: to.blockInChunk,
             fileEnd: max(target.state.withLock { $0.size }, start + UInt64(blocks) * block),
             modified: masters.writeTime(), source: old)

@@ -279,7 +279,7 @@ final class WriteQueues: Sendable {
             context: ChunkContext(
                 set: request.key.set, epoch: view.configuration.epoch,
                 session: request.session.id, truncation: first.truncation, cuts: first.cuts,
-                permits: permits),
+                permits: permits, fenceVersion: request.session.fenceVersion),
             sequence: request.sequence, firstUnacked: oldest,
             extents: request.jobs.map(\.extent))
         let overlay = request.fill.map { OverlayWrite(message, fill: $0).frame() }

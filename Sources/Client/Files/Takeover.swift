@@ -150,7 +150,8 @@ private struct Takeover {
     private func send(_ step: Succession, _ session: ClientSession) throws(FileError) {
         try Self.insisting("the masters and chunk servers to fence the previous session") {
             (deadline) throws(FileError) in
-            _ = try client.metadata.change(.succeed(step), session: session, deadline)
+            let outcome = try client.metadata.change(.succeed(step), session: session, deadline)
+            if case .superseded(let version) = outcome { session.learn(fenceVersion: version) }
         }
     }
 

@@ -13,6 +13,7 @@ final class ClientSession: Sendable {
     private let askedFormat = Atomic<Bool>(false)
     private let alive = Atomic<Int64>(0)
     private let leaseEnd = Atomic<Int64>(0)
+    private let fences = Atomic<UInt64>(0)
     /// The sequence numbers of its changes.
     let window = Monitor(RequestWindow(bound: Limits.repliesPerSession))
     let extends = ExtendQueue()
@@ -30,6 +31,11 @@ final class ClientSession: Sendable {
         self.format.max(format, ordering: .relaxed)
         askedFormat.store(true, ordering: .releasing)
     }
+
+    /// The version of the fence list that contains its predecessors, or 0. The masters do not wait
+    /// for a set that they cannot reach, so its primary must refuse writes until it has that list.
+    var fenceVersion: UInt64 { fences.load(ordering: .acquiring) }
+    func learn(fenceVersion: UInt64) { fences.max(fenceVersion, ordering: .releasing) }
 
     /// Whether the session cannot have expired yet. Delegations count only while this holds.
     func hasLease(at now: Instant) -> Bool {

@@ -57,7 +57,9 @@ extension MasterState {
         let earlier = predecessors.of(session)
         switch step {
         case .supersede(let old, let nonce, let isSettled):
-            guard !earlier.contains(old) else { break }
+            guard !earlier.contains(old) else {
+                return .superseded(fenceVersion: sessions.fenceVersion)
+            }
             guard old != session, sessions.session(withNonce: nonce) == old,
                 keys.keyID(of: old) == keys.keyID(of: session),
                 earlier.count + predecessors.of(old).count < Succession.mostPredecessors
@@ -69,6 +71,7 @@ extension MasterState {
             tree.shareOrphans(of: old, with: session)
             endSession(old, retainsLocks: true)
             sessions.fence(old)
+            return .superseded(fenceVersion: sessions.fenceVersion)
         case _ where predecessors.unfenced.contains(where: earlier.contains): return .retry
         case .claim(let owners): try tree.passLocks(of: owners, from: earlier, to: session)
         case .replay(let changes): try tree.replay(changes, of: earlier, for: session)

@@ -8,8 +8,8 @@ package struct ChunkContext: Hashable, Sendable {
     /// The epoch the client knows; an older one is answered with `staleEpoch`.
     package var epoch: Epoch
     package var session: SessionID
-    /// For fencing (part of every request from the start).
-    package var sessionEpoch: UInt32
+    /// The low bits of the fence version that a primary needs for this write, or 0 (K30).
+    package var fenceVersion: UInt32
     /// A restricted client sends one permit for each chunk of the request.
     package var permits: [Permit]
     /// The file's truncation number as the client knows it.
@@ -19,12 +19,12 @@ package struct ChunkContext: Hashable, Sendable {
 
     package init(
         set: SetID, epoch: Epoch, session: SessionID, truncation: UInt32, cuts: [Cut],
-        permits: [Permit] = []
+        permits: [Permit] = [], fenceVersion: UInt64 = 0
     ) {
         self.set = set
         self.epoch = epoch
         self.session = session
-        sessionEpoch = 0
+        self.fenceVersion = UInt32(truncatingIfNeeded: fenceVersion)
         self.permits = permits
         self.truncation = truncation
         self.cuts = cuts
@@ -33,7 +33,7 @@ package struct ChunkContext: Hashable, Sendable {
         writer.write(set)
         writer.write(epoch)
         writer.write(session)
-        writer.write(sessionEpoch)
+        writer.write(fenceVersion)
         writer.writeList(permits) { $1.encode(into: &$0) }
         writer.write(truncation)
         writer.writeList(cuts) { $1.encode(into: &$0) }
@@ -42,7 +42,7 @@ package struct ChunkContext: Hashable, Sendable {
         set = try reader.read()
         epoch = try reader.read()
         session = try reader.read()
-        sessionEpoch = try reader.read()
+        fenceVersion = try reader.read()
         permits = try reader.readList(bound: WriteRequest.extents) {
             (reader) throws(DecodeError) in try Permit(from: &reader)
         }
