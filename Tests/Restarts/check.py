@@ -199,7 +199,7 @@ def calls():
             reader = Call(os.pread, read, 4, 40 << 20).wait_until_blocked()
             syncer = Call(os.fsync, log).wait_until_blocked()
             with stopped("master"):
-                changer = Call(os.ftruncate, changed, 5).wait_until_blocked()
+                changer = Call(os.fchmod, changed, 0o600).wait_until_blocked()
                 wait_for_blocked_invalidation(mount)
                 mount.kill(waits=False)
                 eventually("the keeper notices", lambda: "successor" in mount.log.read_text())

@@ -20,7 +20,7 @@ import Wire
 final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
     private enum Story: String, CaseIterable {
         case lateWrite, cachedNames, lostPages, expired, slowTakeover, leasedOpen, repeatedReport
-        case syncedOrphan, programs
+        case syncedOrphan, lostJournal, programs
     }
     private static let mostProcesses = 6
 
@@ -59,6 +59,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         case .leasedOpen: removeLeasedFile()
         case .repeatedReport: crashBeforeReport()
         case .syncedOrphan: crashWithSyncedOrphan()
+        case .lostJournal: loseJournal()
         }
     }
 
@@ -196,9 +197,16 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
     // MARK: Hazards
 
     /// A write of the dead process is delayed until the successor has overwritten its bytes. The
-    /// chunk servers hear of the fence late.
+    /// chunk servers hear of the fence late. The recovery of a size would also wait for the fence,
+    /// so in some runs the mount has not extended the file.
     private func deliverLateWrite() {
         let opened = open(2, [1], in: .root)
+        if random.chance(2, of: 3) {
+            inMount { $0.release(opened.handle) }
+            perform(observer) { try $0.put(2, [1], in: .root) }
+            wait(.seconds(3))
+            inMount { opened.handle = $0.keep(try $0.program.open(2, in: .root)) }
+        }
         let process = mount.server.program.process
         nonisolated(unsafe) var late: [Frame] = []
         let (place, disks) = (world.nodes.count + process.number, masters..<world.nodes.count)
@@ -258,7 +266,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
     /// client rewrites.
     private func losePages() {
         let (first, second) = (Program.content(1, length: 500), Program.content(2, length: 500))
-        _ = open(2, first, in: .root)
+        perform(observer) { try $0.put(2, first, in: .root) }
         _ = open(3, first, in: own)
         let kernel = SimKernel(mount.server.program)
         kernel.mount()
@@ -368,6 +376,20 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         if random.chance(1, of: 2) { perform(observer) { [self] in _ = try $0.list(own) } }
         replaceProcess()
         expectContent(Program.content(2), opened, "orphans")
+    }
+
+    /// The only lost change is a journal entry, without any file data.
+    private func loseJournal() {
+        inMount { [self] server in
+            try server.program.makeEmptyFile(2, in: own)
+            try server.files.syncAll()
+            server.program.process.losesRequest = { _ in true }
+            try server.program.makeEmptyFile(3, in: own)
+        }
+        replaceProcess()
+        inMount { [self] in
+            expect((try? $0.files.syncAll()) == nil, "silent-loss", "the mount reports nothing")
+        }
     }
 
     /// A sync takes the error of a loss, and the process dies before the reply.

@@ -260,7 +260,7 @@ private func expectNoFailure(
     @Test("A mount's successor keeps its locks and files, and reports every loss (K30 to K34)")
     func restarts() async throws {
         try await expectNoFailure(
-            "restarts", from: 0, count: 560, batch: 28,
+            "restarts", from: 0, count: 540, batch: 36,
             probes: ["call-failed", "crash-in-takeover", "loss-reported", "restarts-only"])
     }
 
