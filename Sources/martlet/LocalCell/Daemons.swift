@@ -46,18 +46,22 @@ struct ProcessIdentity: Equatable, Sendable {
 
     var isAlive: Bool { ProcessIdentity(running: pid) == self }
 
-    /// Whether a process with this id has received SIGKILL, and may still hold its files and ports.
-    /// Its first thread can become a zombie before the others have ended.
-    private var isDying: Bool {
+    /// A field of /proc/PID/status. Nil if the process is gone, or another one has its id.
+    private func status(_ name: Substring) -> Substring? {
         guard ProcessIdentity(running: pid) ?? self == self,
             let status = try? LocalFile.read("/proc/\(pid)/status", bound: 65_536)
-        else { return false }
-        let words = status.text.split { $0 == "\t" || $0 == "\n" }
-        func field(_ name: Substring) -> Substring {
-            words.drop { $0 != name }.dropFirst().first ?? ""
-        }
-        let pending = UInt64(field("ShdPnd:"), radix: 16) ?? 0
-        return pending & 1 << (SIGKILL - 1) != 0 && (isAlive || field("Threads:") != "1")
+        else { return nil }
+        return status.text.split { $0 == "\t" || $0 == "\n" }.drop { $0 != name }.dropFirst().first
+    }
+
+    /// Whether the process may still hold its files and ports. Its first thread can become a zombie
+    /// before the others have ended.
+    private var hasThreads: Bool { isAlive || status("Threads:").flatMap { Int($0) } ?? 0 > 1 }
+
+    /// Whether the process has received SIGKILL, and has not ended yet.
+    private var isDying: Bool {
+        let pending = status("ShdPnd:").flatMap { UInt64($0, radix: 16) } ?? 0
+        return pending & 1 << (SIGKILL - 1) != 0 && hasThreads
     }
 
     /// Waits until a killed process has ended. The kernel first completes its disk requests.
@@ -68,7 +72,7 @@ struct ProcessIdentity: Equatable, Sendable {
     /// Waits for its end; false if it still runs then.
     func waitForEnd(_ limit: Interval) -> Bool {
         let end = BootClock.now() + limit
-        while isAlive {
+        while hasThreads {
             if BootClock.now() > end { return false }
             // It may be a child of ours.
             waitpid(pid, nil, WNOHANG)
@@ -113,8 +117,10 @@ struct Daemon: Sendable {
             unlink(pidPath)
             unlink(folder.folder(of: name) + "/process")
         }
-        guard let process else { return true }
-        kill(process.pid, SIGTERM)
+        guard let process = ProcessIdentity(recordedIn: folder.folder(of: name)) else {
+            return true
+        }
+        if process.isAlive { kill(process.pid, SIGTERM) }
         if process.waitForEnd(patience) { return true }
         if process.isAlive { kill(process.pid, SIGKILL) }
         _ = process.waitForEnd(.seconds(5))
