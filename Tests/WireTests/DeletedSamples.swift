@@ -4,7 +4,7 @@ import Base
 import Wire
 
 extension Samples {
-    private mutating func remover() -> Remover {
+    mutating func remover() -> Remover {
         Remover(user: number(), process: number(), removal: number(), program: bytes())
     }
     private mutating func deletedKey() -> DeletedKey {

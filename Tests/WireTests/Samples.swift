@@ -301,6 +301,7 @@ extension Samples {
             .withdraw(name()), .format, .checksums(name(), after: number()),
             .entries(name(), from: bytes()), .abandoned(since: number()), .resolve(nameRequest()),
             .awaitLock(lock(), atMost: Interval(nanoseconds: Int64(random.below(9)))),
+            describeQuery(),
         ]
     }
     mutating func lock() -> FileLock {
@@ -309,7 +310,7 @@ extension Samples {
             first: number(), last: number(), isExclusive: flag(), process: number())
     }
     mutating func metadataChanges() -> [Change] {
-        deletedChanges() + [
+        deletedChanges() + publicationChanges() + [
             .create(
                 Creation(
                     parent: name(), name: bytes(), kind: .symlink, mode: number(), umask: number(),
@@ -390,7 +391,7 @@ extension Samples {
     }
     mutating func replies() -> [MetadataReply] {
         outcomes().map(MetadataReply.outcome) + version6Replies() + grantReplies()
-            + deletedReplies() + [
+            + deletedReplies() + publicationReplies() + [
                 .notLeader(flag() ? name() : nil, membership()), .bytes(bytes()),
                 .names(list { $0.bytes() }), .directory(list { $0.entry() }, atEnd: flag()),
                 .sets(list { $0.view() }),

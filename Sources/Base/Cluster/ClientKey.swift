@@ -4,6 +4,14 @@
 
 /// What a client with a key of its own may do.
 package struct ClientKey: Hashable, Listed {
+    /// The Unix user and group as which an S3 gateway acts for the key.
+    package struct Owner: Hashable, Sendable {
+        package var user: UInt32
+        package var group: UInt32
+
+        package init(user: UInt32, group: UInt32) { (self.user, self.group) = (user, group) }
+    }
+
     /// Random, never 0.
     package var id: UInt64
     /// Unique in the cell.
@@ -23,12 +31,14 @@ package struct ClientKey: Hashable, Listed {
     package var sealed: [UInt8]
     /// The only session that a token opens, once it did.
     package var user: SessionID
+    /// Only a key with an owner is an S3 access key. Requires `Feature.keyOwners`.
+    package var owner: Owner?
 
     /// All fields at once; a client's key unless something is sealed.
     package init(
         id: UInt64, name: String, root: InodeID = .root, path: String = "/",
         isReadOnly: Bool = false, squashesRoot: Bool = true, managesVolumes: Bool = false,
-        until: Timestamp = .zero, sealed: [UInt8] = [], user: SessionID = .none
+        until: Timestamp = .zero, sealed: [UInt8] = [], user: SessionID = .none, owner: Owner? = nil
     ) {
         self.id = id
         self.name = name
@@ -40,6 +50,7 @@ package struct ClientKey: Hashable, Listed {
         self.until = until
         self.sealed = sealed
         self.user = user
+        self.owner = owner
     }
     /// It lets a host join, and does nothing else.
     package var isToken: Bool { !sealed.isEmpty }
@@ -62,18 +73,32 @@ package struct ClientKey: Hashable, Listed {
     /// User and group that root of a client's host is.
     package static let nobody: UInt32 = 65_534
 
-    /// The byte for `squashesRoot` and `managesVolumes`. It is a flag in all released formats.
-    private enum RootAccess: UInt8, CaseIterable {
-        case root, nobody
-        /// Requires `Feature.volumeKeys`.
-        case volumes
+    /// The byte for `squashesRoot` and `managesVolumes`, which is a flag in all released formats.
+    /// If its highest bit is set, the owner follows.
+    private struct Access {
+        enum Root: UInt8 {
+            case root, nobody
+            /// Requires `Feature.volumeKeys`.
+            case volumes
+        }
+        let root: Root
+        let owner: Owner?
 
-        static var coder: Coder<Self> {
-            Coder(shape: .flag, write: Coder<Self>.code.write, read: Coder<Self>.code.read)
+        private static let hasOwner: UInt8 = 0x80
+        static let coder = Coder<Self>(shape: .flag) { writer, access in
+            writer.write(access.root.rawValue | (access.owner == nil ? 0 : hasOwner))
+            if let owner = access.owner { writer.put(owner.user, owner.group) }
+        } read: { (reader) throws(DecodeError) in
+            let bits = try reader.read(UInt8.self)
+            guard let root = Root(rawValue: bits & ~hasOwner) else {
+                throw .invalid(field: "access of a key", value: UInt64(bits))
+            }
+            guard bits & hasOwner != 0 else { return Self(root: root, owner: nil) }
+            return try Self(root: root, owner: Owner(user: reader.get(), group: reader.get()))
         }
     }
-    private var rootAccess: RootAccess {
-        managesVolumes ? .volumes : squashesRoot ? .nobody : .root
+    private var access: Access {
+        Access(root: managesVolumes ? .volumes : squashesRoot ? .nobody : .root, owner: owner)
     }
 
     package static let fields = Fields(
@@ -81,17 +106,17 @@ package struct ClientKey: Hashable, Listed {
         {
             (
                 id: UInt64, name: String, root: InodeID, path: String, isReadOnly: Bool,
-                access: RootAccess, until: Timestamp, sealed: [UInt8], user: SessionID
+                access: Access, until: Timestamp, sealed: [UInt8], user: SessionID
             ) -> ClientKey in
             ClientKey(
                 id: id, name: name, root: root, path: path, isReadOnly: isReadOnly,
-                squashesRoot: access == .nobody, managesVolumes: access == .volumes, until: until,
-                sealed: sealed, user: user)
+                squashesRoot: access.root == .nobody, managesVolumes: access.root == .volumes,
+                until: until, sealed: sealed, user: user, owner: access.owner)
         },
         Field("number", \.id, .integer), Field("name", \.name, .text(atMost: nameLength)),
         Field("directory", \.root, .id), Field("its path", \.path, .text(atMost: pathLength)),
         Field("read only", \.isReadOnly, .flag),
-        Field("root is nobody", \.rootAccess, RootAccess.coder),
+        Field("root is nobody", \.access, Access.coder),
         Field("until", \.until, .other("time")),
         Field("sealed key of the cell", \.sealed, .list(.integer, atMost: sealedLength)),
         Field("session of a token", \.user, .id))

@@ -20,7 +20,7 @@ package enum Feature: Sendable {
     case sessionGrace, orphanHandover, repeatedRestores, metadataLimits, keyLists, sessionShares
     case leaderLease, keptPages, nameLeases, overlays, snapshotListings, footprints,
         checkpointRequests
-    case concurrentConversions, successions
+    case concurrentConversions, successions, publications, keyOwners, fencedGrants
 
     /// The log format that this release writes.
     package static let newestFormat: UInt16 = 4
@@ -40,7 +40,7 @@ package enum Feature: Sendable {
             4
         case .checkpointRequests, .volumeKeys: 4
         case .leaderLease, .keptPages, .nameLeases, .overlays, .snapshotListings, .footprints: 4
-        case .concurrentConversions, .successions: 4
+        case .concurrentConversions, .successions, .publications, .keyOwners, .fencedGrants: 4
         }
     }
 

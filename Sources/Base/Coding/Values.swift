@@ -49,6 +49,7 @@ extension UInt16: Coded {}
 extension UInt32: Coded {}
 extension UInt64: Coded {}
 extension Attributes: Coded {}
+extension FileEnd: Coded {}
 extension Layout: Coded {}
 extension SetNumber: Coded {}
 

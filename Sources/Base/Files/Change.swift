@@ -63,6 +63,11 @@ package enum Change: Hashable, Sendable {
     indirect case volume(VolumeChange)
     /// Requires log format 4.
     case succeed(Succession)
+    /// Requires log format 4. -> opened, with no chunks; entry, without a file; unmet; or extended,
+    /// if the unreported writes have an outdated truncation number
+    indirect case publish(Publishing)
+    /// Requires log format 4. -> done or unmet
+    indirect case remove(Removal)
 
     /// As the size of `truncate`: keeps the size and the times, and discards any data that lost
     /// writes have left beyond the end of the file (K21). Requires log format 3.
@@ -183,7 +188,33 @@ extension Change {
             [NamePlace(parent: parent, name: name)]
         case .rename(let parent, let name, let newParent, let newName, _, _, _, _):
             [NamePlace(parent: parent, name: name), NamePlace(parent: newParent, name: newName)]
+        case .publish(let request):
+            [request.publication.place] + (request.publication.staged.map { [$0] } ?? [])
+        case .remove(let removal): [removal.place]
         default: []
+        }
+    }
+
+    /// The change with new holders for each name that it removes or replaces (K13).
+    package func mappingHolders(_ transform: (NamePlace, [SessionID]) -> [SessionID]) -> Change {
+        switch self {
+        case .unlink(let parent, let name, let old, let remover):
+            let holders = transform(NamePlace(parent: parent, name: name), old)
+            return .unlink(parent: parent, name: name, holders: holders, by: remover)
+        case .rename(let parent, let name, let to, let newName, let flags, let old, let left, _):
+            return .rename(
+                parent: parent, name: name, newParent: to, newName: newName, flags: flags,
+                holders: transform(NamePlace(parent: to, name: newName), old), whiteout: left,
+                by: remover)
+        case .publish(var request):
+            request.holders = transform(request.publication.place, request.holders)
+            request.stagedHolders =
+                request.publication.staged.map { transform($0, request.stagedHolders) } ?? []
+            return .publish(request)
+        case .remove(var removal):
+            removal.holders = transform(removal.place, removal.holders)
+            return .remove(removal)
+        default: return self
         }
     }
 }

@@ -10,7 +10,7 @@ private enum Bound {
 extension Change {
     /// A tag and the fields.
     package func encode(into writer: inout ByteWriter) {
-        if let remover {
+        if let remover = prefixedRemover {
             writer.write(Self.removerTag)
             remover.encode(into: &writer)
         }
@@ -95,6 +95,8 @@ extension Change {
             writer.write(names)
         case .volume(let change): writer.put(tag: 25, change)
         case .succeed(let step): writer.put(tag: 27, step)
+        case .publish(let request): writer.put(tag: 28, request)
+        case .remove(let removal): writer.put(tag: 29, removal)
         case .journal(let entries):
             writer.write(Self.journalTag)
             writer.writeList(entries) {
@@ -184,6 +186,8 @@ extension Change {
         case 24: self = .delegate(try reader.readNames(), names: try reader.read())
         case 25: self = try .volume(reader.get())
         case 27: self = try .succeed(reader.get())
+        case 28: self = try .publish(reader.get())
+        case 29: self = try .remove(reader.get())
         default: throw .invalid(field: "change", value: UInt64(tag))
         }
     }

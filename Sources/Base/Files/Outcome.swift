@@ -38,6 +38,8 @@ package enum Outcome: Hashable, Sendable {
     case cloned([InodeID])
     /// A version of the fence list that contains the superseded session.
     case superseded(fenceVersion: UInt64)
+    /// The inode or its version is not the one that the change names. Nothing changed.
+    case unmet
 }
 
 /// What a session has to make files with by itself.
@@ -104,6 +106,7 @@ extension Outcome {
         case .leased(let lease): writer.put(tag: 20, lease)
         case .cloned(let inodes): writer.put(tag: 21, inodes)
         case .superseded(let version): writer.put(tag: 22, version)
+        case .unmet: writer.write(23 as UInt8)
         }
     }
 
@@ -138,6 +141,7 @@ extension Outcome {
         case 20: self = try .leased(reader.get())
         case 21: self = try .cloned(reader.get())
         case 22: self = try .superseded(fenceVersion: reader.get())
+        case 23: self = .unmet
         case let tag: throw .invalid(field: "outcome", value: UInt64(tag))
         }
     }

@@ -84,8 +84,16 @@ extension Change {
         return entries.contains { $0.change.remover != nil }
     }
 
-    /// Only `unlink`, `removeDirectory` and `rename` can have one.
     package var remover: Remover? {
+        switch self {
+        case .publish(let request): request.publication.remover
+        case .remove(let removal): removal.remover
+        default: prefixedRemover
+        }
+    }
+
+    /// The remover of the changes whose encoding predates removers.
+    var prefixedRemover: Remover? {
         switch self {
         case .unlink(_, _, _, let remover), .removeDirectory(_, _, let remover),
             .rename(_, _, _, _, _, _, _, let remover):

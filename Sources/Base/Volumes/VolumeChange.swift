@@ -17,6 +17,9 @@ package enum VolumeChange: Hashable, Coded {
     case overlay(InodeID, index: UInt32, set: SetID)
     /// All items or none; their targets must be in one volume. -> cloned
     case clone([CloneItem])
+    /// Gives an empty nameless file the content of a file in a snapshot, or of a live file that
+    /// has this size, truncation number and mtime, and no writable chunk (P4). -> opened or unmet
+    case cloneContent(FileEnd, into: InodeID)
     /// Gives a deleted file or directory a name again. -> entry
     case undelete(DeletedKey, parent: InodeID, name: [UInt8])
     /// The same, with the permissions of a user. -> entry
@@ -62,6 +65,7 @@ package enum VolumeChange: Hashable, Coded {
         case .keepSnapshot, .schedule, .snapshot(_, _, .weekly, _), .snapshot(_, _, .monthly, _):
             Feature.retention.format
         case .restoreDeleted: Feature.deletedOrigins.format
+        case .cloneContent: Feature.publications.format
         case .overlay: Feature.overlays.format
         case .limitMetadata: Feature.metadataLimits.format
         case .reapplyGoal: Feature.goalChecks.format
@@ -72,7 +76,7 @@ package enum VolumeChange: Hashable, Coded {
     package var needsCellKey: Bool {
         switch self {
         case .acquire, .release, .refreshed, .thaw, .clone, .undelete, .restoreDeleted: false
-        case .claim(nil), .claim(.clone?), .overlay: false
+        case .claim(nil), .claim(.clone?), .overlay, .cloneContent: false
         default: true
         }
     }
@@ -103,6 +107,7 @@ package enum VolumeChange: Hashable, Coded {
             writer.put(tag: 25, snapshot, name, origin, identity)
         case .schedule(let volume, let schedule): writer.put(tag: 26, volume, schedule)
         case .limitMetadata(let volume, let bytes): writer.put(tag: 30, volume, bytes)
+        case .cloneContent(let source, let target): writer.put(tag: 31, source, target)
         }
     }
 
@@ -134,6 +139,7 @@ package enum VolumeChange: Hashable, Coded {
                 reader.get(), name: reader.get(), reader.get(), identity: reader.get())
         case 26: self = try .schedule(reader.get(), reader.get())
         case 30: self = try .limitMetadata(reader.get(), reader.get())
+        case 31: self = try .cloneContent(reader.get(), into: reader.get())
         case let tag: throw .invalid(field: "volume change", value: UInt64(tag))
         }
     }

@@ -99,6 +99,50 @@ final class Flusher: Sendable {
         }
     }
 
+    /// Waits until the replicas have all earlier writes to a file, without committing its size.
+    func store(_ node: OpenInode, _ deadline: Deadline) throws(FileError) {
+        while true {
+            do throws(FileError) {
+                try files.reopenIfExpired(node, deadline)
+            } catch {
+                if error == .stale { return }
+                throw error
+            }
+            let (last, blocks) = node.change { $0.demandAll() }
+            try writer.send(blocks, of: node, isAwaited: true, deadline)
+            if try arrive(node, through: last, deadline) { return }
+        }
+    }
+
+    /// Settles stored writes with a publication, which `send` makes from their end and their record
+    /// numbers (P1). Returns nil if they must be written again first.
+    func commit(
+        _ node: OpenInode, _ deadline: Deadline,
+        send: (FileEnd, [SetNumber]) throws(FileError) -> Outcome
+    ) throws(FileError) -> Attributes? {
+        try node.beginExtend(deadline)
+        let (next, isStranded) = node.state.withLock {
+            ($0.nextEnd(of: node.inode), $0.buffer.isStranded)
+        }
+        // With nothing to commit, the request must not delay the return of the write lease.
+        if next == nil { node.endExtend() }
+        defer { if next != nil { node.endExtend() } }
+        guard !isStranded else { return nil }
+        let end = next?.1 ?? FileEnd(inode: node.inode, end: 0, truncation: 0, modified: .zero)
+        let numbers = routes.numbers { $0.toAnnounce }
+        switch try send(end, numbers) {
+        case .opened(let attributes, let layout):
+            routes.numbers { $0.announced(numbers) }
+            node.change { state in
+                if let next { state.buffer.settle(next.0) }
+                _ = state.adopt(attributes, layout, cutAt: attributes.size, knownChunks: 0)
+            }
+            return attributes
+        case .extended: return nil
+        default: throw .io
+        }
+    }
+
     /// Settles several files, ordered by inode.
     func settle(_ nodes: [OpenInode], _ deadline: Deadline) throws(FileError) {
         try flush(nodes, threads: Self.concurrency.awaited, deadline)

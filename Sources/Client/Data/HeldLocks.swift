@@ -74,6 +74,11 @@ final class HeldLocks: Sendable {
         }
     }
 
+    /// The session in which a handle got its locks; nil if it has none.
+    func session(of file: OpenFile) -> ClientSession? {
+        state.withLock { $0.holds[file.inode]?.first { $0.file == file.number }?.session }
+    }
+
     /// Whether the file had a lock or the append right in its session, which has ended. Writes made
     /// under it must not be sent late, when another client may hold the lock.
     func isLocked(_ node: OpenInode) -> Bool {

@@ -63,6 +63,8 @@ struct InodeState {
 
     /// Whether the file has buffered writes or can get some.
     var isWritable: Bool { handles.writers > 0 || !buffer.isClean }
+    /// Whether the file was created without a name, and has not got one.
+    var isNameless: Bool { attributes.flags.contains(.linkable) }
     /// The size, including buffered writes.
     var size: UInt64 { max(attributes.size, buffer.end ?? 0) }
     /// Whether the masters' size covers everything that is acknowledged.
@@ -94,7 +96,9 @@ struct InodeState {
             writes.noteReplaced(attributes.modified)
             return now
         }
-        return max(now, last + Interval(nanoseconds: 1))
+        // Under a delegation, only a write that is later than the ctime advances the ctime (P2).
+        let changed = attributes.changed - now > .seconds(1) ? last : attributes.changed
+        return max(now, max(last, changed) + Interval(nanoseconds: 1))
     }
 
     func context(of block: FileBlock) -> ChunkContextParts {
@@ -188,7 +192,9 @@ struct InodeState {
     }
 
     /// Applies the reply to a local truncation. Returns the attributes to show.
-    mutating func adopt(_ new: Attributes, _ layout: Layout, cutAt size: UInt64) -> Attributes {
+    mutating func adopt(
+        _ new: Attributes, _ layout: Layout, cutAt size: UInt64, knownChunks: UInt32 = 1
+    ) -> Attributes {
         let seen = validity.changedAt
         stamp = max(stamp, layout.stamp)
         writes.noteTruncation()
@@ -197,7 +203,7 @@ struct InodeState {
         if layout.truncation == map.truncation {
             adopt(new, own: size)
         } else {
-            adopt(new, layout, first: 0, count: 1)
+            adopt(new, layout, first: 0, count: knownChunks)
             // The truncation was not a change by another client.
             validity.disregardChanges(since: seen)
         }

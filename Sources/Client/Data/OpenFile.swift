@@ -20,13 +20,19 @@ package final class OpenFile: Sendable {
     private let ordered = Mutex<(close: UInt64, directory: InodeID)?>(nil)
     /// The `DelegationCache` counts this open, not the leader.
     let isLocal: Bool
+    /// The size, the truncation number and the mtime of the file when it was opened.
+    let version: FileEnd
 
     init(number: UInt64, node: OpenInode, options: OpenOptions, isLocal: Bool) {
         (self.number, self.isLocal) = (number, isLocal)
         inode = node.inode
         self.node = node
         self.options = options
-        let heard = node.state.withLock { $0.writes.reportedFailures }
+        let (heard, file, truncation) = node.state.withLock {
+            ($0.writes.reportedFailures, $0.attributes, $0.map.truncation)
+        }
+        version = FileEnd(
+            inode: file.inode, end: file.size, truncation: truncation, modified: file.modified)
         reported = Mutex((heard, heard))
     }
     /// Replaces a handle that was just opened with one of an earlier process.

@@ -465,7 +465,7 @@ extension FileSystem {
         try reportFailures(file)
     }
     /// Throws a loss that the handle has not reported yet (K6).
-    private func reportFailures(_ file: OpenFile, isClose: Bool = false) throws(FileError) {
+    func reportFailures(_ file: OpenFile, isClose: Bool = false) throws(FileError) {
         if let failure = file.takeFlushError(isClose: isClose) {
             // A shell ignores the result of `close` after a redirection.
             if isClose, failure == .noSpace { data.losses.failNextSync(failure) }
@@ -566,14 +566,30 @@ extension FileSystem {
     package func release(_ file: OpenFile) {
         if let log = data.recovery { file.removeRecord(from: log) }
         locks.released(file)
+        let isAbandoned = abandonIfNameless(file)
         if file.options.write { releaseWriter(file) }
         table.close(file.node)
+        if isAbandoned { references.queueRelease(file.inode) }
         if file.options.write, !file.isLocal { metadata.fileDelegations.didClose(file.inode) }
         if file.isLocal,
             delegations.closeFile(file.inode, isRetained: references.isRetained(file.inode))
         {
             file.node.discardIfUnused()
         }
+    }
+
+    /// Discards the writes to a nameless file at its last close. A journal or a kernel can refer to
+    /// the file without a handle; they release it themselves.
+    private func abandonIfNameless(_ file: OpenFile) -> Bool {
+        guard !delegations.isEnabled, data.recovery == nil,
+            file.node.state.withLock({ $0.isNameless && $0.handles.users == 1 }),
+            !references.contains(file.inode)
+        else { return false }
+        file.node.change { state in
+            state.markRemoved()
+            state.buffer.abandon(nil)
+        }
+        return true
     }
 
     /// The kernel writes mapped pages after the last `close`, and ignores errors of a release.

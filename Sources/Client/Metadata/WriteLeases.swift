@@ -109,6 +109,11 @@ final class WriteLeases: Sendable {
     /// Whether a barrier may be waiting for this client, which a new open end would delay.
     var isPaused: Bool { state.withLock { $0.pauseEnd > .zero && $0.pauseEnd > BootClock.now() } }
 
+    /// Whether this client has a lease whose allowance of files is limited.
+    func limitsFiles(in volume: VolumeID) -> Bool {
+        state.withLock { $0[volume].lease.map { $0.allowance.files != .max } ?? false }
+    }
+
     // MARK: Calls
 
     /// Begins a call. It takes `need.bytes` from the allowance, and ensures that `need.files` are

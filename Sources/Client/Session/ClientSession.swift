@@ -32,8 +32,9 @@ final class ClientSession: Sendable {
         askedFormat.store(true, ordering: .releasing)
     }
 
-    /// The version of the fence list that contains its predecessors, or 0. The masters do not wait
-    /// for a set that they cannot reach, so its primary must refuse writes until it has that list.
+    /// A version of the fence list that contains its predecessors and the earlier holders of its
+    /// locks, or 0. The masters do not wait for a set that they cannot reach, so its primary must
+    /// refuse writes until it has that list.
     var fenceVersion: UInt64 { fences.load(ordering: .acquiring) }
     func learn(fenceVersion: UInt64) { fences.max(fenceVersion, ordering: .releasing) }
 

@@ -394,12 +394,16 @@ extension MasterSession {
         }
     }
 
-    /// Decodes a reply, and caches the permits that came with it.
+    /// Decodes a reply, and keeps the fence version and the permits that came with it.
     private func decode(_ frame: Frame, in session: SessionID) throws(TransportError)
         -> MetadataReply
     {
         do throws(DecodeError) {
-            let reply = try MetadataReply(frame)
+            var reply = try MetadataReply(frame)
+            if case .fenced(let version, let grant) = reply {
+                if let live = liveSession, live.id == session { live.learn(fenceVersion: version) }
+                reply = grant
+            }
             guard case .permitted(let permits, let answer) = reply else { return reply }
             if let live = liveSession, live.id == session { live.permits.learn(permits) }
             return answer

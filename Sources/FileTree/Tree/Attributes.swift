@@ -125,6 +125,11 @@ extension FileTree {
             guard let moved = child(parent, name) else { return false }
             return has(flagged, parent, moved) || has(.immutable, newParent)
                 || child(newParent, newName).map { has(flagged, newParent, $0) } ?? false
+        case .publish, .remove:
+            return touched(by: change).contains { has(.immutable, $0) }
+                || change.places.contains { place in
+                    child(place.parent, place.name).map { has(flagged, place.parent, $0) } ?? false
+                }
         case .setAttributes(let inode, let changes):
             guard changes.flags == nil else { return false }
             return has(changes.isTouch ? .immutable : flagged, inode)

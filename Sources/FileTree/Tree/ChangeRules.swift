@@ -51,6 +51,8 @@ extension Change {
         case .journal(let entries):
             return entries.isEmpty ? .invalid : listFault(entries.count, Limits.journalBatch)
         case .volume(let change): return change.fault
+        case .publish(let request): return request.fault
+        case .remove(let removal): return nameFault(removal.place.name)
         case .succeed(.claim(let owners)): return inheritanceFault(owners)
         case .succeed(.replay(let changes)): return inheritanceFault(changes.map(\.range))
         // Opening a session is a separate command.
@@ -84,7 +86,7 @@ func nameFault(_ name: [UInt8]) -> FileError? {
     return name.contains { $0 == 0x2F || $0 == 0 } ? .invalid : nil
 }
 
-private func attributeNameFault(_ name: [UInt8]) -> FileError? {
+func attributeNameFault(_ name: [UInt8]) -> FileError? {
     guard !name.isEmpty, name.count <= Limits.attributeName else { return .range }
     return name.contains(0) ? .invalid : nil
 }

@@ -25,6 +25,13 @@ struct ExtendedAttributeTable: Sendable {
     mutating func set(
         _ name: [UInt8], to value: [UInt8]?, of inode: InodeID, _ flags: ExtendedFlags
     ) throws(FileError) {
+        replace(try items(of: inode, setting: name, to: value, flags), of: inode)
+    }
+
+    /// The list that `set` would store.
+    func items(
+        of inode: InodeID, setting name: [UInt8], to value: [UInt8]?, _ flags: ExtendedFlags = []
+    ) throws(FileError) -> [ExtendedAttribute] {
         var items = self[inode]
         let index = items.firstIndex { !$0.name.lexicographicallyPrecedes(name) } ?? items.count
         let exists = index < items.count && items[index].name == name
@@ -34,7 +41,7 @@ struct ExtendedAttributeTable: Sendable {
         if let value { items.insert(ExtendedAttribute(name: name, value: value), at: index) }
         let bytes = items.reduce(0) { $0 + $1.name.count + $1.value.count }
         guard bytes <= Limits.attributesPerInode else { throw .noSpace }
-        replace(items, of: inode)
+        return items
     }
 
     /// Returns false if the inode has no such attribute.

@@ -105,6 +105,8 @@ package struct FileTree: Sendable {
             _):
             return try rename(
                 parent, name, newParent, newName, flags, holders, whiteout: whiteout, by: session)
+        case .publish(let request): return try publish(request, by: session)
+        case .remove(let removal): return try remove(removal)
         case .setAttributes(let inode, let changes): return try setAttributes(inode, changes)
         case .truncate(let inode, let size):
             // The unsent writes of an appending client would land beyond a hole.

@@ -60,7 +60,11 @@ extension FileTree {
     }
     /// Updates ctime. Clients order replies by ctime, so it strictly increases.
     mutating func noteChange(_ slot: Int) {
-        inodes[slot].changed = context.time(after: inodes[slot].changed)
+        let last = inodes[slot].changed
+        // Before this format, two changes with the same log time could share a ctime (P2).
+        let isTie = last == context.time && context.format >= Feature.publications.format
+        inodes[slot].changed =
+            isTie && !context.isReplay ? last + Interval(nanoseconds: 1) : context.time(after: last)
     }
     /// Updates ctime for data that was written before the masters learned of it. The time of the
     /// write is used where possible, so that the writer sees the same ctime before and after.
@@ -159,10 +163,7 @@ extension FileTree {
         guard find(name, in: parent) == nil else { throw .exists }
         guard inodes[slot].kind != .directory else { throw .notPermitted }
         // As on Linux, only the creator of an O_TMPFILE file can link an orphan.
-        let isOwn = orphans.isHeld(inode, by: session)
-        guard inodes[slot].links > 0 || isOwn && inodes[slot].flags.contains(.linkable) else {
-            throw .notFound
-        }
+        guard inodes[slot].links > 0 || isNameless(slot, of: session) else { throw .notFound }
         guard inodes[slot].links < Limits.links else { throw .tooManyLinks }
         if inodes[slot].links == 0 {
             orphans.remove(inode)
@@ -172,13 +173,19 @@ extension FileTree {
         return .entry(attributes(slot))
     }
 
-    mutating func addLink(_ slot: Int, _ parent: Int, _ name: [UInt8]) {
+    /// The caller drops the link of a replaced entry.
+    mutating func addLink(_ slot: Int, _ parent: Int, _ name: [UInt8], replacing old: Dentry? = nil)
+    {
         let (inode, directory) = (inodes.id(slot), inodes.id(parent))
         inodes[slot].links += 1
         recount(inode)
         noteChange(slot)
         homes.add(inode, &inodes[slot], to: directory)
-        insertName(parent, name, inode)
+        if let old {
+            replaceName(parent, old, with: inode)
+        } else {
+            insertName(parent, name, inode)
+        }
         if hasVolumes { noteEntry(of: slot, in: parent) }
     }
 

@@ -167,6 +167,7 @@ extension FileTree {
             return [child(parent, name)].compactMap(\.self)
         case .rename(let parent, let name, let newParent, let newName, _, _, _, _):
             return [child(parent, name), child(newParent, newName)].compactMap(\.self)
+        case .publish, .remove: return change.places.compactMap { child($0.parent, $0.name) }
         case .volume(.create): return touched(by: change)
         default: return []
         }
@@ -184,6 +185,10 @@ extension FileTree {
         case .setAttributes(let inode, _), .truncate(let inode, _), .allocate(let inode, _, _),
             .setExtendedAttribute(let inode, _, _, _), .removeExtendedAttribute(let inode, _):
             return [inode]
+        case .publish(let request):
+            let file = request.file.map { [$0.inode] } ?? []
+            return change.places.map(\.parent) + file + named(by: change)
+        case .remove(let removal): return [removal.place.parent] + named(by: change)
         case .extend(let files, _): return files.map(\.inode)
         case .lock(let request, _): return request.flavour == .names ? [] : [request.inode]
         case .unlock(let ranges):

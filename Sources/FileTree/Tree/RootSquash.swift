@@ -33,6 +33,10 @@ extension FileTree {
             return .rename(
                 parent: from, name: name, newParent: to, newName: newName, flags: flags,
                 holders: holders, whiteout: left, by: change.remover)
+        case .publish(var request):
+            request.publication.user = squash(request.publication.user)
+            request.publication.group = squash(request.publication.group)
+            return .publish(request)
         case .volume(.claim(.clone(let place, let need, _)?)):
             return .volume(.claim(.clone(place, need: need, isSquashed: true)))
         default: return change
@@ -53,7 +57,22 @@ extension FileTree {
             }
             return child(directory, name).map(isOfRoot) ?? false
         }
+        // Removing a file without a trace requires the right to truncate it (P5).
+        func discardsProtected(_ place: NamePlace?) -> Bool {
+            guard let place, let old = child(place.parent, place.name).flatMap(found) else {
+                return false
+            }
+            return old.kind != .directory && !old.rightsWithoutRoot.contains(.write)
+        }
         switch change {
+        case .publish(let request):
+            let new = request.publication
+            return change.places.contains { isSticky($0.parent, $0.name) }
+                || request.file.map { isOfRoot($0.inode) } == true || discardsProtected(new.staged)
+                || !new.keepsReplaced && discardsProtected(new.place)
+        case .remove(let removal):
+            return isSticky(removal.place.parent, removal.place.name)
+                || !removal.keepsDeleted && discardsProtected(removal.place)
         case .create(let creation):
             // Creating a whiteout needs no privilege.
             return creation.kind == .blockDevice
@@ -99,6 +118,9 @@ extension FileTree {
             allows(names, parent)
         case .rename(let parent, _, let newParent, _, _, _, _, _):
             allows(names, parent) && allows(names, newParent)
+        case .publish, .remove: change.places.allSatisfy { allows(names, $0.parent) }
+        case .volume(.cloneContent(let source, let target)):
+            allows(.read, source.inode) && allows(.write, target)
         case .lock(let request, _) where request.flavour.isOfApplications:
             allows(.read, request.inode) || allows(.write, request.inode)
         case .setAttributes(_, let changes) where !changes.isTouch: true

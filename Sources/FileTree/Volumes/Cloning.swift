@@ -1,4 +1,4 @@
-// Clones: live inodes with the metadata of objects in snapshots, and references to their chunks.
+// Clones: live inodes that refer to the frozen chunks of files in snapshots, or of live files.
 
 import Base
 
@@ -8,9 +8,10 @@ extension FileTree {
         var version: InodeVersion
     }
 
-    private func source(of item: CloneItem) throws(FileError) -> Source {
-        guard item.source.isHistorical,
-            case .object(let view, let version) = try HistoricalInode(item.source, in: self)
+    private func source(of item: CloneItem) throws(FileError) -> Source { try source(item.source) }
+    private func source(_ inode: InodeID) throws(FileError) -> Source {
+        guard inode.isHistorical,
+            case .object(let view, let version) = try HistoricalInode(inode, in: self)
         else { throw .invalid }
         return Source(snapshot: view.id, version: version)
     }
@@ -111,21 +112,66 @@ extension FileTree {
     private mutating func copyContent(of source: Source, to slot: Int, isNew: Bool)
         throws(FileError)
     {
-        let (old, file) = (source.version, inodes.id(slot))
+        let old = source.version
         // The thaw freezes the chunks that the source still shares with the snapshot.
         if history.content(of: old.inode, in: source.snapshot) == nil {
             thaw(try self.slot(old.inode))
         }
         guard let row = history.content(of: old.inode, in: source.snapshot) else { throw .io }
         if !isNew { _ = try discardContent(slot, from: 0) }
-        for reference in Array(layers.references(of: old.inode, through: row.key.through)) {
+        share(old.record, of: old.inode, through: row.key.through, with: slot)
+    }
+
+    /// Gives an empty file the size and the references of another file, or of its content row.
+    private mutating func share(
+        _ old: InodeRecord, of source: InodeID, through: BarrierNumber, with slot: Int
+    ) {
+        let file = inodes.id(slot)
+        for reference in Array(layers.references(of: source, through: through)) {
             layers.add(FileReference(file, reference.key.index, to: reference.target))
         }
-        layers.truncate(file, to: old.record.size, &chunks)
-        setSize(slot, old.record.size)
+        layers.truncate(file, to: old.size, &chunks)
+        setSize(slot, old.size)
         inodes[slot].flags.remove(.sparse)
-        if old.record.flags.contains(.sparse) || old.record.born == .zero {
-            inodes[slot].flags.insert(.sparse)
+        if old.flags.contains(.sparse) || old.born == .zero { inodes[slot].flags.insert(.sparse) }
+    }
+
+    // MARK: Clones of content (P4)
+
+    func usage(cloningContentOf source: InodeID) -> VolumeUsage {
+        let record =
+            source.isHistorical
+            ? try? self.source(source).version.record : inodes.find(source).map { inodes[$0] }
+        return VolumeUsage(bytes: record?.usage.bytes ?? 0)
+    }
+
+    mutating func cloneContent(of source: FileEnd, into target: InodeID, by session: SessionID)
+        throws(FileError) -> Outcome
+    {
+        let slot = try fileSlot(target)
+        guard isNameless(slot, of: session), inodes[slot].size == 0, source.inode != target else {
+            throw .invalid
         }
+        if source.inode.isHistorical {
+            let old = try self.source(source.inode)
+            guard old.version.record.kind == .file else { throw .invalid }
+            try copyContent(of: old, to: slot, isNew: false)
+        } else {
+            let old = inodes[try fileSlot(source.inode)]
+            guard (old.size, old.modified) == (source.end, source.modified),
+                old.truncation == source.truncation
+            else { return .unmet }
+            let writable = chunks.layout(of: source.inode, old, first: 0, count: .max).chunks
+            guard hasVolumes, writable.isEmpty else { throw .notSupported }
+            // A write permit outlives the freeze. Only a barrier of the source's volume voids it,
+            // so a snapshot of another volume could still change.
+            guard
+                old.volume == inodes[slot].volume || context.time - old.changed > Footprints.memory
+            else { throw .notSupported }
+            _ = try discardContent(slot, from: 0)
+            share(old, of: source.inode, through: FileReference.live, with: slot)
+        }
+        touch(slot)
+        return .opened(attributes(slot), headLayout(slot))
     }
 }

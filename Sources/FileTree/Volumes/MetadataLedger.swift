@@ -109,6 +109,11 @@ package struct MetadataLedger: Sendable {
         switch change {
         case .link(_, let inode, _), .setExtendedAttribute(let inode, _, _, _):
             need = (tree.volume(of: inode), 1)
+        case .publish(let request):
+            let new = request.publication
+            let values = new.directories.reduce(0) { $0 + ($1.value?.count ?? 0) }
+            let extra = UInt64(values) / VolumeMetadata.Cost.inode
+            need = (tree.volume(of: new.parent), UInt64(max(1, new.directories.count)) + extra)
         case .volume(.snapshot(let id, _, .manual, _)): need = (id, 1)
         case .create(let creation)
         where tree.volumes.metadataLimit(of: tree.volume(of: creation.parent)) == .max:

@@ -66,6 +66,13 @@ extension FileTree {
                 throw .inUse
             }
             ends = (parent, newParent)
+        case .publish(let request):
+            guard let file = request.file else { return true }
+            ends = (file.inode, request.publication.parent)
+        case .remove(let removal):
+            let entry = child(removal.place.parent, removal.place.name)
+            if entry.map(isVolumeRoot) == true { throw .inUse }
+            return true
         default: return true
         }
         let (one, other) = (inodes[try slot(ends.0)].volume, inodes[try slot(ends.1)].volume)
@@ -84,6 +91,13 @@ extension FileTree {
         switch change {
         case .create(let creation) where child(creation.parent, creation.name) == nil:
             (volume(of: creation.parent), VolumeUsage(files: 1))
+        case .publish(let request) where createsDirectories(request.publication):
+            (
+                volume(of: request.publication.parent),
+                VolumeUsage(files: UInt64(request.publication.directories.count))
+            )
+        case .volume(.cloneContent(let source, let target)):
+            (volume(of: target), usage(cloningContentOf: source.inode))
         case .volume(.acquire(let volume, _, let need)): (volume, need)
         case .volume(.clone(let items)) where !items.isEmpty:
             (volume(of: items[0].target), usage(cloning: items))
@@ -94,6 +108,9 @@ extension FileTree {
             change.undeletion.map { (volume(of: $0.place.parent), usage(of: $0)) }
         default: nil
         }
+    }
+    private func createsDirectories(_ new: Publication) -> Bool {
+        !new.directories.isEmpty && child(new.parent, new.place.name) == nil
     }
     package func verdict(on change: Change, by session: SessionID) -> QuotaVerdict {
         guard let (volume, need) = charge(of: change) else { return .fits }
@@ -123,7 +140,7 @@ extension FileTree {
     /// The live inodes that a change of volumes reads or changes.
     func touched(by change: VolumeChange) -> [InodeID] {
         switch change {
-        case .thaw(let file), .overlay(let file, _, _): return [file]
+        case .thaw(let file), .overlay(let file, _, _), .cloneContent(_, let file): return [file]
         case .claim(.clone(let place, _, _)?): return [place.parent]
         case .clone(let items): return Set(items.map { $0.target }).sorted()
         case .undelete, .restoreDeleted: return change.undeletion.map(touched(by:)) ?? []
@@ -157,6 +174,8 @@ extension FileTree {
             let slot = try fileSlot(file)
             return .opened(attributes(slot), headLayout(slot))
         case .clone(let items): return try clone(items, by: session)
+        case .cloneContent(let source, let target):
+            return try cloneContent(of: source, into: target, by: session)
         case .undelete(let key, let parent, let name):
             return try undelete(Undeletion(.deleted(key), parent: parent, name: name), by: session)
         case .restoreDeleted(let undeletion): return try undelete(undeletion, by: session)

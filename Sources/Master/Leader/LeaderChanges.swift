@@ -88,8 +88,8 @@ extension Leader {
     private mutating func checkVolumes(_ queued: QueuedChange, _ context: inout MasterContext)
         -> Hold?
     {
-        if case .volume(.clone(let items)) = queued.change, !queued.isSettled(context),
-            let conflict = permits.ledger.conflict(reading: items.map(\.source), context)
+        if let conflict = permits.ledger.conflict(cloning: queued.change, context),
+            !queued.isSettled(context)
         {
             return .park(conflict)
         }
@@ -117,19 +117,8 @@ extension Leader {
                 creation.kind == .file ? chooseSet(creation.parent, session, &context) : nil
             creation.isOpen = false
             change = .create(creation)
-        case .unlink(let parent, let name, let own, _):
-            let place = NamePlace(parent: parent, name: name)
-            let holders = sharing.holders(
-                of: place, session, retains: !own.isEmpty, requests, context)
-            change = .unlink(parent: parent, name: name, holders: holders, by: change.remover)
-        case .rename(
-            let parent, let name, let newParent, let newName, let flags, let own, let left, _):
-            let place = NamePlace(parent: newParent, name: newName)
-            let holders = sharing.holders(
-                of: place, session, retains: !own.isEmpty, requests, context)
-            change = .rename(
-                parent: parent, name: name, newParent: newParent, newName: newName, flags: flags,
-                holders: holders, whiteout: left, by: change.remover)
+        case .unlink, .rename, .publish, .remove:
+            change = sharing.completing(change, of: session, requests, context)
         case .allocate(let file, let first, let wanted):
             var sets: [SetID] = []
             for _ in wanted.prefix(Limits.chunksPerAllocation) {
@@ -202,6 +191,7 @@ extension Leader {
                     reply = permits.attach(
                         to: reply, after: change, for: session, address.key, context)
                 }
+                if isExtended { reply = Self.fenced(reply, to: change, for: address.peer, context) }
             } else if case .session(let session, _) = outcome {
                 sessions.register(session, at: address, local, &context)
                 // The chunk servers need a new key only once it has a session.
@@ -234,6 +224,20 @@ extension Leader {
         case .volume(let change): volumes.didApply(change, number, of: session, context)
         case .operate(.revoke): supervisor.announceKeys(context)
         default: break
+        }
+    }
+
+    /// Adds the fence version to a grant. The previous holder may have lost it to a fence that an
+    /// unreachable set does not know yet (K9).
+    private static func fenced(
+        _ reply: MetadataReply, to change: Change, for peer: Peer, _ context: MasterContext
+    ) -> MetadataReply {
+        switch change {
+        case .lock, .delegate:
+            let version = context.metadata.sessions.fenceVersion
+            let isSent = version > 0 && !context.isOlder(peer, than: .fencedGrants)
+            return isSent ? .fenced(version, reply) : reply
+        default: return reply
         }
     }
 

@@ -100,6 +100,12 @@ extension Leader {
         } else if case .wanted(let backlog, _) = queued.query {
             let isUrgent = volumes.hasRecalls(for: session, context)
             return sharing.holdPoll(queued, backlog, hasVolumeRecalls: isUrgent, &context)
+        } else if case .describe(let request) = queued.query {
+            let hold = describe(request, for: queued, context)
+            guard case .reply(let described) = hold else {
+                return requests.hold(queued.request, hold, &context)
+            }
+            reply = described
         } else if let grant = sharing.grantNames(of: queued, context) {
             reply = .named(grant)
         } else if let hold = recallConflicts(with: &queued, context) {
@@ -121,6 +127,39 @@ extension Leader {
             reply = permits.attach(to: reply, for: session, address.key, context)
         }
         context.reply(reply, to: address)
+    }
+
+    /// Answers a `describe` query once no other client has a delegation of what it describes (P3).
+    /// The open that was registered with the query remains only if the path still leads there.
+    private mutating func describe(
+        _ request: DescribeRequest, for queued: QueuedQuery, _ context: MasterContext
+    ) -> Hold {
+        let (session, key) = (queued.session, context.metadata.keys.key(queued.address.key))
+        var isOpened = false
+        defer { if !isOpened { sharing.cancelOpen(queued) } }
+        do throws(FileError) {
+            var reply = try context.metadata.describe(request, with: key, by: session)
+            let inodes = [request.directory] + reply.items.compactMap { $0?.attributes.inode }
+            if let conflict = sharing.recallConflicts(over: inodes, for: session, context)
+                ?? permits.ledger.conflict(reading: inodes, context)
+            {
+                return .park(conflict)
+            }
+            guard request.scope == .openedPath, reply.items.count > request.names.count,
+                case let last?? = reply.items.last
+            else { return .reply(.described(reply)) }
+            if last.attributes.inode == queued.openedFile {
+                let layout = try context.metadata.tree.layout(
+                    last.attributes.inode, first: 0, count: UInt32(Limits.chunksPerAllocation))
+                reply.layout = supervisor.cluster.servers.locate(layout, context)
+                isOpened = true
+            } else {
+                sharing.noteLookup(of: last.attributes, by: session, now: context.now)
+            }
+            return .reply(.described(reply))
+        } catch {
+            return .refuse(.failed(error))
+        }
     }
 
     /// Recalls the delegations and buffered writes of other clients that conflict with the query.
@@ -238,6 +277,7 @@ extension MetadataQuery {
     fileprivate var needsSession: Bool {
         switch self {
         case .open, .openForWriting, .writing, .awaitLock, .wanted, .abandoned: true
+        case .describe(let request): request.scope == .openedPath
         default: false
         }
     }

@@ -57,7 +57,8 @@ extension Change {
     var addsMetadata: Bool {
         switch self {
         case .create, .link, .allocate, .setExtendedAttribute, .reserve, .volume(.snapshot),
-            .volume(.clone), .volume(.create), .volume(.overlay):
+            .volume(.clone), .volume(.create), .volume(.overlay), .volume(.cloneContent),
+            .publish:
             true
         default: false
         }

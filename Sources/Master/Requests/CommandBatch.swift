@@ -63,6 +63,7 @@ struct CommandBatch {
         switch action {
         case .client(_, _, _, .extend(let files, _)): times = files.map(\.modified)
         case .client(_, _, _, .journal(let entries)): times = entries.map(\.time)
+        case .client(_, _, _, .publish(let request)): times = [request.publication.modified]
         default: return time
         }
         return times.filter { $0 <= time + Limits.writerAhead }.reduce(time, max)
@@ -77,6 +78,7 @@ extension Command.Action {
         case .link(_, let parent, let name), .unlink(let parent, let name, _, _),
             .volume(.undelete(_, let parent, let name)):
             return [NamePlace(parent: parent, name: name)]
+        case .publish, .remove: return change.places
         case .volume(.restoreDeleted(let undeletion)): return [undeletion.place]
         case .volume(.clone(let items)):
             return items.filter { $0.action == .create }.map {
@@ -93,7 +95,7 @@ extension Command.Action {
     var precedesOpens: Bool {
         guard case .client(_, _, _, let change) = self else { return false }
         switch change {
-        case .unlink, .rename, .delegate: return true
+        case .unlink, .rename, .delegate, .publish, .remove: return true
         case .lock(let lock, _): return lock.flavour == .names || lock.isFileDelegation
         default: return false
         }

@@ -118,12 +118,12 @@ enum KeyCheck {
         return older.min().map { .refused(Refusal(.olderServer, UInt64($0.rawValue))) }
     }
 
-    /// A release without `Feature.volumeKeys` cannot decode that right. It gets such a key as an
-    /// ordinary one.
+    /// A release without `Feature.volumeKeys` can decode neither that right nor an owner. It gets
+    /// such a key as an ordinary one.
     static func downgrade(_ reply: inout MetadataReply, for peer: Peer, _ context: MasterContext) {
         func ordinary(_ key: ClientKey) -> ClientKey {
             var key = key
-            key.managesVolumes = false
+            (key.managesVolumes, key.owner) = (false, nil)
             return key
         }
         switch reply {
@@ -159,7 +159,12 @@ enum KeyCheck {
         if case .journal(let entries) = change {
             return entries.allSatisfy { isPlausible($0.change, cluster, context) }
         }
-        guard case .extend(_, let numbers) = change else { return true }
+        let numbers: [SetNumber]
+        switch change {
+        case .extend(_, let claimed): numbers = claimed
+        case .publish(let request): numbers = request.numbers
+        default: return true
+        }
         return numbers.allSatisfy { claim in
             guard let set = context.metadata.cluster.set(claim.set), claim.number > set.number
             else {
@@ -231,6 +236,8 @@ extension MasterState {
         case .lookup, .resolve: wanted = .search
         case .lease(let lease): wanted = lease.name.isEmpty ? .read : .search
         case .readDirectory, .checksums: wanted = .read
+        // `describe` checks each directory of a path.
+        case .describe(let request): wanted = request.scope == .entries ? .read : []
         case .share, .content, .entries: wanted = [.read, .search]
         case .attributes, .readLink, .extendedAttribute, .extendedAttributes, .layout, .open,
             .obstacle, .awaitLock, .look, .permits, .close, .opened, .unshare, .wanted, .sets,
@@ -245,21 +252,23 @@ extension MasterState {
         return key.squashesRoot && needsRoot(query, session) ? .accessDenied : nil
     }
 
-    /// Whether the reply would contain an extended attribute that only root may read.
+    /// Whether only root may read an extended attribute.
+    static func isPrivate(_ name: [UInt8], of inode: Attributes?) -> Bool {
+        name.starts(with: "trusted.".utf8)
+            || name.starts(with: "user.".utf8) && inode?.rightsWithoutRoot.contains(.read) == false
+    }
+
+    /// Whether the reply would contain such an attribute.
     private func needsRoot(_ query: MetadataQuery, _ session: SessionID) -> Bool {
-        func isPrivate(_ name: [UInt8], of inode: Attributes?) -> Bool {
-            name.starts(with: "trusted.".utf8)
-                || name.starts(with: "user.".utf8)
-                    && inode?.rightsWithoutRoot.contains(.read) == false
-        }
+        let isPrivate = Self.isPrivate(_:of:)
         switch query {
         case .extendedAttribute(let inode, let name):
-            return isPrivate(name, of: try? tree.attributes(of: inode))
+            return isPrivate(name, try? tree.attributes(of: inode))
         case .content, .entries:
             guard case .content(let page)? = try? answer(query, by: session) else { return false }
-            return page.extended.contains { isPrivate($0.name, of: nil) }
+            return page.extended.contains { isPrivate($0.name, nil) }
                 || page.names.contains { known in
-                    known.extended.contains { isPrivate($0.name, of: known.entry.attributes) }
+                    known.extended.contains { isPrivate($0.name, known.entry.attributes) }
                 }
         default: return false
         }

@@ -52,6 +52,7 @@ struct PermitIssuer: Sendable {
                 .outcome(.layout(let layout)), .annotated(.created(_, let layout), _),
                 .annotated(.opened(_, let layout), _):
                 layout.chunks
+            case .described(let found): found.layout?.chunks ?? []
             case .content(let page): page.names.flatMap { $0.layout?.chunks ?? [] }
             case .granted(let grants, _):
                 grants.flatMap(\.content.names).flatMap { $0.layout?.chunks ?? [] }

@@ -171,6 +171,21 @@ struct PermitLedger: Sendable {
             .map { Conflict.permits(before: $0) }.first { blocks($0, context) }
     }
 
+    /// The same for the sources of a clone. A thaw may have frozen the chunks of a live source.
+    func conflict(cloning change: Change, _ context: MasterContext) -> Conflict? {
+        switch change {
+        case .volume(.clone(let items)): return conflict(reading: items.map(\.source), context)
+        case .volume(.cloneContent(let source, _)) where source.inode.isHistorical:
+            return conflict(reading: [source.inode], context)
+        case .volume(.cloneContent(let source, _)):
+            let tree = context.metadata.tree
+            let conflict = Conflict.permits(
+                before: tree.volumes.barrier(of: tree.volume(of: source.inode)))
+            return blocks(conflict, context) ? conflict : nil
+        default: return nil
+        }
+    }
+
     func blocks(_ conflict: Conflict, _ context: MasterContext) -> Bool {
         guard case .permits(let barrier) = conflict, !context.metadata.keys.isEmpty,
             let time = context.metadata.tree.snapshots[barrier]?.time

@@ -100,6 +100,14 @@ struct Sharing: Sendable {
         case .open(let file), .openForWriting(let file):
             files.open(file, by: session)
             queued.awaitedEntry = requests.lastRemoval
+        case .describe(let request):
+            guard context.isEnabled(.publications) else { return .refuse(.failed(.notSupported)) }
+            guard let (file, place) = request.openedFile(in: context.metadata.tree) else { break }
+            // If the name is about to change, the client opens the new file with a second query.
+            if requests.isChanging(place) { lookups.record(.name(place), by: session, now: now) }
+            files.open(file, by: session)
+            queued.resolution = .open(file, forWriting: false)
+            queued.awaitedEntry = requests.lastRemoval
         case .wanted(_, let term):
             leases.renew(session, term: term, now: now)
             let peer = queued.address.peer
@@ -179,9 +187,29 @@ struct Sharing: Sendable {
         if found.kind != .directory { lookups.record(.inode(found.inode), by: session, now: now) }
     }
 
+    /// Adds what the leader knows of open files to a change that removes or replaces names.
+    mutating func completing(
+        _ change: Change, of session: SessionID, _ requests: RequestPipeline,
+        _ context: MasterContext
+    ) -> Change {
+        var change = change
+        // Another writer of a staged file would still write to the frozen chunks (P4).
+        if case .publish(var request) = change, request.publication.freezes,
+            let file = request.file?.inode,
+            !context.metadata.tree.orphans.isHeld(file, by: session),
+            mayHaveWriter(of: file, beside: session, context)
+        {
+            request.publication.freezes = false
+            change = .publish(request)
+        }
+        return change.mappingHolders { place, own in
+            holders(of: place, session, retains: !own.isEmpty, requests, context)
+        }
+    }
+
     /// The sessions that may still use a file after its name is removed. `retains` means that the
     /// kernel of the removing session still refers to the file.
-    mutating func holders(
+    private mutating func holders(
         of place: NamePlace, _ remover: SessionID, retains: Bool, _ requests: RequestPipeline,
         _ context: MasterContext
     ) -> [SessionID] {
@@ -279,6 +307,11 @@ struct Sharing: Sendable {
         let (session, now) = (queued.session, context.now)
         if case .setAttributes(let file, let changes) = queued.change, case .at? = changes.modified,
             !queued.isSettled(context)
+        {
+            return awaitWriters(of: file, by: session, timeout: Limits.shareTerm, now)
+        }
+        if case .publish(let request) = queued.change, let file = request.file?.inode,
+            !context.metadata.tree.orphans.isHeld(file, by: session), !queued.isSettled(context)
         {
             return awaitWriters(of: file, by: session, timeout: Limits.shareTerm, now)
         }

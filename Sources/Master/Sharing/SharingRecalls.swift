@@ -29,6 +29,18 @@ extension Sharing {
         return recall(context.metadata.tree.foreignDelegation(over: touched, of: session), context)
     }
 
+    /// Recalls the delegations of all other sessions over the inodes, and returns one of them.
+    mutating func recallConflicts(
+        over inodes: [InodeID], for session: SessionID, _ context: MasterContext
+    ) -> Conflict? {
+        var conflict: Conflict?
+        for inode in inodes {
+            let held = context.metadata.tree.foreignDelegation(over: [inode], of: session)
+            conflict = recall(held, context) ?? conflict
+        }
+        return conflict
+    }
+
     /// Recalls the delegation or the leases that a change would violate.
     mutating func recallConflict(
         to change: Change, for session: SessionID, _ context: MasterContext

@@ -48,6 +48,12 @@ struct VolumeScheduler: Sendable {
         if queued.change.namesRemover, !context.isEnabled(.deletedOrigins) {
             return .refuse(.failed(.notSupported))
         }
+        switch queued.change {
+        case .publish where !context.isEnabled(.publications),
+            .remove where !context.isEnabled(.publications):
+            return .refuse(.failed(.notSupported))
+        default: break
+        }
         guard case .volume(let change) = queued.change else {
             return context.metadata.tree.hasVolumes && !queued.isSettled(context)
                 ? checkQuota(queued, context) : nil

@@ -55,9 +55,12 @@ extension FileTree {
                 touched = [volumes[id]?.root ?? key.root]
             }
         case .volume(.clone(let items)): touched += items.map(\.source)
+        case .volume(.cloneContent(let source, _)): touched.append(source.inode)
         // The entries of a journal are checked one by one.
         case .journal, .create, .link, .unlink, .removeDirectory, .rename, .setAttributes,
-            .truncate, .allocate, .setExtendedAttribute, .removeExtendedAttribute, .volume:
+            .truncate, .allocate, .setExtendedAttribute, .removeExtendedAttribute, .volume,
+            .publish,
+            .remove:
             break
         }
         guard touched.allSatisfy({ reaches($0, with: key, by: session) }) else { throw .stale }

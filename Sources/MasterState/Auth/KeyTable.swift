@@ -162,6 +162,7 @@ package struct KeyTable: Sendable {
             key.sealed.count <= ClientKey.sealedLength,
             !key.managesVolumes
                 || format >= Feature.volumeKeys.format && !key.isReadOnly && !key.isToken,
+            key.owner == nil || format >= Feature.keyOwners.format && !key.isToken,
             !key.hasEnded(at: time)
         else { throw Refusal(.badSetting, 0) }
         guard !keys.contains(key.id), !names.contains(key.name) else {

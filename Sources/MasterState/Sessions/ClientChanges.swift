@@ -89,44 +89,56 @@ extension MasterState {
             _ = try perform(.allocate(inode, first: index, sets: [set]), by: session, context)
         case .extend(_, let numbers): for number in numbers { cluster.note(number) }
         case .volume(.bypass(let bypass)): cluster.note(bypass.number)
-        case .unlink(let parent, let name, let holders, _) where !holders.isEmpty:
-            return try remove(name, from: parent, holders, by: session, context) {
-                .unlink(parent: parent, name: name, holders: $0, by: change.remover)
-            }
-        case .rename(
-            let parent, let name, let target, let newName, let flags, let holders, let left, _)
-        where !holders.isEmpty:
-            return try remove(newName, from: target, holders, by: session, context) {
-                .rename(
-                    parent: parent, name: name, newParent: target, newName: newName, flags: flags,
-                    holders: $0, whiteout: left, by: change.remover)
-            }
+        case .unlink, .rename, .publish, .remove:
+            return try removeNames(change, by: session, context)
         default: break
         }
-        var context = context
-        if tree.hasVolumes { context.client = sessions.records[session]?.label ?? "" }
-        return try tree.perform(change, by: session, context)
+        return try tree.perform(change, by: session, labelled(context, by: session))
     }
 
-    /// Executes a change that takes a name from a file which `holders` may have open. `change`
-    /// receives those that are live and whose keys allow that.
-    private mutating func remove(
-        _ name: [UInt8], from directory: InodeID, _ holders: [SessionID], by session: SessionID,
-        _ context: ChangeContext, _ change: ([SessionID]) -> Change
+    private func labelled(_ context: ChangeContext, by session: SessionID) -> ChangeContext {
+        var context = context
+        if tree.hasVolumes { context.client = sessions.records[session]?.label ?? "" }
+        return context
+    }
+
+    /// Executes a change that takes names from files which its holders may have open. It keeps
+    /// those holders that are live and whose keys allow that.
+    private mutating func removeNames(
+        _ change: Change, by session: SessionID, _ context: ChangeContext
     ) throws(FileError) -> Outcome {
-        let file = tree.child(directory, name)
+        var kept: [(file: InodeID, holders: [SessionID])] = []
+        let restricted = change.mappingHolders { place, holders in
+            guard !holders.isEmpty else { return [] }
+            let file = tree.child(place.parent, place.name)
+            let eligible = eligible(holders, of: file, in: place.parent)
+            if let file { kept.append((file, eligible)) }
+            return eligible
+        }
+        let outcome = try tree.perform(restricted, by: session, labelled(context, by: session))
+        if case .publish(let request) = change, outcome.isSuccess {
+            for number in request.numbers { cluster.note(number) }
+        }
+        guard outcome.isSuccess, format >= Feature.orphanHandover.format else { return outcome }
+        for (file, holders) in kept {
+            for holder in holders {
+                if let key = keys.key(of: holder) {
+                    tree.keepReachable(file, with: key, by: holder)
+                }
+            }
+        }
+        return outcome
+    }
+
+    @inline(never) private func eligible(
+        _ holders: [SessionID], of file: InodeID?, in directory: InodeID
+    ) -> [SessionID] {
         // The leader may have chosen a holder before that was superseded.
-        let eligible = holders.map { predecessors.successor(of: $0) ?? $0 }.filter { holder in
+        holders.map { predecessors.successor(of: $0) ?? $0 }.filter { holder in
             guard let key = keys.key(of: holder) else { return sessions.contains(holder) }
             return tree.mayOpenFiles(in: directory, with: key, by: holder)
                 || file.map { tree.orphans.isHeld($0, by: holder) } ?? false
         }
-        let outcome = try tree.perform(change(eligible), by: session, context)
-        guard let file, format >= Feature.orphanHandover.format else { return outcome }
-        for holder in eligible {
-            if let key = keys.key(of: holder) { tree.keepReachable(file, with: key, by: holder) }
-        }
-        return outcome
     }
 
     // MARK: Journals

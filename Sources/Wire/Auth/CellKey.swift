@@ -5,6 +5,7 @@
 //   proofs                              both sides of a handshake
 //   the key of the cell's authority     certificates (Transport/Certificate.swift)
 //   a client's own key, by its number   what the masters' log says of that number, and no more
+//   an S3 secret, from a client's key   the signatures of requests to an S3 gateway
 //   the page key                        the pages of the masters
 
 package import Base
@@ -52,6 +53,21 @@ package struct CellKey: Hashable, Sendable {
     package var name: UInt64 { made(for: "key name").prefix(8).reduce(0) { $0 << 8 | UInt64($1) } }
     /// What opens the pages of the cell's masters, and nothing else: it does not tell the key.
     package var pageKey: String { made(for: "pages").hexadecimal }
+    /// The S3 secret of a client key: 40 characters, from which the key cannot be derived.
+    package var s3Secret: String { made(for: "s3").prefix(20).hexadecimal }
+    private static let s3Prefix = "MART"
+    /// The S3 access key of the client key with this number.
+    package static func s3AccessKey(_ id: UInt64) -> String {
+        let digits = String(id, radix: 16, uppercase: true)
+        return s3Prefix + String(repeating: "0", count: 16 - digits.count) + digits
+    }
+    /// The inverse of `s3AccessKey`; nil for any other text.
+    package static func clientID(ofS3AccessKey text: String) -> UInt64? {
+        guard let id = UInt64(text.dropFirst(s3Prefix.count), radix: 16), id != 0 else {
+            return nil
+        }
+        return s3AccessKey(id).utf8.elementsEqual(text.utf8) ? id : nil
+    }
     /// Derives a client key. The label "grant" is part of the released derivation.
     package func clientKey(_ client: ClientInfo) -> CellKey {
         var own = self

@@ -103,6 +103,8 @@ package enum MetadataQuery: Hashable, Sendable {
     indirect case resolve(NameRequest)
     /// -> abandoned: of the silent sessions, and of those that expired after this fence version
     case abandoned(since: UInt64)
+    /// -> described
+    indirect case describe(DescribeRequest)
 
     package var openedFile: InodeID? {
         switch self {
@@ -121,6 +123,7 @@ package enum MetadataQuery: Hashable, Sendable {
             .checksums(let inode, _), .entries(let inode, _), .volume(.chain(let inode, _)):
             [inode]
         case .lease(let request): [request.directory]
+        case .describe(let request): [request.directory]
         case .resolve(let request): [request.lease.directory]
         case .volume(.listings(let directories, _, _)): directories
         case .look(let files): files.map(\.inode)
@@ -172,6 +175,7 @@ package struct MetadataRequest: Message {
             Feature.fileDelegations.version
         case .query(.volume(let query)): query.version
         case .query(.resolve): Feature.nameLeases.version
+        case .query(.describe), .change(.publish), .change(.remove): Feature.publications.version
         case .change(.succeed): Feature.successions.version
         case .change(.volume(let change)): Feature.version(ofFormat: change.format)
         case .change(.operate(let operation)): Feature.version(ofFormat: operation.format)
@@ -248,6 +252,10 @@ package enum MetadataReply: Message {
     indirect case volume(VolumeReply)
     indirect case named(NameGrant)
     case abandoned(AbandonedFiles)
+    indirect case described(DescribeReply)
+    /// The reply to a request for a lock or a delegation, with the version of the fence list that
+    /// the client's writes must name from now on (K9). It may contain `permitted`.
+    indirect case fenced(UInt64, MetadataReply)
 }
 
 /// What one master knows of all of them.

@@ -67,17 +67,26 @@ extension MetadataReply {
         case .volume(let reply): writer.put(tag: 44, reply)
         case .named(let grant): writer.put(tag: 46, grant)
         case .abandoned(let files): writer.put(tag: 45, files)
+        case .fenced(let version, let reply):
+            writer.put(tag: 48, version)
+            reply.encode(into: &writer)
+        case .described(let reply):
+            writer.write(47 as UInt8)
+            reply.encode(into: &writer)
         }
     }
 
     package init(from reader: inout ByteReader, payload: inout ByteReader) throws(DecodeError) {
-        let tag = try reader.read(UInt8.self)
+        var tag = try reader.read(UInt8.self)
+        let fenceVersion = tag == 48 ? try reader.read(UInt64.self) : nil
+        if fenceVersion != nil { tag = try reader.read() }
         if tag == 35 {
             let permits = try reader.readList(bound: Permit.most, Permit.init(from:))
             self = .permitted(permits, try Self(tag: try reader.read(), from: &reader))
         } else {
-            try self.init(tag: tag, from: &reader)
+            self = try Self(tag: tag, from: &reader)
         }
+        if let fenceVersion { self = .fenced(fenceVersion, self) }
     }
     private init(tag: UInt8, from reader: inout ByteReader) throws(DecodeError) {
         switch tag {
@@ -131,6 +140,7 @@ extension MetadataReply {
         case 44: self = try .volume(reader.get())
         case 45: self = try .abandoned(reader.get())
         case 46: self = try .named(reader.get())
+        case 47: self = .described(try DescribeReply(from: &reader))
         default: throw .invalid(field: "metadata reply", value: UInt64(tag))
         }
     }

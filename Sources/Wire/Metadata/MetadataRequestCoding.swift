@@ -131,6 +131,9 @@ extension MetadataQuery {
         case .writing(let inodes): writer.put(tag: 35, inodes)
         case .flushed(let inodes): writer.put(tag: 36, inodes)
         case .abandoned(let version): writer.put(tag: 44, version)
+        case .describe(let request):
+            writer.write(46 as UInt8)
+            request.encode(into: &writer)
         }
     }
 
@@ -188,6 +191,7 @@ extension MetadataQuery {
         case 43: self = try .volume(reader.get())
         case 44: self = try .abandoned(since: reader.get())
         case 45: self = try .resolve(reader.get())
+        case 46: self = .describe(try DescribeRequest(from: &reader))
         default: throw .invalid(field: "metadata query", value: UInt64(tag))
         }
     }

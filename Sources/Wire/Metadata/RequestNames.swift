@@ -12,12 +12,14 @@ package enum RequestNames {
         "look", "clients", "content", "opened", "share", "unshare", "facts", "events", "keys",
         "permits", "cell", "report", "openForWriting", "writing", "flushed", "lease",
         "downgrade", "withdraw", "format", "checksums", "entries", "volume", "abandoned", "resolve",
+        "describe",
     ]
     package static let changes = [
         "", "create", "link", "unlink", "removeDirectory", "rename", "setAttributes", "truncate",
         "", "allocate", "setExtendedAttribute", "removeExtendedAttribute", "renewSession",
         "releaseOrphans", "closeSession", "operate", "extend", "lock", "unlock", "openSession", "",
-        "reserve", "journal", "access", "delegate", "volumeChange", "", "succeed",
+        "reserve", "journal", "access", "delegate", "volumeChange", "", "succeed", "publish",
+        "remove",
     ]
     /// Of all requests; the number of one is its place here.
     package static let all = ["other", "read", "write", "copy"] + queries + changes
