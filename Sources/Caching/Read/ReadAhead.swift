@@ -33,6 +33,7 @@ package struct ReadAhead: Hashable, Sendable {
     private var sinceStall: UInt64 = 0
     /// The bytes by which the stream wants to extend its window.
     package private(set) var demand: UInt64 = 0
+    private var isStopped = false
 
     /// A read at the start of the file counts as expected.
     package init() {}
@@ -44,11 +45,15 @@ package struct ReadAhead: Hashable, Sendable {
     /// The bytes that are fetched ahead beyond the standard window.
     package var outstanding: UInt64 { max(fetched - expected, Self.standard) - Self.standard }
 
+    /// Fetches nothing ahead from now on.
+    package mutating func stop() { (isStopped, window, demand) = (true, 0, 0) }
+
     /// Records a read. Returns the range to fetch ahead, below `size`. `share` is the part of
     /// `demand` that the budget has granted.
     package mutating func note(
         offset: UInt64, count: Int, size: UInt64, share: UInt64 = 0
     ) -> Range<UInt64>? {
+        guard !isStopped else { return nil }
         let end = offset + UInt64(count)
         guard offset <= expected + window, offset + window >= expected else {
             self = ReadAhead()

@@ -6,6 +6,8 @@ import Platform
 import Wire
 
 final class DataPath: Sendable {
+    /// Distinguishes the clients that share a `ClientMemory`.
+    let number: UInt64
     let names: NameHints
     let recovery: RecoveryLog?
     let flushList = FlushList()
@@ -34,11 +36,15 @@ final class DataPath: Sendable {
     ) {
         (self.names, recovery) = (names, options.recovery)
         locks = HeldLocks(recovery: recovery)
-        cache = Monitor(BlockCache(bound: options.cacheBytes))
+        let memory =
+            options.memory
+            ?? ClientMemory(
+                cacheBytes: options.cacheBytes, writeBufferBytes: options.writeBufferBytes)
+        (number, cache, readAhead) = (memory.addClient(), memory.cache, memory.readAhead)
         self.routes = routes
         self.pool = pool
         losses = LossLog(names: names, recovery: recovery)
-        budget = WriteBudget(bound: options.writeBufferBytes)
+        budget = WriteBudget(memory.writes, client: number)
         layers = Layers(metadata: metadata, routes: routes, pool: pool)
         gate = WriteGate(metadata: metadata, routes: routes, layers: layers)
         files = FileMetadata(
@@ -49,7 +55,6 @@ final class DataPath: Sendable {
         fetcher = BlockFetcher(
             metadata: metadata, files: files, replicas: replicas, routes: routes, pool: pool,
             cache: cache)
-        readAhead = ReadAheadMemory(cache: cache, cacheBytes: options.cacheBytes)
         reader = ChunkReader(
             files: files, replicas: replicas, fetcher: fetcher, memory: readAhead, cache: cache)
         let filler = BlockFiller(

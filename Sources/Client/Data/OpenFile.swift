@@ -86,6 +86,8 @@ package final class OpenFile: Sendable {
         return isUnreported ? failure : nil
     }
 
+    /// Makes later reads fetch only the blocks that they need.
+    package func stopReadAhead() { readAhead.withLock { $0.stop() } }
     var readsRandomly: Bool { readAhead.withLock { $0.isRandom } }
     func withReadAhead<Value: Sendable>(_ body: (inout ReadAhead) -> Value) -> Value {
         readAhead.withLock { body(&$0) }

@@ -9,19 +9,34 @@ final class WriteBudget: Sendable {
     /// A file with fewer buffered bytes may always write, even if the budget is exhausted.
     private static let fileMinimum = 1 << 20
 
-    private struct State {
+    fileprivate struct State {
         var used = 0
-        var files: [InodeID: Int] = [:]
+        /// The bytes of each file, by client.
+        var files: [UInt64: [InodeID: Int]] = [:]
+    }
+    /// The limit, and the bytes of all clients that share it.
+    final class Pool: Sendable {
+        fileprivate let bound: Int
+        fileprivate let state = Monitor(State())
+
+        init(bound: Int) { self.bound = max(bound, 4 * WriteBudget.fileMinimum) }
     }
     let bound: Int
-    private let state = Monitor(State())
+    private let client: UInt64
+    private let state: Monitor<State>
     private let hasFailed = Atomic<Bool>(false)
     /// Whether any write has been lost.
     var hasLosses: Bool { hasFailed.load(ordering: .relaxed) }
     func noteLoss() { hasFailed.store(true, ordering: .relaxed) }
 
-    init(bound: Int) {
-        self.bound = max(bound, 4 * Self.fileMinimum)
+    init(_ pool: Pool, client: UInt64) {
+        (bound, state, self.client) = (pool.bound, pool.state, client)
+        state.withLock { $0.files[client] = [:] }
+    }
+
+    /// Returns this client's bytes to the pool, including those of writes that get no reply now.
+    func close() {
+        state.update { $0.used -= $0.files.removeValue(forKey: client)?.values.reduce(0, +) ?? 0 }
     }
 
     /// Write-back settles a file with this many unsettled bytes. The threshold is lower under
@@ -33,23 +48,23 @@ final class WriteBudget: Sendable {
     var isUnderPressure: Bool { state.withLock { $0.used > bound / 2 } }
 
     func adjust(_ inode: InodeID, by delta: Int) {
-        let body = { (state: inout State) in
+        let body = { [client] (state: inout State) in
+            guard let held = state.files[client].map({ ($0[inode] ?? 0) + delta }) else { return }
             state.used += delta
-            let held = (state.files[inode] ?? 0) + delta
-            state.files[inode] = held == 0 ? nil : held
+            state.files[client]?[inode] = held == 0 ? nil : held
         }
         if delta > 0 { state.withLock(body) } else { state.update(body) }
     }
 
     /// Whether a file may buffer more bytes now.
-    func hasRoom(_ inode: InodeID) -> Bool { state.withLock { Self.allows($0, inode, bound) } }
+    func hasRoom(_ inode: InodeID) -> Bool { state.withLock { allows($0, inode) } }
     /// Waits until a file may buffer more bytes. A file gets only a share of the budget, so a
     /// stalled replica set does not block other files. Errors: interrupted, timedOut.
     func waitForRoom(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
-        try state.wait(deadline) { Self.allows($0, inode, bound) ? () : nil }
+        try state.wait(deadline) { allows($0, inode) ? () : nil }
     }
-    private static func allows(_ state: State, _ inode: InodeID, _ bound: Int) -> Bool {
-        let held = state.files[inode] ?? 0
-        return held < fileMinimum || (state.used < bound && held < bound / 4 * 3)
+    private func allows(_ state: State, _ inode: InodeID) -> Bool {
+        let held = state.files[client]?[inode] ?? 0
+        return held < Self.fileMinimum || (state.used < bound && held < bound / 4 * 3)
     }
 }

@@ -86,7 +86,8 @@ package final class FileSystem: Sendable {
             metadata: metadata, routes: routes, pool: pool, names: names, options: options)
         reporter = Reporter(metadata: metadata, data: data, connector: connector)
         table = OpenTable(
-            leases: metadata.leases, references: references, recovery: options.recovery)
+            leases: metadata.leases, references: references, recovery: options.recovery,
+            client: data.number)
         directoryReleaser = DirectoryReleaser(metadata: metadata, data: data, table: table)
         prefetcher = FilePrefetcher(metadata: metadata, data: data, table: table)
         fileReleaser = FileReleaser(metadata: metadata, data: data, table: table)
@@ -219,6 +220,7 @@ package final class FileSystem: Sendable {
         threads.close()
         delegations.resume(in: nil, reportJournalLoss)
         data.pool.close()
+        data.budget.close()
         masters.close()
     }
 

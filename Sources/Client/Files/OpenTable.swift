@@ -35,11 +35,11 @@ final class OpenTable: Sendable {
     private let lastHandle: Atomic<UInt64>
     private let isInheriting: Atomic<Bool>
 
-    init(leases: LeaseCache, references: InodeReferences, recovery: RecoveryLog?) {
+    init(leases: LeaseCache, references: InodeReferences, recovery: RecoveryLog?, client: UInt64) {
         (self.leases, self.recovery) = (leases, recovery)
         let generation = recovery?.generation ?? 0
-        // Each process numbers its handles in a range of its own.
-        lastHandle = Atomic(generation &<< 40)
+        // Each process, and each client that shares its memory, has its own range of handles.
+        lastHandle = Atomic((generation &+ client) &<< 40)
         isInheriting = Atomic(generation > 0)
         known = Monitor(
             State(pages: PageLedger(references), lost: LostFiles(recovery)), rank: .table)

@@ -101,22 +101,3 @@ package struct CellKey: Hashable, Sendable {
         return Digest(hmacOf: writer.bytes, key: bytes)
     }
 }
-
-extension Sequence<UInt8> {
-    /// Two digits for each.
-    package var hexadecimal: String {
-        map { ($0 < 16 ? "0" : "") + String($0, radix: 16) }.joined()
-    }
-}
-extension [UInt8] {
-    /// What two digits each say; nil where anything else is among them.
-    package init?(hexadecimal text: some StringProtocol) {
-        let digits = [Character](text)
-        let bytes = stride(from: 0, to: digits.count - 1, by: 2).compactMap { place in
-            digits[place].isHexDigit && digits[place + 1].isHexDigit
-                ? UInt8(String(digits[place...place + 1]), radix: 16) : nil
-        }
-        guard digits.count == bytes.count * 2 else { return nil }
-        self = bytes
-    }
-}

@@ -79,6 +79,14 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
     case unsent = "martlet_mount_unsent_changes"
     case lost = "martlet_mount_lost_changes_total"
     case restarts = "martlet_mount_restarts_total"
+    // S3 gateways
+    case s3Requests = "martlet_s3_request_seconds"
+    case s3Responses = "martlet_s3_responses_total"
+    case s3Received = "martlet_s3_received_bytes_total"
+    case s3Sent = "martlet_s3_sent_bytes_total"
+    case s3Connections = "martlet_s3_connections"
+    case s3Sessions = "martlet_s3_sessions"
+    case s3Unlogged = "martlet_s3_unlogged_requests_total"
     // Of single clients: not for Prometheus, which would remember each for ever
     case clientRequests = "martlet_client_requests_total"
     case clientBytes = "martlet_client_bytes_total"
@@ -92,7 +100,7 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
     }
     var kind: Kind {
         switch self {
-        case .requests, .diskSyncs, .calls: .histogram
+        case .requests, .diskSyncs, .calls, .s3Requests: .histogram
         default: rawValue.hasSuffix("_total") ? .counter : .gauge
         }
     }
@@ -166,6 +174,13 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
         case .restarts: "Times that a new process has taken over this mount, by cause."
         case .unsent: "Journalled metadata changes that the masters have not committed yet."
         case .lost: "Changes that were lost with a session."
+        case .s3Requests: "Time from an S3 request to the end of its response, by operation."
+        case .s3Responses: "S3 responses by HTTP status."
+        case .s3Received: "Bytes of S3 request bodies."
+        case .s3Sent: "Bytes of S3 response bodies."
+        case .s3Connections: "Open connections of S3 clients."
+        case .s3Sessions: "Access keys that have a session."
+        case .s3Unlogged: "Requests that are missing from the access log."
         case .clientRequests: "Requests of a client."
         case .clientBytes: "Bytes that a client wrote or read."
         case .processTime: "CPU time of the process."
