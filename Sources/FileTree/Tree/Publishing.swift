@@ -17,7 +17,8 @@ extension FileTree {
         let first = try directorySlot(new.parent)
         guard let file = request.file else {
             guard find(new.place.name, in: first) == nil else { throw .exists }
-            return .entry(attributes(try createDirectories(of: new, by: session)))
+            let innermost = try createDirectories(of: new, by: session)
+            return .entry(attributes(innermost))
         }
         let plan = try plan(new, of: file.inode, in: first, by: session)
         guard try holds(new.condition, for: plan.replaced) else { return .unmet }
