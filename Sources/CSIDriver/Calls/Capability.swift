@@ -2,7 +2,6 @@
 
 import Base
 import Glibc
-import MartletAdmin
 import MartletKit
 import Mount
 
@@ -19,7 +18,6 @@ package struct Capability: Sendable {
             [.singleNodeWriter, .singleNodeReader, .singleNodeSingleWriter].contains(self)
         }
     }
-    private static let sizeOptions: Set<String> = ["cache", "buffer"]
 
     let mode: AccessMode
     /// The options of `martlet mount`. They end with `ro` for a read-only mount.
@@ -68,20 +66,12 @@ package struct Capability: Sendable {
 
     /// Refuses the options that name files or addresses, or that change how the process runs.
     private static func add(_ word: String, to system: inout SystemOptions) throws {
+        do throws(TuningOption.InvalidValue) {
+            if try TuningOption(word) != nil { return }
+        } catch {
+            throw DriverError(.invalidArgument, error.message)
+        }
         let name = String(word.prefix { $0 != "=" })
-        if sizeOptions.contains(name) {
-            let bytes = Amounts.bytes(String(word.dropFirst(name.count + 1))) ?? 0
-            if (1 << 20...1 << 40).contains(bytes) { return }
-            throw DriverError(
-                .invalidArgument, "mount option '\(word)': must be a size from 1MiB to 1TiB")
-        }
-        if name == "keeper" {
-            if word == name || (2...1_000).contains(Int(word.dropFirst(name.count + 1)) ?? 0) {
-                return
-            }
-            throw DriverError(
-                .invalidArgument, "mount option '\(word)': the number must be from 2 to 1000")
-        }
         let refused = ["remount", "allow_root"]
         guard refused.contains(name) || !system.add(word) else { return }
         let usual = SystemOptions.usual.filter { !refused.contains($0) }

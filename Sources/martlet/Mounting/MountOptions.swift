@@ -53,8 +53,6 @@ struct MountOptions: Sendable {
         let parts = word.split(separator: "=", maxSplits: 1).map(String.init)
         let value = parts.count > 1 ? parts[1].unquoted : ""
         switch parts.first {
-        case "cache": cache = try Self.size(word, value, least: 1 << 20)
-        case "buffer": buffer = try Self.size(word, value, least: 1 << 20)
         case "key", "keyfile": key = value
         case "log": log = value
         case "metrics": metrics = NetworkName(value, defaultPort: 7_429)?.description ?? value
@@ -64,16 +62,24 @@ struct MountOptions: Sendable {
                 throw MartletError(.usage, "mount option '\(word)': must be from 1s to 3650d")
             }
             deadline = seconds
-        case "keeper":
-            crashLimit = word == "keeper" ? MountKeeper.usualCrashLimit : Int(value)
-            guard (2...1_000).contains(crashLimit ?? 0) else {
-                throw MartletError(
-                    .usage, "mount option '\(word)': the number of crashes must be from 2 to 1000")
-            }
         case "bg" where word == "bg", "fg" where word == "fg": keepsTrying = word == "bg"
-        default: return system.add(word)
+        default: return try tune(word) ? true : system.add(word)
         }
         return true
+    }
+
+    private mutating func tune(_ word: String) throws(MartletError) -> Bool {
+        do throws(TuningOption.InvalidValue) {
+            switch try TuningOption(word) {
+            case .cache(let bytes): cache = bytes
+            case .buffer(let bytes): buffer = bytes
+            case .keeper(let limit): crashLimit = limit
+            case nil: return false
+            }
+            return true
+        } catch {
+            throw MartletError(.usage, error.message)
+        }
     }
 
     /// The name of an option, without its value.
@@ -88,14 +94,5 @@ struct MountOptions: Sendable {
             .usage,
             "unknown mount option '\(word)'.\(NearestName.hint(for: name(of: word), of: names))"
                 + "\nOptions: \((own + SystemOptions.usual).joined(separator: " "))")
-    }
-
-    private static func size(
-        _ word: String, _ value: String, least: Int
-    ) throws(MartletError) -> Int {
-        guard let bytes = Amounts.bytes(value), bytes >= least, bytes <= 1 << 40 else {
-            throw MartletError(.usage, "mount option '\(word)': must be a size from 1MiB to 1TiB")
-        }
-        return bytes
     }
 }
