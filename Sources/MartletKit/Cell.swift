@@ -177,6 +177,18 @@ public final class Cell: Sendable {
         }
     }
 
+    /// Only the key limits this change; the credentials are not checked.
+    package func setOwner(of path: String, user: UInt32, group: UInt32) throws(MartletError) {
+        var changes = AttributeChanges()
+        (changes.user, changes.group) = (user, group)
+        try with(path) { (path) throws(MartletError) in
+            let inode = try path.resolve(as: caller).inode
+            _ = try attempt(path.text) { () throws(FileError) in
+                try caller.fileSystem.setAttributes(inode, changes, size: nil)
+            }
+        }
+    }
+
     /// The target of a symbolic link; nil for any other object.
     package func linkTarget(of file: FileInfo) throws(MartletError) -> [UInt8]? {
         guard file.kind == .symlink else { return nil }

@@ -29,6 +29,7 @@ import Testing
                 (["ls", "/none"], 8, "/none"),
                 (["cat", "/"], 1, "/"),
                 (["mkdir", "/" + name], 1, "255"),
+                (["mkdir", "--owner", "1000", "/owned"], 2, "USER:GROUP"),
                 (["rm", "/"], 9, "/"),
                 (["get", "/none", cell.folder + "/x"], 8, "none"),
                 (["put", cell.folder + "/none", "/x"], 8, "none"),

@@ -22,6 +22,8 @@ package struct Member: Sendable {
     /// The master joined after the cell was created.
     package var hasJoined: Bool
 
+    package var port: Int? { NetworkName(address)?.port }
+
     package init(id: Int, name: String, address: String, hasJoined: Bool = false) {
         (self.id, self.name, self.address, self.hasJoined) = (id, name, address, hasJoined)
     }
@@ -51,6 +53,8 @@ package struct CellDescription: Sendable {
     package var masters: [Member]
     package var chunkServers: [Member]
     package var mount: MountRecord?
+    /// The loopback port of the S3 gateway, if the cell has one.
+    package var s3Port: Int?
 
     package var json: JSON {
         func members(_ members: [Member]) -> JSON {
@@ -78,6 +82,7 @@ package struct CellDescription: Sendable {
             ("capacity", capacity.map { .integer(Int64($0)) } ?? .null),
             ("masters", members(masters)),
             ("chunkservers", members(chunkServers)), ("mount", mount ?? .null),
+            ("s3_port", s3Port.map { .integer(Int64($0)) } ?? .null),
         ])
     }
 
@@ -107,12 +112,13 @@ package struct CellDescription: Sendable {
             mount: json["mount"]?["path"]?.text.map { path in
                 let options = json["mount"]?["options"]?.items ?? []
                 return MountRecord(path: path, options: options.compactMap(\.text))
-            })
+            },
+            s3Port: json["s3_port"]?.number.flatMap { UInt16(exactly: $0) }.map { Int($0) })
     }
 
     package init(
         cell: CellID, goal: Int, segmentSize: Int?, disks: Int, capacity: Int?,
-        masters: [Member], chunkServers: [Member], mount: MountRecord?
+        masters: [Member], chunkServers: [Member], mount: MountRecord?, s3Port: Int?
     ) {
         self.cell = cell
         self.goal = goal
@@ -122,6 +128,7 @@ package struct CellDescription: Sendable {
         self.masters = masters
         self.chunkServers = chunkServers
         self.mount = mount
+        self.s3Port = s3Port
     }
 }
 

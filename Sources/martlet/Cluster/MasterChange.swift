@@ -99,7 +99,7 @@ struct MasterChange {
                 .usage, "start the new master with --join, and specify it as ID=HOST:PORT")
         }
         let description = try folder.description()
-        var ports = try FreePorts(count: 1)
+        var ports = try FreePorts(count: 1, except: description.s3Port)
         var id =
             1
             + max(

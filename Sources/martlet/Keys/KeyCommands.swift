@@ -42,13 +42,17 @@ extension Admin {
         }
         return keys.sorted { $0.name < $1.name }
     }
-    fileprivate func key(named name: String) throws(MartletError) -> (ClientKey, isExpired: Bool) {
+    func findKey(named name: String) throws(MartletError) -> (ClientKey, isExpired: Bool)? {
         for isExpired in [false, true] {
             let key = try request("keys") { () throws(FileError) in
                 try fileSystem.admin.key(named: name, isExpired: isExpired)
             }
             if let key { return (key, isExpired) }
         }
+        return nil
+    }
+    func key(named name: String) throws(MartletError) -> (ClientKey, isExpired: Bool) {
+        if let found = try findKey(named: name) { return found }
         throw MartletError(.notFound, "\(name.shown): \(Refusal(.unknownKey, 0))")
     }
     /// Keys and tokens, by name.
@@ -89,6 +93,13 @@ struct KeyNew: ParsableCommand {
             """)
     var manageVolumes = false
     @Option(
+        help: .init(
+            """
+            Also print S3 credentials, which act as this Unix user and group. --path must be the \
+            gateway's root or one bucket.
+            """, valueName: "user:group"))
+    var s3: String?
+    @Option(
         name: .customLong("for"),
         help: .init("The lifetime of the key, such as 12h or 30d.", valueName: "time"))
     var time: String?
@@ -115,6 +126,7 @@ struct KeyNew: ParsableCommand {
     }
 
     mutating func run() throws {
+        let owner = try s3Owner()
         let admin = try cell.admin("key new")
         defer { admin.close() }
         let target = admin.target
@@ -127,7 +139,7 @@ struct KeyNew: ParsableCommand {
         let key = ClientKey(
             id: .random(in: 1 ... .max), name: name, root: directory.inode, path: path,
             isReadOnly: readOnly, squashesRoot: !noRootSquash, managesVolumes: manageVolumes,
-            until: try admin.end(after: time))
+            until: try admin.end(after: time), owner: owner)
         let file = output ?? "\(name).key"
         guard !LocalFile.exists(file) else {
             throw MartletError(
@@ -140,11 +152,38 @@ struct KeyNew: ParsableCommand {
             file.withPath { _ = unlink($0) }
             throw error
         }
+        report(key, in: file, on: directory, target)
+    }
+
+    private func s3Owner() throws(MartletError) -> ClientKey.Owner? {
+        guard let s3 else { return nil }
+        let owner = try ClientKey.Owner(s3, of: "--s3")
+        guard !owner.hasRootID || noRootSquash || manageVolumes else {
+            throw MartletError(
+                .usage,
+                "--s3 \(s3): the key would map user 0 and group 0 to nobody: choose another user "
+                    + "and group, or add --no-root-squash")
+        }
+        return owner
+    }
+
+    private func report(
+        _ key: ClientKey, in file: String, on directory: Attributes, _ target: CellTarget
+    ) {
         print(
             "\(file) grants \(readOnly ? "read-only " : "")access to \(path.shown)"
                 + (manageVolumes ? " and manages the volumes below it" : "")
-                + ": copy it to the client")
-        if !readOnly, !key.rights(on: directory).contains(.write) {
+                + (key.owner == nil ? ": copy it to the client" : "; S3 clients need only this:"))
+        if let owner = key.owner {
+            print(S3Credentials(of: key, in: target).export)
+            if !readOnly, directory.deniesWriting(to: owner) {
+                write(
+                    error:
+                        "martlet: note: \(owner.argument) may not write to \(path.shown): change "
+                        + "its mode, or run `martlet mkdir -p --owner \(owner.argument) "
+                        + "\(path.shellQuoted)`")
+            }
+        } else if !readOnly, !key.rights(on: directory).contains(.write) {
             write(
                 error: "martlet: note: only root may write to \(path.shown), but root on the "
                     + "client is mapped to nobody: chown the directory, or create the key "
@@ -156,6 +195,15 @@ struct KeyNew: ParsableCommand {
                     + "network can bypass a key's restrictions: enable TLS with `martlet key "
                     + "rotate`")
         }
+    }
+}
+
+extension Attributes {
+    /// Whether the mode alone keeps a user from writing. An ACL is not examined.
+    fileprivate func deniesWriting(to owner: ClientKey.Owner) -> Bool {
+        let shift = user == owner.user ? 6 : group == owner.group ? 3 : 0
+        return owner.user != 0 && !flags.contains(.accessList)
+            && !Rights(mode: mode >> shift).contains(.write)
     }
 }
 
@@ -181,7 +229,7 @@ struct KeyList: ParsableCommand {
         print(
             rows.isEmpty
                 ? "there are no client keys or tokens"
-                : table([["NAME", "PATH", "ACCESS", "ROOT IS", "EXPIRES"]] + rows))
+                : table([["NAME", "PATH", "ACCESS", "ROOT IS", "S3 USER", "EXPIRES"]] + rows))
         if admin.fileSystem.ownKey == nil, admin.target.keys.all.count > 1 {
             write(
                 error: "martlet: note: a key rotation is in progress; "
@@ -196,13 +244,15 @@ struct KeyList: ParsableCommand {
             "read_only": key.isReadOnly, "root_squash": key.squashesRoot,
             "manage_volumes": key.managesVolumes,
             "until": key.until == .zero ? nil : Amounts.time(key.until),
+            "s3_access_key": key.owner.map { _ in CellKey.s3AccessKey(key.id) },
+            "s3_user": key.owner.map { Int($0.user) }, "s3_group": key.owner.map { Int($0.group) },
         ])
     }
     private static func row(_ key: ClientKey, note: String = "") -> [String] {
         [
             key.name, key.isToken ? "(join token)" : key.path.shown,
             key.isReadOnly ? "read" : key.managesVolumes ? "all+volumes" : "all",
-            key.squashesRoot ? "nobody" : "root",
+            key.squashesRoot ? "nobody" : "root", key.owner?.argument ?? "-",
             key.until == .zero ? "-" : Amounts.local(key.until) + note,
         ]
     }

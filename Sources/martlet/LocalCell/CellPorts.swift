@@ -15,7 +15,7 @@ enum CellPorts {
         func isTaken(_ member: Member, _ count: Int) -> Bool {
             guard member.address.hasPrefix("127.0.0.1:"),
                 Daemon(folder: folder, name: member.name).process == nil,
-                let port = member.address.split(separator: ":").last.flatMap({ Int($0) })
+                let port = member.port
             else { return false }
             return !(port..<port + count).allSatisfy { FreePorts.isFree($0, isReused: true) }
         }
@@ -27,7 +27,8 @@ enum CellPorts {
         guard !masters.isEmpty || !servers.isEmpty else { return }
         let target = try folder.target()
         for index in masters { try checkStranger(description.masters[index], target, folder) }
-        var ports = try FreePorts(count: masters.count + servers.count * disks)
+        var ports = try FreePorts(
+            count: masters.count + servers.count * disks, except: description.s3Port)
         for index in masters { description.masters[index].address = ports.next() }
         for index in servers { description.chunkServers[index].address = ports.next(disks) }
         try folder.write(description)

@@ -10,7 +10,7 @@ import Platform
 import Wire
 
 /// A process that this command started.
-private struct Started {
+struct Started {
     let daemon: Daemon
     let process: ProcessIdentity
     /// It ended, with this exit code.

@@ -1,7 +1,7 @@
 // `martlet down DIR`: ends a cell's processes in order, and with --destroy removes its data.
 //
 // Invariants:
-//  1. Mounts end before chunk servers, chunk servers before masters: what was written is flushed.
+//  1. Clients end before chunk servers, chunk servers before masters: what was written is flushed.
 //  2. --destroy removes DIR only if it is a cell, nothing is mounted below it, and all its
 //     processes have ended.
 
@@ -29,7 +29,7 @@ struct Down: ParsableCommand {
         try folder.lock()
         let patience = Interval(nanoseconds: Int64(max(0, min(patience, 1e6)) * 1e9))
         var killed: [String] = []
-        for prefix in ["mount", "chunkserver-", "master-"] {
+        for prefix in [LocalGateway.name, "mount", "chunkserver-", "master-"] {
             killed += Self.stop(Daemon.all(in: folder, prefix: prefix), patience)
         }
         if let mount = description.mount { try Self.clear(MountPoint(mount.path)) }

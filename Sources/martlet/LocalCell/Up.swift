@@ -2,7 +2,7 @@
 //
 //   new DIR ─► cell.key, cell.json ─┐
 //   a cell  ─► read cell.json ──────┴─► start what is not running ─► wait until it answers
-//                                        ─► mount ─► wait until the mount can be written
+//                                    ─► mount ─► wait until the mount can be written ─► S3 gateway
 //
 // Invariants:
 //  1. cell.json is written before a process starts, and loses only members that the masters do not
@@ -41,6 +41,11 @@ struct Up: ParsableCommand {
     var mount: String?
     @Option(name: .customShort("o"), help: "Mount options, as in `martlet mount`.")
     var options: [String] = []
+    @Option(
+        help: .init(
+            "Serve /s3 through the S3 API on this loopback port, and print credentials.",
+            valueName: "port"))
+    var s3: Int?
     @Option(help: "Log segment size in a new cell (default: chosen from the disk size).")
     var segmentSize: String?
     @Option(help: "Capacity of each disk in a new cell (default: all free space).")
@@ -67,10 +72,11 @@ struct Up: ParsableCommand {
             masters: masters, chunkServers: chunkservers, disks: disks, goal: goal,
             segmentSize: try segmentSizeBytes(), capacity: try capacityBytes(),
             mount: mount.map { LocalFile.absolute($0) },
-            mountOptions: mountOptions.flatMap(\.words))
+            mountOptions: mountOptions.flatMap(\.words), s3Port: s3)
         try given.check()
         _ = try setSize.map(MasterServe.setSizeBytes)
         try Self.checkIsCellOrEmpty(folder)
+        if let s3 { try LocalGateway(folder: folder, port: s3).checkPort() }
         try LocalFile.makeDirectories(folder.path)
         try LocalFile.syncDirectory(folder.path.directoryPart)
         try folder.lock()
@@ -83,7 +89,7 @@ struct Up: ParsableCommand {
             folder: folder, description: description, isNew: isNew,
             end: BootClock.now() + Interval(nanoseconds: Int64(deadline * 1e9)),
             masterOptions: masterOptions)
-        let lacks: [String]
+        var lacks: [String]
         do throws(MartletError) {
             try starter.startServers()
             lacks = try starter.waitUntilServing()
@@ -92,12 +98,35 @@ struct Up: ParsableCommand {
             if isNew { starter.undo() }
             throw error
         }
-        try report(folder, starter.description)
+        var gatewayLines: [String] = []
+        if let port = description.s3Port {
+            do throws(MartletError) {
+                gatewayLines = try start(
+                    LocalGateway(folder: folder, port: port), until: starter.end)
+            } catch {
+                lacks.append("the S3 gateway was not started: \(error.message)")
+            }
+        }
+        report(folder, starter.description, gatewayLines)
         guard !lacks.isEmpty else { return }
         throw MartletError(
             .partlyDone,
             lacks.joined(separator: "\n")
                 + "\nThe cell is running, but degraded: martlet health --cell \(folder.path)")
+    }
+
+    /// Returns the lines that explain how to use the gateway. Without --s3, no key is created, so a
+    /// revoked one stays revoked.
+    private func start(_ gateway: LocalGateway, until end: Instant) throws(MartletError) -> [String]
+    {
+        let credentials = s3 == nil ? nil : try gateway.provision()
+        try gateway.start(until: end)
+        let heading = "S3 endpoint \(gateway.endpoint) serves \(LocalGateway.root)"
+        guard let credentials else { return [heading] }
+        return [
+            heading + ":", "  " + credentials.export,
+            "  export AWS_ENDPOINT_URL=\(gateway.endpoint) AWS_DEFAULT_REGION=us-east-1",
+        ]
     }
 
     private var masterOptions: [String] {
@@ -139,13 +168,14 @@ struct Up: ParsableCommand {
     }
 
     private func report(
-        _ folder: CellFolder, _ description: CellDescription
-    ) throws(MartletError) {
+        _ folder: CellFolder, _ description: CellDescription, _ gatewayLines: [String]
+    ) {
         if json { return print(description.json.encoded()) }
         print(
             "cell \(folder.path) is up: \(description.masters.count) masters, "
                 + "\(description.chunkServers.count) chunk servers, goal \(description.goal)")
         if let mount = description.mount { print("mounted on \(mount.path)") }
+        for line in gatewayLines { print(line) }
         print("next: martlet status --cell \(folder.path)     martlet down \(folder.path)")
     }
 }
@@ -160,6 +190,7 @@ struct Sizing {
     var capacity: Int?
     var mount: String?
     var mountOptions: [String]
+    var s3Port: Int?
 
     func check() throws(MartletError) {
         if let masters, ![1, 3, 5, 7].contains(masters) {
@@ -189,7 +220,8 @@ struct Sizing {
     /// A new cell, written to its folder.
     func make(in folder: CellFolder) throws(MartletError) -> CellDescription {
         let count = (masters: masters ?? 3, servers: chunkServers ?? max(3, goal ?? 3))
-        var ports = try FreePorts(count: count.masters + count.servers * (disks ?? 1))
+        var ports = try FreePorts(
+            count: count.masters + count.servers * (disks ?? 1), except: s3Port)
         let description = CellDescription(
             cell: newCellID(), goal: goal ?? min(3, count.servers),
             segmentSize: segmentSize, disks: disks ?? 1, capacity: capacity,
@@ -199,14 +231,14 @@ struct Sizing {
             chunkServers: (1...count.servers).map {
                 Member(id: $0, name: "chunkserver-\($0)", address: ports.next(disks ?? 1))
             },
-            mount: mount.map { MountRecord(path: $0, options: mountOptions) })
+            mount: mount.map { MountRecord(path: $0, options: mountOptions) }, s3Port: s3Port)
         unlink(folder.keyPath)
         try KeyFile.make(at: folder.keyPath, cell: description.cell)
         try folder.write(description)
         return description
     }
 
-    /// A cell that is there: more chunk servers, another mount; nothing else can change here.
+    /// A cell that is there: more chunk servers, another mount or S3 port; nothing else can change.
     func grow(
         _ old: CellDescription, in folder: CellFolder
     ) throws(MartletError) -> CellDescription {
@@ -232,12 +264,13 @@ struct Sizing {
         try same(segmentSize, old.segmentSize ?? 0, "--segment-size")
         try same(capacity, old.capacity ?? 0, "--capacity")
         var new = old
+        new.s3Port = s3Port ?? old.s3Port
         let has = old.chunkServers.count
         if let wanted = chunkServers, wanted < has {
             throw MartletError(.usage, "the cell has \(has) chunk servers; `up` cannot remove any")
         }
         if let wanted = chunkServers, wanted > has {
-            var ports = try FreePorts(count: (wanted - has) * old.disks)
+            var ports = try FreePorts(count: (wanted - has) * old.disks, except: new.s3Port)
             var number = old.chunkServers.map(\.id).max() ?? 0
             for _ in has..<wanted {
                 number += 1
@@ -250,47 +283,7 @@ struct Sizing {
             }
         }
         if let mount { new.mount = MountRecord(path: mount, options: mountOptions) }
-        if mount != nil || new.chunkServers.count > has { try folder.write(new) }
+        if mount != nil || s3Port != nil || new.chunkServers.count > has { try folder.write(new) }
         return new
-    }
-}
-
-/// Loopback ports in a row that nobody listens on, below the range of outgoing connections.
-struct FreePorts {
-    private var ports: [Int] = []
-
-    init(count: Int) throws(MartletError) {
-        var candidate = Int.random(in: 10_000..<25_000)
-        var tries = 0
-        while ports.count < count {
-            if Self.isFree(candidate) { ports.append(candidate) } else { ports = [] }
-            candidate += 1
-            tries += 1
-            if tries > 7_000 { throw MartletError(.failed, "no free ports on 127.0.0.1") }
-        }
-    }
-
-    /// The first of so many ports.
-    mutating func next(_ count: Int = 1) -> String {
-        defer { ports.removeFirst(count) }
-        return "127.0.0.1:\(ports[0])"
-    }
-
-    /// `isReused`: connections that ended a moment ago do not count.
-    static func isFree(_ port: Int, isReused: Bool = false) -> Bool {
-        let socket = Glibc.socket(AF_INET, Int32(SOCK_STREAM.rawValue), 0)
-        guard socket >= 0 else { return false }
-        defer { close(socket) }
-        var flag: Int32 = isReused ? 1 : 0
-        setsockopt(socket, SOL_SOCKET, SO_REUSEADDR, &flag, 4)
-        var address = sockaddr_in()
-        address.sin_family = sa_family_t(AF_INET)
-        address.sin_port = in_port_t(UInt16(port).bigEndian)
-        address.sin_addr.s_addr = UInt32(0x7F00_0001).bigEndian
-        return withUnsafePointer(to: &address) { pointer in
-            pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) {
-                bind(socket, $0, socklen_t(MemoryLayout<sockaddr_in>.size)) == 0
-            }
-        }
     }
 }
