@@ -65,12 +65,18 @@ def values() -> None:
         ("gaol", cell, "storageClass.parameters.gaol=2"),
         ("from 1 to 7", cell, "storageClass.parameters.goal=8"),
         ("must not hold the cell key", cell, "keys.nodeSecret=martlet-cell-key"),
+        ("gateways need a key", "masters={a}", "s3.enabled=true"),
+        ("root", cell, "s3.root=buckets"),
     ]:
         expect_failure(cause, lambda: render(*settings))  # noqa: B023
     expect_failure("created with 3 masters", lambda: upgrade("cell.masters.replicas=5"))
     plain = render("masters={a,b:7000,[::1]}", "storageClass.parameters.files=1000000")
     expect([kind in plain for kind in ("StatefulSet", "Job", "VolumeSnapshotClass")], [False] * 3)
     expect('files: "1000000"' in plain, True)
+    expect("martlet-s3" in plain, False)
+    tenant = render("masters={a}", "s3.enabled=true", "keys.s3Secret=one", "s3.tlsSecret=web")
+    secrets = ("one", "web", "martlet-cell-key")
+    expect([f'secretName: "{name}"' in tenant for name in secrets], [True, True, False])
 
 
 @test

@@ -23,6 +23,8 @@ keys:
   cellSecret: ""
   controllerSecret: ""
   nodeSecret: ""
+  # A client key for the S3 gateways, which then serve only that key. If empty, they hold the cell key.
+  s3Secret: ""
 
 storageClass:
   create: true
@@ -96,3 +98,26 @@ cell:
     podAnnotations: {}
     nodeSelector: {}
     tolerations: []
+
+# S3 gateways and their Service, RELEASE-s3.
+s3:
+  enabled: false
+  replicas: 2
+  # The directory whose subdirectories are the buckets. It is created if it is missing.
+  root: /s3
+  # The name under which clients reach the gateways. The default is the Service's full name.
+  domain: ""
+  # A Secret of the type kubernetes.io/tls. Without it, the cell's CA issues the certificate.
+  tlsSecret: ""
+  # For example --plain behind a proxy, or --access-log=-
+  extraArgs: []
+  service:
+    type: ClusterIP
+    port: 9000
+    annotations: {}
+  priorityClassName: ""
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []

@@ -31,13 +31,13 @@ namespace: {{ (first .).Release.Namespace | quote }}
 labels: {{- include "martlet.labels" . | nindent 2 }}
 {{- end }}
 
-{{/* The name of the Secret of "cell", "controller" or "node". */}}
+{{/* The name of the Secret of "cell", "controller", "node" or "s3". */}}
 {{- define "martlet.secret" -}}
 {{- $default := printf "%s-%s-key" (include "martlet.name" (first .)) (last .) -}}
 {{ get (first .).Values.keys (printf "%sSecret" (last .)) | default $default }}
 {{- end }}
 
-{{/* The domain of the pods of "master" or "chunkserver". */}}
+{{/* The DNS name of the Service of "master", "chunkserver" or "s3". */}}
 {{- define "martlet.domain" -}}
 {{- $ := first . -}}
 {{ include "martlet.name" $ }}-{{ last . }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}

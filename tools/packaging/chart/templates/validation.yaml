@@ -16,6 +16,10 @@
 {{- fail "keys.cellSecret, keys.controllerSecret and keys.nodeSecret must differ: the driver's pods must not hold the cell key" -}}
 {{- end -}}
 
+{{- if and (.Values.s3).enabled (not (or $cell.enabled .Values.keys.cellSecret .Values.keys.s3Secret)) -}}
+{{- fail "the S3 gateways need a key: set keys.cellSecret to serve all access keys, or keys.s3Secret to serve one" -}}
+{{- end -}}
+
 {{- with $class.parameters.goal -}}
 {{- if not (regexMatch "^([1-7]|inherit)$" (toString .)) -}}
 {{- fail "storageClass.parameters.goal must be from 1 to 7, or inherit" -}}
