@@ -194,13 +194,13 @@ final class FakeCell: Sendable {
         func set(_ cell: FakeCell) { held.withLock { $0 = cell } }
     }
 
-    func client(deadline: Interval? = .seconds(20), cacheBytes: Int = 1 << 20) throws -> FileSystem
-    {
-        let client = FileSystem(
-            target: target,
-            options: ClientOptions(
-                label: "test", cacheBytes: cacheBytes, writeBufferBytes: 8 << 20,
-                deadline: deadline))
+    func client(
+        deadline: Interval? = .seconds(20), cacheBytes: Int = 1 << 20, memory: ClientMemory? = nil
+    ) throws -> FileSystem {
+        var options = ClientOptions(
+            label: "test", cacheBytes: cacheBytes, writeBufferBytes: 8 << 20, deadline: deadline)
+        options.memory = memory
+        let client = FileSystem(target: target, options: options)
         try client.connect()
         return client
     }

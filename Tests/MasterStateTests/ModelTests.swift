@@ -36,7 +36,50 @@ private struct Workload {
         }
     }
 
+    private mutating func condition(at place: NamePlace) -> NameCondition {
+        let present = model.nodes[place.parent]?.children[place.name]
+        guard random.chance(2, of: 3), let old = cell.attributes(present ?? inode()) else {
+            return pick([.any, .absent])
+        }
+        return .unchanged(old.inode, changed: random.chance(3, of: 4) ? old.changed : old.born)
+    }
+
+    private mutating func publication() -> Change {
+        let place = NamePlace(parent: directory(), name: name())
+        guard random.chance(3, of: 4) else {
+            var removal = Removal(place, if: condition(at: place))
+            removal.holders = holders()
+            return .remove(removal)
+        }
+        var new = Publication(
+            parent: place.parent, user: 3, group: 4, name: place.name,
+            condition: condition(at: place), attribute: [UInt8](name: "user.tag"), value: name(),
+            modified: Timestamp(nanoseconds: 7))
+        if random.chance(1, of: 4) {
+            new.directories = [NewDirectory(name: name(), mode: 0o750, value: pick([nil, [1]]))]
+        }
+        var file = inodes.last { model.nodes[$0]?.flags.contains(.linkable) == true }
+        if random.chance(1, of: 2) {
+            let staged = NamePlace(parent: directory(), name: name())
+            new.staged = staged
+            file = pick([file, model.nodes[staged.parent]?.children[staged.name]])
+        }
+        guard let file else {
+            return .create(
+                Creation(
+                    parent: place.parent, name: [], kind: .file, mode: 0o644, set: cell.sets[0]))
+        }
+        new.size = (model.nodes[file]?.size ?? 0) / pick([1, 2]) + pick([0, 0, 0, 1])
+        var request = Publishing(
+            new, file: FileEnd(inode: file, end: 0, truncation: 0, modified: .zero))
+        (request.holders, request.stagedHolders) = (holders(), new.staged == nil ? [] : holders())
+        return .publish(request)
+    }
+
     private mutating func change() -> Change {
+        if cell.metadata.format >= Feature.publications.format, random.chance(1, of: 4) {
+            return publication()
+        }
         switch random.below(20) {
         case 0...5:
             let kinds: [FileKind] = [.file, .file, .file, .directory, .directory, .directory]
@@ -92,10 +135,13 @@ private struct Workload {
         mayRaise()
         let change = change()
         // The model has no bound on cuts: confirm them all before each truncation.
-        if case .truncate = change {
+        switch change {
+        case .truncate, .publish:
             let cuts = cell.metadata.pendingCuts(limit: .max) { _ in true }
             _ = cell.run(.confirmCuts(cuts))
+        default: break
         }
+        cell.now = cell.now.inModel + Interval(nanoseconds: 1_999)
         let outcome = cell.change(change)
         model.now = cell.metadata.time
         var created: InodeID?
@@ -103,6 +149,12 @@ private struct Workload {
             created = attributes.inode
             #expect(!inodes.contains(attributes.inode), "an inode id was reissued")
             inodes.append(attributes.inode)
+        }
+        if case .publish(let request) = change, outcome.isSuccess,
+            let directory = request.publication.directories.first
+        {
+            created = cell.metadata.tree.child(request.publication.parent, directory.name)
+            inodes += created.map { [$0] } ?? []
         }
         let error = model.apply(change, created: created, session: cell.session)
         if case .extended(let outcomes) = outcome {
@@ -113,6 +165,8 @@ private struct Workload {
         }
         if case .failed(let found) = outcome {
             #expect(found == error, "\(change)")
+        } else if outcome == .unmet {
+            #expect(error == .stale, "\(change)")
         } else {
             #expect(error == nil, "\(change): \(outcome)")
             #expect(outcome != .retry)
@@ -122,7 +176,9 @@ private struct Workload {
 
     mutating func compare() {
         for inode in inodes {
-            #expect(cell.attributes(inode) == model.attributes(inode))
+            var found = cell.attributes(inode)
+            if let changed = found?.changed { found?.changed = changed.inModel }
+            #expect(found == model.attributes(inode))
             guard let node = model.nodes[inode] else { continue }
             if node.kind == .directory {
                 let page = try? cell.metadata.tree.readDirectory(

@@ -74,7 +74,7 @@ struct TreeModel {
     ) -> FileError? {
         do throws(FileError) {
             switch change {
-            case .create(let creation): try create(creation, created)
+            case .create(let creation): try create(creation, created, session)
             case .link(let inode, let parent, let name): try link(inode, parent, name)
             case .unlink(let parent, let name, let holders, _):
                 guard let inode = try directory(parent).children[name] else { throw .notFound }
@@ -92,10 +92,73 @@ struct TreeModel {
             case .rename(
                 let parent, let name, let newParent, let newName, let flags, let holders, _, _):
                 try rename((parent, name), (newParent, newName), flags, holders)
+            case .publish(let request): try publish(request, created, session)
+            case .remove(let removal):
+                let (parent, name) = (removal.place.parent, removal.place.name)
+                guard let inode = try directory(parent).children[name] else { throw .notFound }
+                try check(removal.condition, inode)
+                guard nodes[inode]?.children.isEmpty == true else { throw .notEmpty }
+                setName(parent, name, nil)
+                if nodes[inode]?.kind == .directory { nodes[inode] = nil }
+                unlinked(inode, removal.holders)
             default: try applyToInode(change, session)
             }
         } catch { return error }
         return nil
+    }
+
+    /// Throws stale for the outcome `unmet`.
+    private func check(_ condition: NameCondition, _ inode: InodeID?) throws(FileError) {
+        switch condition {
+        case .any: break
+        case .absent: if inode != nil { throw .exists }
+        case .unchanged(let wanted, let changed):
+            if inode != wanted || nodes[wanted]?.changed != changed.inModel { throw .stale }
+        }
+    }
+
+    /// Covers a file with at most one new directory, which is `created`.
+    private mutating func publish(_ request: Publishing, _ created: InodeID?, _ session: SessionID)
+        throws(FileError)
+    {
+        let new = request.publication
+        guard let inode = request.file?.inode, new.staged != new.place else { throw .invalid }
+        let replaced = try directory(new.parent).children[new.place.name]
+        var staged: InodeID?
+        if let place = new.staged {
+            staged = try directory(place.parent).children[place.name]
+            guard let staged else { throw .notFound }
+            if nodes[staged]?.kind == .directory { throw .isDirectory }
+        }
+        var node = try file(inode)
+        if links(inode) == 0, !node.flags.contains(.linkable) { throw .notFound }
+        if links(inode) > 0, links(inode) > 1 || staged != inode { throw .invalid }
+        if replaced != nil, !new.directories.isEmpty { throw .exists }
+        if let replaced, nodes[replaced]?.kind == .directory { throw .isDirectory }
+        try check(new.condition, replaced)
+        guard new.size <= node.size else { throw .invalid }
+
+        node.truncation += new.size < node.size ? 2 : 1
+        let isCut = new.size < node.size
+        (node.size, node.modified, node.changed, node.holders) = (new.size, new.modified, now, [])
+        node.flags.remove(.linkable)
+        node.extended[new.attribute] = new.value
+        nodes[inode] = node
+        if isCut { drop(inode, from: UInt32((Int(new.size) + Limits.chunk - 1) / Limits.chunk)) }
+        var parent = new.parent
+        if let directory = new.directories.first {
+            try create(
+                Creation(
+                    parent: parent, name: directory.name, kind: .directory, mode: directory.mode,
+                    user: new.user, group: new.group), created, session)
+            parent = created ?? parent
+            nodes[parent]?.extended[new.attribute] = directory.value
+        }
+        setName(parent, new.name, inode)
+        if let replaced { unlinked(replaced, request.holders) }
+        guard let place = new.staged, let staged else { return }
+        setName(place.parent, place.name, nil)
+        unlinked(staged, request.stagedHolders)
     }
 
     private mutating func setName(_ parent: InodeID, _ name: [UInt8], _ inode: InodeID?) {
@@ -124,7 +187,7 @@ struct TreeModel {
     }
 
     private mutating func create(
-        _ creation: Creation, _ created: InodeID?
+        _ creation: Creation, _ created: InodeID?, _ session: SessionID
     ) throws(FileError) {
         let parent = try directory(creation.parent)
         guard parent.children[creation.name] == nil else { throw .exists }
@@ -146,8 +209,9 @@ struct TreeModel {
             node.device = creation.device
         }
         if creation.kind == .file, let set = creation.set { node.chunks[0] = (set, 0) }
+        if creation.name.isEmpty { (node.flags, node.holders) = (.linkable, [session]) }
         nodes[created] = node
-        setName(creation.parent, creation.name, created)
+        if !creation.name.isEmpty { setName(creation.parent, creation.name, created) }
     }
 
     private mutating func link(
@@ -156,7 +220,9 @@ struct TreeModel {
         guard let node = nodes[inode] else { throw .stale }
         guard try directory(parent).children[name] == nil else { throw .exists }
         guard node.kind != .directory else { throw .notPermitted }
-        guard links(inode) > 0 else { throw .notFound }
+        guard links(inode) > 0 || node.flags.contains(.linkable) else { throw .notFound }
+        nodes[inode]?.flags.remove(.linkable)
+        nodes[inode]?.holders = []
         setName(parent, name, inode)
         nodes[inode]?.changed = now
     }
@@ -208,8 +274,8 @@ struct TreeModel {
                 let chunk = UInt64(Limits.chunk)
                 drop(inode, from: UInt32(size / chunk) + (size % chunk == 0 ? 0 : 1))
             }
-            if size > old.size { nodes[inode]?.flags = .sparse }
-            if size == 0 { nodes[inode]?.flags = [] }
+            if size > old.size { nodes[inode]?.flags.insert(.sparse) }
+            if size == 0 { nodes[inode]?.flags.remove(.sparse) }
             nodes[inode]?.size = size
             nodes[inode]?.modified = now
             nodes[inode]?.changed = now
@@ -269,4 +335,10 @@ struct TreeModel {
         node.changed = now
         nodes[inode] = node
     }
+}
+
+extension Timestamp {
+    /// The workload makes a change every microsecond. The model ignores the nanoseconds that keep
+    /// the ctimes within one change apart (K38).
+    var inModel: Timestamp { Timestamp(nanoseconds: nanoseconds / 1_000 * 1_000) }
 }

@@ -110,7 +110,9 @@ struct VolumeModel {
     }
 
     mutating func step() {
-        switch random.below(20) {
+        let isCurrent = cell.metadata.format >= Feature.publications.format
+        switch random.below(isCurrent ? 23 : 20) {
+        case 20...: publish()
         case 0..<8: changeNames()
         case 8..<13: changeContent()
         case 13..<15: manageSnapshots()
@@ -220,6 +222,35 @@ struct VolumeModel {
         guard case .cloned(let inodes) = cell.change(.volume(.clone([item]))) else { return }
         contents[inodes[0]] = image[source.path]?.blocks
         reached.insert("clone")
+    }
+
+    /// Publishes a staged file, or a clone of any file.
+    private mutating func publish() {
+        guard let (_, parent, entry) = pick(walk(.root).filter { $0.entry.kind == .file }),
+            let old = entry.attributes, let layout = try? tree.layout(old.inode, first: 0, count: 0)
+        else { return }
+        let place = random.chance(1, of: 2) ? anyPlace() : NamePlace(parent: parent, name: [102])
+        var new = Publication(
+            parent: place.parent, user: 1, group: 1, name: place.name,
+            attribute: [UInt8](name: "user.tag"), size: old.size, modified: cell.now,
+            freezes: random.chance(3, of: 4))
+        var file = old.inode
+        if random.chance(1, of: 2) {
+            new.staged = NamePlace(parent: parent, name: entry.name)
+        } else {
+            file = cell.create("", in: place.parent, set: cell.sets[0])
+            let source = FileEnd(
+                inode: old.inode, end: old.size, truncation: layout.truncation,
+                modified: old.modified)
+            guard cell.change(.volume(.cloneContent(source, into: file))).isSuccess else { return }
+            contents[file] = contents[old.inode]
+            if contents[file]?.isEmpty == false { reached.insert("live-clone") }
+        }
+        if new.size > 0, random.chance(1, of: 3) { new.size -= Self.block }
+        let end = FileEnd(inode: file, end: 0, truncation: 0, modified: .zero)
+        guard cell.change(.publish(Publishing(new, file: end))).isSuccess else { return }
+        contents[file] = contents[file]?.filter { $0.key * Self.block < new.size }
+        confirmOrders()
     }
 
     var deletedFiles: [DeletedFile] {

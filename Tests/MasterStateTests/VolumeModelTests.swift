@@ -108,7 +108,10 @@ func volumeModel() throws {
         reached.formUnion(model.reached)
     }
     #expect(
-        reached == ["boundary", "clone", "conflict", "flatten", "merge", "removal", "undelete"])
+        reached == [
+            "boundary", "clone", "conflict", "flatten", "live-clone", "merge", "removal",
+            "undelete",
+        ])
 }
 
 @Test("A damaged checkpoint with volumes is refused, or gives a state that takes changes")

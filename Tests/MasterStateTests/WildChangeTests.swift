@@ -24,7 +24,27 @@ private struct WildChanges {
     }
 
     mutating func next(of session: SessionID) -> Change {
-        random.chance(1, of: 3) ? ofNames(session) : ofInodes()
+        if random.chance(1, of: 8) { return ofPublications() }
+        return random.chance(1, of: 3) ? ofNames(session) : ofInodes()
+    }
+
+    private mutating func ofPublications() -> Change {
+        let file = random.chance(1, of: 2) ? inodes[max(inodes.count - 2, 0)] : inode()
+        let end = FileEnd(inode: file, end: size(), truncation: 0, modified: time())
+        let place = NamePlace(parent: inode(), name: name())
+        switch random.below(6) {
+        case 0: return .remove(Removal(place, if: .any, keepsDeleted: false))
+        case 1: return .volume(.cloneContent(end, into: inode()))
+        default:
+            let new = Publication(
+                parent: inode(),
+                directories: (0..<random.below(3)).map { _ in
+                    NewDirectory(name: name(), mode: 0o777)
+                },
+                user: 0, group: 0, name: name(), attribute: [UInt8](name: "user.x"), size: size(),
+                modified: time(), freezes: true, staged: random.chance(1, of: 3) ? place : nil)
+            return .publish(Publishing(new, file: random.chance(3, of: 4) ? end : nil))
+        }
     }
 
     private mutating func ofNames(_ session: SessionID) -> Change {
@@ -96,6 +116,7 @@ func wildChanges() throws {
     var changes = WildChanges(inodes: [own.inode, .root] + cell.reserve(50).inodes)
     var successes = 0
     for round in 0..<6_000 {
+        if round == 2_000 { cell.expect(.done, .raise(format: Feature.newestFormat)) }
         var next = changes.next(of: cell.session)
         if changes.random.chance(1, of: 3) {
             next = .journal(
@@ -141,6 +162,7 @@ func wildGuest(isReadOnly: Bool) throws {
     var changes = WildChanges(inodes: kept + [home, home, home])
     var made: [InodeID] = []
     for round in 0..<6_000 {
+        if round == 2_000 { cell.expect(.done, .raise(format: Feature.newestFormat)) }
         var next = changes.next(of: cell.session)
         if changes.random.chance(1, of: 5) {
             next = .journal([JournalEntry(time: cell.now, change: next)])

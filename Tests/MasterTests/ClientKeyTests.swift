@@ -67,6 +67,71 @@ private struct Visit {
         #expect(visit.group.query(.close(file), visit.keeper) == .outcome(.failed(.accessDenied)))
     }
 
+    @Test("A description stays within the key's rights, and opens its file with a permit (K39)")
+    func descriptions() throws {
+        let visit = try Visit()
+        let (group, tag) = (visit.group, Array("user.tag".utf8))
+        func describe(_ names: [[UInt8]], _ scope: DescribeRequest.Scope, in start: InodeID? = nil)
+            -> MetadataReply?
+        {
+            visit.ask(
+                .describe(
+                    DescribeRequest(
+                        directory: start ?? visit.home, names: names, attribute: tag, scope: scope))
+            )
+        }
+        group.keyID = 0
+        let value = [UInt8](repeating: 1, count: Limits.attributeValue)
+        var closed = Publication(parent: visit.home, user: 0, group: 0, attribute: tag)
+        closed.directories = [NewDirectory(name: [4], mode: 0o700, value: [1])]
+        let changes: [Change] = [
+            .publish(Publishing(closed, file: nil)),
+            .setExtendedAttribute(visit.inside.chunk.inode, name: tag, value: value, flags: []),
+        ]
+        for (number, change) in zip(5..., changes) {
+            #expect(group.change(visit.keeper, UInt64(number), change)?.isSuccess == true)
+        }
+        group.keyID = 5
+        #expect(describe([[3]], .path, in: .root) == .outcome(.failed(.stale)))
+        #expect(describe([[4], [1]], .path) == .outcome(.failed(.accessDenied)))
+        guard case .described(let entries)? = describe([[46, 46], [4], [2]], .entries),
+            case .described(let many)? = describe(Array(repeating: [2], count: 1_024), .entries),
+            case .permitted(let permits, .described(let opened))? = describe([[2]], .openedPath)
+        else { return #expect(Bool(false), "no descriptions") }
+        #expect(entries.items.map { $0?.attributes.kind } == [nil, .directory, .file])
+        #expect(entries.items.map { $0?.value?.count } == [nil, nil, value.count])
+        #expect(!many.isComplete && (1..<16).contains(many.items.count))
+        #expect(permits.map(\.chunk) == [visit.inside.chunk] && opened.items.count == 2)
+    }
+
+    @Test("Publications and owners of keys wait for the upgrade of all masters")
+    func olderMaster() throws {
+        let newest = Hello.versions.upperBound
+        let group = MasterGroup(
+            masters: 3, servers: 3, versions: [newest, newest, Feature.volumes.version])
+        let session = try #require(group.openSession(1))
+        group.run(milliseconds: 2_000)
+        let key = ClientKey(id: 5, name: "app", owner: ClientKey.Owner(user: 1, group: 2))
+        let removal = Change.remove(Removal(NamePlace(parent: .root, name: [1]), if: .any))
+        let query = DescribeRequest(directory: .root, names: [], attribute: [1], scope: .path)
+        #expect(
+            group.change(session, 1, .operate(.allow(key))) == .refused(Refusal(.olderMaster, 3)))
+        #expect(group.change(session, 2, removal) == .failed(.notSupported))
+        #expect(group.query(.describe(query)) == .outcome(.failed(.notSupported)))
+        group.upgrade(2)
+        group.run(milliseconds: 5_000)
+        #expect(group.change(session, 3, .operate(.allow(key))) == .done)
+        #expect(group.change(session, 4, removal) == .failed(.notFound))
+        #expect(group.query(.keys) == .keys([key]))
+
+        let (leader, older) = (try #require(group.leader), Peer.client(ConnectionID(rawValue: 99)))
+        group.deliver(.connected(older, version: Feature.volumes.version), to: leader)
+        let request = MetadataRequest(session: .none, query: .keys).frame(request: 9_999)
+        group.deliver(request, from: older, to: leader)
+        group.run(milliseconds: 100)
+        #expect(group.replies[9_999] == .keys([ClientKey(id: 5, name: "app")]))
+    }
+
     @Test("Permits are for chunks that files of the key have now", arguments: [false, true])
     func permits(isReadOnly: Bool) throws {
         let visit = try Visit(isReadOnly: isReadOnly)

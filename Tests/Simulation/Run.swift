@@ -52,6 +52,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case restarts
     /// Recovery of the metadata from the chunk servers. The seed selects one of five stories.
     case archive
+    /// Publications, conditional removals and clones beside mounts. The seed selects a story.
+    case publications
 }
 
 /// How a run ended.
@@ -124,6 +126,7 @@ package func simulate(
         case .tenants: TenantsScenario(seed: seed, random: &random)
         case .restarts: RestartsScenario(seed: seed, random: &random)
         case .archive: ArchiveScenario(seed: seed, random: &random)
+        case .publications: PublicationsScenario(seed: seed, random: &random)
         case .keys where seed % 4 == 0: RightsScenario(withKeys: true, random: &random)
         case .keys: FilesScenario(withKeys: true, random: &random)
         }

@@ -13,7 +13,7 @@ final class SimProcess: SimClient, @unchecked Sendable {
     let number: Int
     let world: World
     private let masters: Int
-    private var place = 0
+    private(set) var place = 0
     private var planned: [Int: () -> Void] = [:]
     private var plans = 0
     private(set) var threads: SimThreads!

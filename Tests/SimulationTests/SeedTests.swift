@@ -269,6 +269,14 @@ private func expectNoFailure(
         try await expectNoFailure("archive", from: 0, count: 10, probes: ["checked-after-deletion"])
     }
 
+    @Test("A publication is atomic, has one winner, and leaks nothing (K37 to K39, V34)")
+    func publications() async throws {
+        try await expectNoFailure(
+            "publications", from: 0, count: 400, batch: 10,
+            probes: ["refused", "election", "mounts", "clones", "staged", "quota", "fence"],
+            rare: ["cloned", "snapshot", "gateway-died"])
+    }
+
     @Test("Wrong usage is told and ends with 2")
     func usage() async throws {
         let result = try await simulate(["--sed", "7"])

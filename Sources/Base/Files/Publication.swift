@@ -1,4 +1,4 @@
-// Changes that give a complete file its name, or remove a name, on a condition (P1, P2).
+// Changes that give a complete file its name, or remove a name, on a condition (K37, K38).
 
 /// What a name must refer to for a change to take effect.
 package enum NameCondition: Hashable, Coded {
@@ -61,7 +61,7 @@ package struct Publication: Hashable, Coded {
     /// A longer file is truncated. A shorter one is refused.
     package var size: UInt64
     package var modified: Timestamp
-    /// In a volume, the chunks are frozen so that the file can be cloned (P4).
+    /// In a volume, the chunks are frozen so that the file can be cloned (V34).
     package var freezes: Bool
     /// A name that must exist and is removed: the file's own only name, or that of another file.
     /// No deleted file is kept for another file if the name is a `TemporaryKind.scratch`.

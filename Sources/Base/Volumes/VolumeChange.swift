@@ -18,7 +18,7 @@ package enum VolumeChange: Hashable, Coded {
     /// All items or none; their targets must be in one volume. -> cloned
     case clone([CloneItem])
     /// Gives an empty nameless file the content of a file in a snapshot, or of a live file that
-    /// has this size, truncation number and mtime, and no writable chunk (P4). -> opened or unmet
+    /// has this size, truncation number and mtime, and no writable chunk (V34). -> opened or unmet
     case cloneContent(FileEnd, into: InodeID)
     /// Gives a deleted file or directory a name again. -> entry
     case undelete(DeletedKey, parent: InodeID, name: [UInt8])

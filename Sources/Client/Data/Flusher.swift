@@ -115,7 +115,7 @@ final class Flusher: Sendable {
     }
 
     /// Settles stored writes with a publication, which `send` makes from their end and their record
-    /// numbers (P1). Returns nil if they must be written again first.
+    /// numbers (K37). Returns nil if they must be written again first.
     func commit(
         _ node: OpenInode, _ deadline: Deadline,
         send: (FileEnd, [SetNumber]) throws(FileError) -> Outcome

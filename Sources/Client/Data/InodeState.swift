@@ -96,7 +96,7 @@ struct InodeState {
             writes.noteReplaced(attributes.modified)
             return now
         }
-        // Under a delegation, only a write that is later than the ctime advances the ctime (P2).
+        // Under a delegation, only a write that is later than the ctime advances the ctime (K38).
         let changed = attributes.changed - now > .seconds(1) ? last : attributes.changed
         return max(now, max(last, changed) + Interval(nanoseconds: 1))
     }

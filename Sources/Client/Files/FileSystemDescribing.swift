@@ -1,4 +1,4 @@
-// Queries for the attributes and one extended attribute of many names (P3). The leader answers
+// Queries for the attributes and one extended attribute of many names (K39). The leader answers
 // each of them; no cache is used.
 
 package import Base

@@ -1,5 +1,5 @@
 // Atomic changes of whole files and their names: publications, conditional removals and clones
-// (P1, P2, P4). Only a client without a journal can make them; others get notSupported.
+// (K37, K38, V34). Only a client without a journal can make them; others get notSupported.
 
 package import Base
 import Caching

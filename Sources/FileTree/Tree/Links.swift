@@ -61,7 +61,7 @@ extension FileTree {
     /// Updates ctime. Clients order replies by ctime, so it strictly increases.
     mutating func noteChange(_ slot: Int) {
         let last = inodes[slot].changed
-        // Before this format, two changes with the same log time could share a ctime (P2).
+        // A journal or an earlier step of this change may have used the log time already (K38).
         let isTie = last == context.time && context.format >= Feature.publications.format
         inodes[slot].changed =
             isTie && !context.isReplay ? last + Interval(nanoseconds: 1) : context.time(after: last)

@@ -1,4 +1,4 @@
-// Publications and conditional removals (P1, P2). All checks precede the first modification.
+// Publications and conditional removals (K37, K38). All checks precede the first modification.
 
 import Base
 
@@ -151,7 +151,7 @@ extension FileTree {
         return .done
     }
 
-    /// Whether a client may remove the entry without leaving a deleted file (P5).
+    /// Whether a client may remove the entry without leaving a deleted file (V35).
     private func isExpendable(_ entry: Dentry) -> Bool {
         guard hasVolumes else { return true }
         // Earlier deletions in a directory need its row for their paths.

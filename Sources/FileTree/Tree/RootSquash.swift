@@ -57,7 +57,7 @@ extension FileTree {
             }
             return child(directory, name).map(isOfRoot) ?? false
         }
-        // Removing a file without a trace requires the right to truncate it (P5).
+        // Removing a file without a trace requires the right to truncate it (V35).
         func discardsProtected(_ place: NamePlace?) -> Bool {
             guard let place, let old = child(place.parent, place.name).flatMap(found) else {
                 return false

@@ -136,7 +136,7 @@ extension FileTree {
         if old.flags.contains(.sparse) || old.born == .zero { inodes[slot].flags.insert(.sparse) }
     }
 
-    // MARK: Clones of content (P4)
+    // MARK: Clones of content (V34)
 
     func usage(cloningContentOf source: InodeID) -> VolumeUsage {
         let record =

@@ -129,7 +129,7 @@ extension Leader {
         context.reply(reply, to: address)
     }
 
-    /// Answers a `describe` query once no other client has a delegation of what it describes (P3).
+    /// Answers a `describe` query once no other client has a delegation of what it describes (K39).
     /// The open that was registered with the query remains only if the path still leads there.
     private mutating func describe(
         _ request: DescribeRequest, for queued: QueuedQuery, _ context: MasterContext

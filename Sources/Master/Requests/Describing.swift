@@ -1,4 +1,4 @@
-// Reads the descriptions that a client requests, within the rights of its key (P3, S12).
+// Reads the descriptions that a client requests, within the rights of its key (K39, S12).
 
 import Base
 import FileTree

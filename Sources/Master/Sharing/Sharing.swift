@@ -193,7 +193,7 @@ struct Sharing: Sendable {
         _ context: MasterContext
     ) -> Change {
         var change = change
-        // Another writer of a staged file would still write to the frozen chunks (P4).
+        // Another writer of a staged file would still write to the frozen chunks (V34).
         if case .publish(var request) = change, request.publication.freezes,
             let file = request.file?.inode,
             !context.metadata.tree.orphans.isHeld(file, by: session),

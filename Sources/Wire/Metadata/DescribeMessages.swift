@@ -1,4 +1,4 @@
-// The query for the descriptions of several names, and its reply (P3).
+// The query for the descriptions of several names, and its reply (K39).
 
 package import Base
 
