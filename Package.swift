@@ -72,6 +72,7 @@ let package = Package(
     targets: [
         // System libraries: a module map and a shim, no C files.
         library("CFuse"), library("CLZ4"), library("CISAL"), library("CCrypto"),
+        library("CExpat"), library("CXXHash"),
 
         // Pure: value types without I/O, clock, randomness or locks.
         module("Base", "CISAL", "CCrypto"),
@@ -85,6 +86,7 @@ let package = Package(
         module("Caching", "Base", "FileTree"),
         module("Wire", "Base"),
         module("Supervisor", "Base", "FileTree", "MasterState", "Placement", "Wire", deque),
+        module("S3Protocol", "Base", "CCrypto", "CISAL", "CExpat", "CXXHash"),
 
         // I/O: threads, disks, sockets, and the event loop of a server.
         module("Platform", "Base"),
@@ -115,15 +117,17 @@ let package = Package(
             settings: unoptimized),
         module("VolumeTools", "Base", "Platform", "Wire", "Client", "MartletKit"),
         module(
+            "S3Gateway", "Base", "Platform", "FileTree", "Wire", "Transport", "Client",
+            "MartletKit", "S3Protocol", log, deque, nioCore, nioHTTP),
+        module(
             "MartletAdmin", "Base", "Platform", "Placement", "Wire", "Transport", "Node", "Master",
             "MasterState", "Supervisor", "Client", "MartletKit", "VolumeTools", log,
             settings: unoptimized),
         program(
             "martlet", "Base", "Platform", "Store", "Wire", "Transport", "Node", "Master",
-            "ChunkServer",
-            "Client", "Mount", "MartletKit", "VolumeTools", "MartletAdmin", log, arguments,
-            path: "Sources/martlet", files: ["Page/index.html", "Page/page.css", "Page/page.js"],
-            settings: unoptimized),
+            "ChunkServer", "Client", "Mount", "MartletKit", "VolumeTools", "MartletAdmin",
+            "S3Gateway", log, arguments, path: "Sources/martlet",
+            files: ["Page/index.html", "Page/page.css", "Page/page.js"], settings: unoptimized),
 
         // The Kubernetes driver without gRPC. Its program is declared below.
         module(

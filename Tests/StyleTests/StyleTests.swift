@@ -5,7 +5,7 @@ import Testing
 /// Modules that do no I/O, and so need nothing of the system.
 private let pureModules: Set<String> = [
     "Base", "Consensus", "FileTree", "MasterState", "Placement", "Replication", "Blocks", "Store",
-    "Caching", "Wire", "Master", "Supervisor", "ChunkServer",
+    "Caching", "Wire", "Master", "Supervisor", "ChunkServer", "S3Protocol",
 ]
 /// The only files of these modules that connect a core to the system.
 private let shellFiles: Set<String> = [
@@ -15,7 +15,7 @@ private let shellFiles: Set<String> = [
 /// Who may speak to the system directly.
 private let systemModules: Set<String> = [
     "Platform", "Storage", "Transport", "Node", "Client", "Mount", "MartletKit", "MartletAdmin",
-    "VolumeTools", "martlet", "CSIDriver", "martlet-csi",
+    "VolumeTools", "martlet", "CSIDriver", "martlet-csi", "S3Gateway",
 ]
 
 private func isPure(_ file: TextFile) -> Bool {
@@ -205,14 +205,14 @@ func bannedWords() {
 func rules() {
     let stated = Set(
         (Repository.file("docs/RULES.md")?.lines ?? []).compactMap { line in
-            line.firstMatch(of: /^- \*\*([SMCKTAV][0-9]+)\*\*/).map { String($0.1) }
+            line.firstMatch(of: /^- \*\*([SMCKTAVG][0-9]+)\*\*/).map { String($0.1) }
         })
     #expect(stated.count > 50)
     var violations: [String] = []
     for file in Repository.sources {
         for (number, comment) in file.comments.enumerated()
         where comment.contains(where: \.isNumber) {
-            for match in comment.matches(of: /\b[SMCKTAV][0-9]{1,2}\b/)
+            for match in comment.matches(of: /\b[SMCKTAVG][0-9]{1,2}\b/)
             where !stated.contains(String(match.0)) {
                 violations.append("\(file.path):\(number + 1): \(match.0)")
             }

@@ -3,17 +3,21 @@
 //
 // Invariant: for a privileged caller, no check sends a request.
 
-import Base
-import Client
+package import Base
+package import Client
 import FileTree
 
 /// A file system, and the user for whom it is used.
-struct CallerContext: Sendable {
-    let fileSystem: FileSystem
-    let credentials: Credentials
+package struct CallerContext: Sendable {
+    package let fileSystem: FileSystem
+    package let credentials: Credentials
+
+    package init(fileSystem: FileSystem, credentials: Credentials) {
+        (self.fileSystem, self.credentials) = (fileSystem, credentials)
+    }
 
     /// Whether the caller may change the attributes of an object.
-    func owns(_ object: Attributes) -> Bool {
+    package func owns(_ object: Attributes) -> Bool {
         credentials.isPrivileged || object.user == credentials.user
     }
 
@@ -22,7 +26,7 @@ struct CallerContext: Sendable {
         try require(wanted, on: try fileSystem.attributes(inode))
     }
 
-    func require(_ wanted: Rights, on object: Attributes) throws(FileError) {
+    package func require(_ wanted: Rights, on object: Attributes) throws(FileError) {
         if credentials.isPrivileged { return }
         let entries = object.user == credentials.user ? nil : try accessList(of: object)
         guard object.allows(wanted, to: credentials.user, entries, isMember: credentials.isMember)
@@ -46,7 +50,10 @@ struct CallerContext: Sendable {
     /// or replaced.
     func requireChange(in parent: InodeID, of existing: Attributes?) throws(FileError) {
         if credentials.isPrivileged { return }
-        let directory = try fileSystem.attributes(parent)
+        try requireChange(in: try fileSystem.attributes(parent), of: existing)
+    }
+    package func requireChange(in directory: Attributes, of existing: Attributes?) throws(FileError)
+    {
         try require([.write, .search], on: directory)
         if let existing { try requireSticky(directory, allows: existing) }
     }

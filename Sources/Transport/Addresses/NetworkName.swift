@@ -48,6 +48,11 @@ package struct NetworkName: Hashable, Sendable, CustomStringConvertible {
     /// Whether the host is an IP address.
     package var isLiteral: Bool { literal != nil }
 
+    /// Whether the text is a host name in the form that certificates use, apart from its case.
+    package static func isHostName(_ text: String) -> Bool {
+        Certificate.hostName(text) == text.lowercased()
+    }
+
     /// The text of an IP address and port; "unix" for the other end of a Unix socket.
     static func text(_ address: SocketAddress) -> String {
         address.ipAddress.flatMap { Self(host: $0[...], port: address.port ?? 0) }?.description

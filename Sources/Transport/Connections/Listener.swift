@@ -96,7 +96,7 @@ package final class Listener: Sendable {
     }
 
     /// The addresses of `host:port`, loopback addresses last.
-    private static func resolve(
+    static func resolve(
         _ network: String, _ resolver: HostResolver
     ) throws(TransportError) -> [SocketAddress] {
         guard let name = NetworkName(network) else {
@@ -131,7 +131,7 @@ package final class Listener: Sendable {
     }
 
     /// Binds one port on each of the addresses that this machine has, and on at least one.
-    private static func bind(
+    static func bind(
         _ bootstrap: ServerBootstrap, to endpoints: [SocketAddress], of network: String
     ) throws(TransportError) -> [any Channel] {
         var channels: [any Channel] = []
@@ -169,16 +169,7 @@ package final class Listener: Sendable {
             }
             .childChannelInitializer { channel in
                 channel.eventLoop.makeCompletedFuture {
-                    let counters = door.counters
-                    guard counters.open.load(ordering: .relaxed) < limit else {
-                        counters.refusedHandshakes.add(1, ordering: .relaxed)
-                        throw TooManyConnections()
-                    }
-                    counters.accepted.add(1, ordering: .relaxed)
-                    counters.open.add(1, ordering: .relaxed)
-                    channel.closeFuture.whenComplete { _ in
-                        counters.open.subtract(1, ordering: .relaxed)
-                    }
+                    try door.counters.count(channel, limit: limit)
                     try channel.pipeline.syncOperations.addHandler(ProtocolChoice(door))
                 }
             }
@@ -227,6 +218,19 @@ package final class Listener: Sendable {
 }
 
 private struct TooManyConnections: Error {}
+
+extension TransportCounters {
+    /// Counts an accepted connection until it closes. Throws if `limit` others are open.
+    func count(_ channel: any Channel, limit: Int) throws {
+        guard open.load(ordering: .relaxed) < limit else {
+            refusedHandshakes.add(1, ordering: .relaxed)
+            throw TooManyConnections()
+        }
+        accepted.add(1, ordering: .relaxed)
+        open.add(1, ordering: .relaxed)
+        channel.closeFuture.whenComplete { _ in self.open.subtract(1, ordering: .relaxed) }
+    }
+}
 
 /// Owns the links beyond the connection limit, and refuses them at the end of their handshake.
 private final class FullListener: LinkOwner {

@@ -72,7 +72,7 @@ final class ProtocolChoice: ChannelInboundHandler, RemovableChannelHandler, @unc
     /// A browser opens a few connections in advance, and a busy one is slow to use them.
     private static let browser = (connections: 8, patience: TimeAmount.seconds(10))
     /// How TLS begins: with a handshake.
-    private static let secureStart: UInt8 = 0x16
+    static let secureStart: UInt8 = 0x16
 
     private let door: Door
     /// The host, where it looks at what TLS decrypted.

@@ -86,7 +86,8 @@ final class SecureSide: Sendable {
             }
         }
         var chains = [Certificate.commonHostName: try chain()]
-        for name in names.compactMap(Certificate.hostName) where chains[name] == nil {
+        let wildcards = names.filter { $0.hasPrefix("*.") }
+        for name in names.compactMap(Certificate.hostName) + wildcards where chains[name] == nil {
             chains[name] = try chain(names: [name])
         }
         var configuration = TLSConfiguration.makeServerConfiguration(
@@ -94,7 +95,9 @@ final class SecureSide: Sendable {
             privateKey: .privateKey(try NIOSSLPrivateKey(bytes: pair.secret, format: .der)))
         configuration.sslContextCallback = { [chains] hello, promise in
             var choice = NIOSSLContextConfigurationOverride.noChanges
-            choice.certificateChain = hello.serverHostname.flatMap { chains[$0.lowercased()] }
+            choice.certificateChain = (hello.serverHostname?.lowercased()).flatMap { name in
+                chains[name] ?? chains["*" + name.drop { $0 != "." }]
+            }
             promise.succeed(choice)
         }
         // Callers show no certificate, so the system's authorities need not be loaded.

@@ -15,7 +15,7 @@ struct S3Command: ParsableCommand {
             A bucket is a subdirectory of the gateway's root, and an object is a file. Create \
             access keys with `martlet key new NAME --path ROOT --s3 USER:GROUP`.
             """,
-        subcommands: [S3CredentialsCommand.self])
+        subcommands: [S3Serve.self, S3CredentialsCommand.self])
 }
 
 /// What an S3 client needs to sign requests with a client key.

@@ -111,9 +111,7 @@ struct ServeOptions: ParsableArguments {
                 "\(dir) contains no server data (\(mark) is missing): is its disk mounted? "
                     + "Omit --must-exist to initialize a new server")
         }
-        var signals = awaitedSignals()
-        pthread_sigmask(SIG_BLOCK, &signals, nil)
-        for number in [SIGPIPE, SIGUSR2] { signal(number, SIG_IGN) }
+        blockAwaitedSignals()
         try LocalFile.makeDirectories(dir)
         startLogging(to: log)
         let file = try KeyFile(reading: path)
@@ -153,6 +151,13 @@ private func awaitedSignals() -> sigset_t {
     sigemptyset(&signals)
     for number in [SIGTERM, SIGINT, SIGHUP, SIGUSR1] { sigaddset(&signals, number) }
     return signals
+}
+
+/// Must precede the start of any thread, so that only `waitForEndingSignal` gets these signals.
+func blockAwaitedSignals() {
+    var signals = awaitedSignals()
+    pthread_sigmask(SIG_BLOCK, &signals, nil)
+    for number in [SIGPIPE, SIGUSR2] { signal(number, SIG_IGN) }
 }
 
 /// Waits for SIGTERM or SIGINT. SIGHUP and SIGUSR1 open the log again, as whoever rotates logs

@@ -1,0 +1,121 @@
+// One operation of the S3 API for one access key: from a request to the store, and back.
+
+import Base
+import S3Protocol
+
+/// What an operation does next.
+enum Step {
+    case respond(S3Response)
+    /// The body of the response is a range of a file.
+    case download(S3Response, StoredFile, Range<UInt64>)
+    /// The writer takes the body of the request. `algorithm` is the checksum that it requires.
+    case upload(
+        any ContentWriter, algorithm: ChecksumAlgorithm?,
+        finish: (ContentDigests) throws -> S3Response)
+    /// The operation gives up its thread, and continues after the delay.
+    case resume(after: Interval, () throws -> Step)
+
+    /// Repeats `advance` until it returns a response.
+    static func repeating(_ advance: @escaping () throws -> S3Response?) throws -> Step {
+        try advance().map(Step.respond) ?? .resume(after: .zero) { try repeating(advance) }
+    }
+}
+
+struct S3Call {
+    let request: S3Request
+    let store: ObjectStore
+    var address: ObjectAddress { request.address }
+    var bucket: [UInt8] { request.address.bucket }
+
+    /// `document` is the body, unless that is content. `length` is the declared size of content.
+    func start(_ operation: S3Operation, document: [UInt8], length: UInt64?) throws -> Step {
+        switch operation {
+        case .listBuckets: .respond(try listBuckets())
+        case .createBucket: .respond(try createBucket(document))
+        case .headBucket: .respond(try headBucket())
+        case .deleteBucket: .respond(try deleteBucket())
+        case .getBucketLocation: .respond(try bucketLocation())
+        case .getBucketTagging: .respond(try bucketTags())
+        case .putBucketTagging: .respond(try setBucketTags(document))
+        case .deleteBucketTagging: .respond(try removeDocument(.tags))
+        case .getBucketCors: .respond(try bucketRules())
+        case .putBucketCors: .respond(try setBucketRules(document))
+        case .deleteBucketCors: .respond(try removeDocument(.cors))
+        case .getBucketVersioning: .respond(try versioning())
+        case .getBucketAcl, .getObjectAcl: .respond(try accessList())
+        case .putBucketAcl, .putObjectAcl: .respond(try keepAccessList(document))
+        case .getBucketPolicy: try absent(.noSuchPolicy, "policy")
+        case .getBucketLifecycle: try absent(.noSuchLifecycle, "lifecycle configuration")
+        case .getBucketEncryption: try absent(.noSuchEncryption, "encryption configuration")
+        case .listObjects: .respond(try listObjects())
+        case .listObjectsV2: .respond(try listObjectsV2())
+        case .listObjectVersions: .respond(try listVersions())
+        case .listMultipartUploads: .respond(try listUploads())
+        case .putObject: try putObject(length: length)
+        case .copyObject: try copyObject()
+        case .getObject: try getObject()
+        case .headObject: .respond(try headObject())
+        case .getObjectAttributes: .respond(try objectAttributes())
+        case .deleteObject: .respond(try deleteObject())
+        case .deleteObjects: try deleteObjects(document)
+        case .getObjectTagging: .respond(try store.info(of: address).metadata.tags.response)
+        case .putObjectTagging: .respond(try setObjectTags(document))
+        case .deleteObjectTagging: .respond(try setObjectTags(nil))
+        case .createMultipartUpload: .respond(try createUpload())
+        case .uploadPart: try uploadPart(length: length)
+        case .uploadPartCopy: try copyPart()
+        case .completeMultipartUpload: try completeUpload(document)
+        case .abortMultipartUpload: .respond(try abortUpload())
+        case .listParts: .respond(try listParts())
+        }
+    }
+}
+
+extension XMLWriter {
+    /// Users are known by their numbers.
+    mutating func add(_ name: String, user: UInt32) {
+        element(name) { $0.addIdentity(of: user) }
+    }
+    mutating func addIdentity(of user: UInt32) {
+        add("ID", "\(user)")
+        add("DisplayName", "\(user)")
+    }
+
+    mutating func add(_ checksum: ContentChecksum?) {
+        if let checksum { add(checksum.algorithm.element, checksum.value.base64) }
+    }
+    mutating func addChecksum(of content: ObjectContent?) {
+        guard let content, let algorithm = content.digests.checksum?.algorithm else { return }
+        add(algorithm.element, content.checksumText)
+        add("ChecksumType", content.checksumType)
+    }
+}
+
+extension S3Error {
+    /// The error that clients expect for a failure of the store.
+    init(_ error: any Error) {
+        guard let failure = error as? FileError else {
+            self = error as? S3Error ?? S3Error(.internalError, "The request failed: \(error).")
+            return
+        }
+        let (code, message): (Code, String) =
+            switch failure {
+            case .accessDenied, .notPermitted:
+                (.accessDenied, "The permissions deny access, or the key is no longer valid.")
+            case .readOnly: (.accessDenied, "The key is in a snapshot or a mirror, so read-only.")
+            case .quota: (.quotaExceeded, "A quota is exceeded; see `martlet volume list`.")
+            case .noSpace: (.insufficientStorage, "The cell is full; see `martlet health`.")
+            case .tooLarge: (.entityTooLarge, "The object exceeds the largest size of a file.")
+            case .listTooLong, .range: (.metadataTooLarge, "The file has too much metadata.")
+            case .tooManyLinks: (.invalidRequest, "The directory has too many subdirectories.")
+            case .notSupported:
+                (.notImplemented, "The masters run an older release; upgrade all of them.")
+            case .timedOut, .interrupted, .busy:
+                (.serviceUnavailable, "The cell did not answer in time; see `martlet health`.")
+            case _ where failure.isRace || failure == .crossDevice:
+                (.serviceUnavailable, "Another client has changed the key's path; try again.")
+            default: (.internalError, "The cell failed (\(failure)); see `martlet health`.")
+            }
+        self.init(code, message)
+    }
+}

@@ -1,0 +1,62 @@
+// The one place where requests are authenticated (G1). It needs no request to the cell, because the
+// secret of each access key follows from the gateway's own key.
+
+import Base
+import S3Protocol
+import Synchronization
+import Transport
+import Wire
+
+final class AccessKeys: Sendable {
+    private struct Cache {
+        var ring: [CellKey] = []
+        /// The keys of correct signatures, by access key and scope.
+        var signingKeys: [String: [UInt8]] = [:]
+    }
+    private static let (cacheLimit, scopeLimit) = (4_096, 128)
+    static let unknown = S3Error(
+        .invalidAccessKey, "The access key is unknown to this gateway, revoked or expired.")
+
+    private let ring: KeyRing
+    private let cache = Mutex(Cache())
+
+    init(_ ring: KeyRing) { self.ring = ring }
+
+    /// Returns the ID of the client key that has signed the request. That key may be revoked.
+    func authenticate(_ request: S3Request, at now: Timestamp) throws(S3Error) -> (
+        request: SignedRequest, keyID: UInt64
+    ) {
+        let (signature, keys) = (try Signature(of: request, at: now), ring.all)
+        guard let id = CellKey.clientID(ofS3AccessKey: signature.accessKey),
+            keys[0].client?.id ?? id == id
+        else { throw Self.unknown }
+        let name = signature.accessKey + signature.scope
+        let known = cache.withLock { cache in
+            if cache.ring != keys || cache.signingKeys.count >= Self.cacheLimit {
+                cache = Cache(ring: keys)
+            }
+            return cache.signingKeys[name]
+        }
+        if let known, let signed = try? signature.verify(request, key: known) {
+            return (signed, id)
+        }
+        // During a key rotation, each access key has two secrets.
+        var failure = Self.unknown
+        for key in keys {
+            let own = key.client != nil ? key : key.clientKey(.init(id: id, authority: []))
+            let signingKey = signature.signingKey(secret: own.s3Secret)
+            do {
+                let signed = try signature.verify(request, key: signingKey)
+                cache.withLock { cache in
+                    guard cache.ring == keys, name.utf8.count <= Self.scopeLimit else { return }
+                    cache.signingKeys[name] = signingKey
+                }
+                return (signed, id)
+            } catch {
+                failure = error
+                if error.code != .signatureMismatch { break }
+            }
+        }
+        throw failure
+    }
+}

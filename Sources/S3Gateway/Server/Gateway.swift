@@ -1,0 +1,204 @@
+// The S3 gateway: a listener, the parts that its connections share, and their upkeep.
+
+import Base
+package import Client
+import Logging
+package import MartletKit
+import Platform
+import S3Protocol
+import Synchronization
+import Transport
+import Wire
+
+let gatewayLog = Logger(label: "s3")
+
+package struct GatewayOptions: Sendable {
+    package var root: RemotePath
+    /// HOST:PORT.
+    package var listen: String
+    /// Enables addresses of the form BUCKET.DOMAIN.
+    package var domain: String?
+    /// Replaces the certificate from the cell's authority.
+    package var certificate: CertificateFiles?
+    /// Accepts HTTP from other hosts although the cell requires TLS.
+    package var allowsPlain = false
+    package var accessLog: String?
+    /// HOST:PORT of the metrics and the readiness check.
+    package var metrics: String?
+
+    package init(root: RemotePath, listen: String) { (self.root, self.listen) = (root, listen) }
+}
+
+/// What the connections of a gateway share.
+final class Gateway: Sendable {
+    let keys: AccessKeys
+    let root: BucketRoot
+    let sessions: SessionPool
+    let workers: WorkerPool
+    let names = NameCache()
+    let meter = GatewayMeter()
+    let accessLog: AccessLog?
+    /// The bytes of the request bodies that are held whole.
+    let documents = SharedLimit(64 << 20)
+    /// The transfers that have wide buffers and read-ahead.
+    let transfers = SharedLimit(48)
+    let domain: String?
+    private let ring: KeyRing
+    private let isPlain: Bool
+    private let requestNumber = Atomic<UInt64>(.random(in: 0 ... .max))
+
+    init(
+        _ options: GatewayOptions, _ own: FileSystem, _ target: CellTarget, _ client: ClientOptions
+    ) throws(MartletError) {
+        (keys, ring) = (AccessKeys(target.keys), target.keys)
+        (domain, isPlain) = (options.domain?.lowercased(), options.allowsPlain)
+        root = try BucketRoot(options.root, in: own, names: names)
+        sessions = SessionPool(target, client, root, names)
+        accessLog = try options.accessLog.map(AccessLog.init(path:))
+        do throws(ThreadError) {
+            workers = try WorkerPool()
+        } catch {
+            throw MartletError(.failed, error.description)
+        }
+    }
+
+    var allowsPlain: Bool { isPlain || ring.all.contains { !$0.isSecure } }
+
+    func nextRequestID() -> String {
+        String(
+            requestNumber.wrappingAdd(1, ordering: .relaxed).newValue, radix: 16, uppercase: true)
+    }
+
+    func record(_ entry: AccessLog.Entry, of exchange: Exchange, from remote: String) {
+        let time = BootClock.now() - exchange.start
+        accessLog?.add(entry, of: exchange, from: remote, took: time)
+        meter.endRequest(exchange.operation, entry, took: time)
+    }
+}
+
+/// A running gateway. It lasts until the process ends.
+package final class GatewayServer: Sendable {
+    private static let sweepInterval = Interval.seconds(3_600)
+    private static let drainTime = Interval.seconds(20)
+
+    private let gateway: Gateway
+    private let listener: HTTPListener
+    private let isReady = Atomic<Bool>(true)
+    /// Where it listens, with the real port.
+    package var address: String { listener.address }
+
+    /// `own` is connected to `target`. The sessions of access keys use the options `client`.
+    package init(
+        _ options: GatewayOptions, own: FileSystem, target: CellTarget, client: ClientOptions
+    ) throws(MartletError) {
+        let gateway = try Gateway(options, own, target, client)
+        self.gateway = gateway
+        let security = try Self.security(options, gateway, target.keys)
+        do throws(TransportError) {
+            listener = try HTTPListener(
+                on: options.listen, security: security, connections: S3Limits.connections + 256
+            ) { try S3Connection.add(to: $0, gateway) }
+            if let address = options.metrics {
+                let door = try WebDoor(on: address) { [self] request, reply in reply(page(request))
+                }
+                gatewayLog.info("serving metrics on \(door.address)")
+            }
+        } catch {
+            throw MartletError(.failed, "\(error)")
+        }
+        NamedThread.detach("s3-reload") { Self.followFiles(options, gateway, target.keys) }
+        NamedThread.detach("s3-upkeep") { [self] in keepUp() }
+        NamedThread.detach("s3-sweep") { [self] in sweep() }
+    }
+
+    private static func security(_ options: GatewayOptions, _ gateway: Gateway, _ keys: KeyRing)
+        throws(MartletError) -> HTTPListener.Security
+    {
+        if let files = options.certificate { return .given(files.certificate) }
+        guard keys.current.client != nil else {
+            let host = NetworkName(options.listen)?.host
+            let names = [host, gateway.domain, gateway.domain.map { "*.\($0)" }]
+            return .cell(keys, names: names.compactMap { $0 })
+        }
+        let address = PeerAddress(network: options.listen, socket: "", machine: "")
+        guard gateway.allowsPlain || !address.isOnNetwork else {
+            throw MartletError(
+                .usage,
+                "the cell requires TLS, and a client key cannot issue a certificate; use "
+                    + "--tls-cert and --tls-key, or --plain behind a proxy")
+        }
+        return .none
+    }
+
+    private func page(_ request: WebRequest) -> WebReply {
+        switch request.path {
+        case "/ready":
+            if gateway.meter.isDraining { return WebReply(status: 503, "shutting down") }
+            return isReady.load(ordering: .relaxed)
+                ? WebReply("ready") : WebReply(status: 503, "the cell does not answer")
+        case "/metrics":
+            let own = [
+                Measure(.s3Sessions, UInt64(gateway.sessions.count)),
+                Measure(.s3Unlogged, gateway.accessLog?.dropped ?? 0),
+            ]
+            let text = Measures(gateway.meter.measures + own + Measure.ofProcess).text
+            return WebReply(type: "text/plain; version=0.0.4", body: Array(text.utf8))
+        default: return .notFound
+        }
+    }
+
+    private static func followFiles(_ options: GatewayOptions, _ gateway: Gateway, _ ring: KeyRing)
+    {
+        var keys = ring.all
+        while true {
+            BootClock.sleep(.seconds(1))
+            options.certificate?.reload()
+            let current = ring.all
+            if exchange(&keys, with: current) != current { gateway.sessions.reloadKeys() }
+        }
+    }
+
+    private func keepUp() {
+        while true {
+            BootClock.sleep(.seconds(5))
+            let answers = (try? gateway.root.store.fileSystem.statistics()) != nil
+            isReady.store(answers, ordering: .relaxed)
+            gateway.names.dropOldEntries()
+            gateway.sessions.closeIdle()
+            Memory.giveBack()
+        }
+    }
+
+    private func sweep() {
+        let store = gateway.root.store
+        guard store.fileSystem.ownKey?.isReadOnly != true else { return }
+        while true {
+            do {
+                for bucket in try store.buckets() { sweep(bucket.name, in: store) }
+            } catch {
+                gatewayLog.warning("cannot sweep old uploads: \(S3Error(error).message)")
+            }
+            _ = Latch().wait(atMost: Self.sweepInterval)
+        }
+    }
+
+    private func sweep(_ bucket: [UInt8], in store: ObjectStore) {
+        do {
+            try store.sweepUploads(in: bucket)
+        } catch FileError.readOnly {
+            // A mirror has the uploads of its source.
+        } catch {
+            let name = bucket.name.printable
+            gatewayLog.warning("cannot sweep the uploads of \(name): \(S3Error(error).message)")
+        }
+    }
+
+    /// Stops listening, and gives the requests in progress a bounded time to finish.
+    package func stop() {
+        listener.close()
+        let left = gateway.meter.drain(within: Self.drainTime)
+        if left > 0 { gatewayLog.warning("\(left) requests are cut off by the shutdown") }
+        gateway.sessions.closeIdle(all: true)
+        gateway.accessLog?.drain()
+    }
+}

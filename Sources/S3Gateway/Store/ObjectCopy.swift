@@ -1,0 +1,74 @@
+// CopyObject: a clone where the masters allow one, and otherwise a copy in steps.
+
+import Base
+import Client
+package import S3Protocol
+
+package final class ObjectCopy {
+    private let writer: ObjectWriter
+    private var source: ReadCursor?
+    /// The digests of the source, unless they have to be computed from the data.
+    private var content: ObjectContent?
+    private var digester: ContentDigester?
+
+    /// `algorithm` asks for a checksum of the copy. `crossesBuckets` is true if the source is in
+    /// another bucket.
+    package init(
+        of source: (info: ObjectInfo, file: StoredFile?), to writer: ObjectWriter,
+        crossesBuckets: Bool = false, algorithm: ChecksumAlgorithm? = nil, in store: ObjectStore
+    ) throws {
+        let (info, checksum) = (source.info, source.info.content?.digests.checksum)
+        let needsChecksum = algorithm != nil && algorithm != checksum?.algorithm
+        self.writer = writer
+        content = info.content
+        content?.upload = nil
+        guard writer.cursor != nil || info.size == 0 else { throw S3Error.contentOfDirectory }
+        // A key that is limited to the source's bucket may still have permits for its chunks (V10).
+        let age = store.fileSystem.now - info.attributes.changed
+        let mayShare = !crossesBuckets || age > Limits.permitTime * 2
+        if let file = source.file, let target = writer.cursor?.file, !needsChecksum, mayShare,
+            info.size >= store.tuning.frozenSize, try Self.clone(file, into: target)
+        {
+            writer.cursor?.offset = info.size
+            return
+        }
+        self.source = source.file.map { ReadCursor($0, 0..<info.size) }
+        if needsChecksum || content == nil { digester = ContentDigester(algorithm) }
+    }
+
+    private static func clone(_ source: StoredFile, into target: StoredFile) throws -> Bool {
+        do {
+            try source.fileSystem.clone(source.handle, into: target.handle)
+            return true
+        } catch FileError.notSupported, FileError.stale {
+            return false
+        }
+    }
+
+    /// Copies one piece. Returns the new object after the last one.
+    package func advance() throws -> ObjectInfo? {
+        if digester != nil {
+            try source?.readPiece { bytes in
+                digester?.update(bytes)
+                try writer.write(bytes)
+            }
+        } else if var target = writer.cursor {
+            try source?.copyPiece(to: &target)
+            writer.cursor = target
+        }
+        guard source?.rest.isEmpty ?? true else { return nil }
+        try source?.file.requireUnchanged()
+        if let digests = digester?.finish() { content = ObjectContent(digests) }
+        return try writer.finish(content: content)
+    }
+}
+
+extension StoredFile {
+    /// Throws if a mount has written to the file since it was opened.
+    func requireUnchanged() throws {
+        let now = try fileSystem.attributes(handle.inode)
+        guard now.size == attributes.size, now.modified == attributes.modified else {
+            throw Self.changed
+        }
+    }
+}

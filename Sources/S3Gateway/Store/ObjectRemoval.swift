@@ -1,0 +1,97 @@
+// DeleteObject, and the removal of the directories that it leaves empty.
+//
+// Invariant: a directory is removed without a request for its own key only if it is implicit, and
+// only on the condition that it has not changed since that was seen (G9).
+
+import Base
+import Client
+import MartletKit
+package import S3Protocol
+
+extension ObjectStore {
+    /// Succeeds if the object does not exist.
+    package func delete(_ address: ObjectAddress, if conditions: Preconditions = Preconditions())
+        throws
+    {
+        let path = try ObjectPath(address)
+        let mayLeaveEmpty = try retrying {
+            let location = try locate(path)
+            guard let object = location.object, let name = path.names.last else { return false }
+            try conditions.requireForWrite(of: object)
+            try caller.requireChange(in: location.parent, of: object.attributes)
+            if object.isDirectory, location.target?.isEmpty == false {
+                guard conditions.isEmpty else {
+                    throw S3Error.unsupported("A condition on the key of a directory with entries")
+                }
+                // The directory stays for its entries, and goes with the last of them.
+                try store(.implicitDirectory, in: object.attributes)
+                return true
+            }
+            try fileSystem.remove(
+                location.parent.inode, name, if: .unchanged(object.attributes), by: remover)
+            return path.names.count > 1
+        }
+        if mayLeaveEmpty { try prune(path) }
+    }
+
+    /// Removes the empty implicit directories of a path, from the deepest one up.
+    private func prune(_ path: ObjectPath) throws {
+        var names = path.isDirectory ? path.names : path.names.dropLast()
+        do {
+            while !names.isEmpty {
+                let trail = try walk(names, in: path.bucket).trail
+                names = Array(names.prefix(trail.count - 1))
+                guard let name = names.popLast(), let directory = trail.last, directory.isEmpty,
+                    try removeIfUnused(directory, named: name, in: trail[names.count].attributes)
+                else { return }
+            }
+        } catch let error as S3Error where error.code == .noSuchBucket {
+            // The last object is gone, so another client could delete the bucket.
+        }
+    }
+
+    /// Removes an implicit directory without keys below it, such as one that a mount has emptied.
+    /// Returns whether it is gone.
+    func removeIfUnused(_ directory: Description, named name: [UInt8], in parent: Attributes) throws
+        -> Bool
+    {
+        guard directory.isImplicitDirectory else { return false }
+        do {
+            try caller.requireChange(in: parent, of: directory.attributes)
+            var current: Description? = directory
+            if !directory.isEmpty {
+                guard try removeUnusedEntries(of: directory.attributes) else { return false }
+                current = try describe([name], in: parent.inode)[0]
+            }
+            guard let current else { return true }
+            guard current.isImplicitDirectory else { return false }
+            try fileSystem.remove(
+                parent.inode, name, if: .unchanged(current.attributes), by: remover)
+            return true
+        } catch FileError.notFound {
+            return true
+        } catch let error as FileError
+            where error.isRace || [.accessDenied, .notPermitted, .inUse].contains(error)
+        {
+            // The directory is in use, or is not the caller's to remove. Listings omit it if empty.
+            return false
+        }
+    }
+
+    /// Removes the entries of a directory up to the first that is in use. Returns whether none was.
+    func removeUnusedEntries(of directory: Attributes) throws -> Bool {
+        var isUnused = true
+        try readPages(of: directory.inode) { entries in
+            isUnused =
+                try entries.allSatisfy { $0.kind == .directory }
+                && entries.allSatisfy { entry in
+                    guard let child = try describe([entry.name], in: directory.inode)[0] else {
+                        return true
+                    }
+                    return try removeIfUnused(child, named: entry.name, in: directory)
+                }
+            return isUnused
+        }
+        return isUnused
+    }
+}

@@ -1,0 +1,168 @@
+// Decodes the body of a request, and verifies everything that the request says about it.
+//
+// Invariant: `finish` returns only if the length, all signatures and all checksums are right (G4).
+
+import Base
+
+/// What the headers say about a body.
+package struct BodyPlan: Sendable {
+    fileprivate enum Framing {
+        case plain(sha256: [UInt8]?)
+        case chunked(SignatureChain?, hasTrailer: Bool)
+    }
+    fileprivate let framing: Framing
+    /// The length of the content, if the request declares it.
+    package let length: UInt64?
+    fileprivate let limit: UInt64
+    fileprivate let tooLarge: S3Error
+    fileprivate let md5: [UInt8]?
+    /// The checksum to compute. The receiver may set it if the request has none.
+    package var algorithm: ChecksumAlgorithm?
+    fileprivate var checksum: String?
+    fileprivate var isInTrailer = false
+
+    package init(_ signed: SignedRequest, for operation: S3Operation) throws(S3Error) {
+        let request = signed.request
+        framing = try Self.framing(of: signed)
+        if case .chunked = framing {
+            length = try request.number(header: "x-amz-decoded-content-length")
+        } else {
+            length = try request.number(header: "content-length")
+        }
+        if operation.hasContent {
+            limit = S3Limits.content
+            tooLarge = S3Error(.entityTooLarge, "One request can upload 5 GiB; use more parts.")
+            guard request["content-length"] ?? request["transfer-encoding"] != nil else {
+                throw S3Error(.missingContentLength, "The request needs a Content-Length.")
+            }
+        } else {
+            limit = UInt64(S3Limits.document)
+            tooLarge = S3Error(.messageTooLong, "The body of this request is limited to 4 MiB.")
+        }
+        guard length ?? 0 <= limit else { throw tooLarge }
+        md5 = try request["content-md5"].map { (text) throws(S3Error) in
+            guard let value = [UInt8](base64: text), value.count == 16 else {
+                throw S3Error(.invalidDigest, "Content-MD5 must be 16 bytes in Base64.")
+            }
+            return value
+        }
+        // The checksum header of Complete is that of the object.
+        if operation != .completeMultipartUpload { try readChecksum(of: request) }
+    }
+
+    private static func framing(of signed: SignedRequest) throws(S3Error) -> Framing {
+        let mode = signed.request["x-amz-content-sha256"] ?? BodyDecoder.unsigned
+        let signedMode = "STREAMING-\(Signature.algorithm)-PAYLOAD"
+        switch mode {
+        case BodyDecoder.unsigned: return .plain(sha256: nil)
+        case "STREAMING-UNSIGNED-PAYLOAD-TRAILER": return .chunked(nil, hasTrailer: true)
+        case signedMode, signedMode + "-TRAILER":
+            guard signed.chain != nil else { break }
+            return .chunked(signed.chain, hasTrailer: mode != signedMode)
+        default:
+            if let hash = [UInt8](hexadecimal: mode), hash.count == 32 {
+                return .plain(sha256: hash)
+            }
+        }
+        throw S3Error(
+            .invalidArgument,
+            "x-amz-content-sha256 must be a SHA-256, UNSIGNED-PAYLOAD, or a streaming form of "
+                + "\(Signature.algorithm).")
+    }
+
+    private mutating func readChecksum(of request: S3Request) throws(S3Error) {
+        (algorithm, checksum) = try request.checksum().map { ($0, $1) } ?? (nil, nil)
+        if let trailer = request["x-amz-trailer"] {
+            guard algorithm == nil, case .chunked(_, hasTrailer: true) = framing,
+                let named = ChecksumAlgorithm(header: trailer.lowercased())
+            else {
+                throw S3Error(
+                    .invalidRequest,
+                    "x-amz-trailer must name the only checksum, and needs a body with a trailer.")
+            }
+            (algorithm, isInTrailer) = (named, true)
+        }
+        let named = try ChecksumAlgorithm.named(by: "x-amz-sdk-checksum-algorithm", of: request)
+        if algorithm == nil { algorithm = named }
+    }
+}
+
+extension S3Request {
+    /// The checksum that a header gives, as text.
+    package func checksum() throws(S3Error) -> (algorithm: ChecksumAlgorithm, value: String)? {
+        let found = headers.compactMap { field in
+            ChecksumAlgorithm(header: field.name).map { ($0, field.value) }
+        }
+        guard found.count <= 1 else {
+            throw S3Error(.invalidRequest, "A request can have only one x-amz-checksum- header.")
+        }
+        return found.first
+    }
+}
+
+package struct BodyDecoder: ~Copyable {
+    static let unsigned = "UNSIGNED-PAYLOAD"
+
+    private let plan: BodyPlan
+    private var chunks: ChunkDecoder?
+    private var sha256: ContentHasher?
+    private var digester: ContentDigester
+
+    package init(_ plan: BodyPlan) {
+        self.plan = plan
+        digester = ContentDigester(plan.algorithm)
+        switch plan.framing {
+        case .plain(let hash): if hash != nil { sha256 = ContentHasher(.sha256) }
+        case .chunked(let chain, let hasTrailer):
+            chunks = ChunkDecoder(chain: chain, hasTrailer: hasTrailer)
+        }
+    }
+
+    private static let wrongLength = S3Error(
+        .incompleteBody, "The body does not have the length that the request declares.")
+
+    /// Passes the content within `input` to `receive`, which never gets more than the declared
+    /// length.
+    package mutating func decode(
+        _ input: UnsafeRawBufferPointer, _ receive: (UnsafeRawBufferPointer) throws -> Void
+    ) throws {
+        guard case .chunked = plan.framing else {
+            sha256?.update(input)
+            return try accept(input, receive)
+        }
+        var rest = input
+        while let data = try chunks?.next(from: &rest) { try accept(data, receive) }
+    }
+
+    private mutating func accept(
+        _ data: UnsafeRawBufferPointer, _ receive: (UnsafeRawBufferPointer) throws -> Void
+    ) throws {
+        guard digester.size + UInt64(data.count) <= plan.length ?? plan.limit else {
+            throw plan.length == nil ? plan.tooLarge : Self.wrongLength
+        }
+        digester.update(data)
+        try receive(data)
+    }
+
+    package mutating func finish() throws(S3Error) -> ContentDigests {
+        let trailer = try chunks?.finish() ?? []
+        let digests = digester.finish()
+        guard plan.length ?? digests.size == digests.size else { throw Self.wrongLength }
+        if case .plain(let hash?) = plan.framing, sha256?.finish() != hash {
+            throw S3Error(.contentHashMismatch, "The body does not match x-amz-content-sha256.")
+        }
+        guard plan.md5 ?? digests.md5 == digests.md5 else {
+            throw S3Error(.badDigest, "The body does not match Content-MD5.")
+        }
+        let expected = plan.isInTrailer ? [plan.algorithm?.header] : []
+        guard trailer.map(\.name) == expected else {
+            throw S3Error(.malformedTrailer, "The trailer differs from x-amz-trailer.")
+        }
+        if let claimed = plan.checksum ?? trailer.first?.value, let actual = digests.checksum,
+            actual.value.base64 != claimed
+        {
+            throw S3Error(.badDigest, "The body does not match \(actual.algorithm.header).")
+        }
+        return digests
+    }
+}

@@ -1,0 +1,166 @@
+// Routing: the operation of a request, and the parameters and headers that it may have.
+//
+// Invariant: a parameter or header that could promise something is either known to the operation
+// or refused (G3).
+
+/// The raw value is the name in the S3 API.
+package enum S3Operation: String, Sendable, CaseIterable {
+    case listBuckets = "ListBuckets"
+    case createBucket = "CreateBucket"
+    case headBucket = "HeadBucket"
+    case deleteBucket = "DeleteBucket"
+    case getBucketLocation = "GetBucketLocation"
+    case getBucketTagging = "GetBucketTagging"
+    case putBucketTagging = "PutBucketTagging"
+    case deleteBucketTagging = "DeleteBucketTagging"
+    case getBucketCors = "GetBucketCors"
+    case putBucketCors = "PutBucketCors"
+    case deleteBucketCors = "DeleteBucketCors"
+    case getBucketVersioning = "GetBucketVersioning"
+    case getBucketAcl = "GetBucketAcl"
+    case putBucketAcl = "PutBucketAcl"
+    case getBucketPolicy = "GetBucketPolicy"
+    case getBucketLifecycle = "GetBucketLifecycleConfiguration"
+    case getBucketEncryption = "GetBucketEncryption"
+    case listObjects = "ListObjects"
+    case listObjectsV2 = "ListObjectsV2"
+    case listObjectVersions = "ListObjectVersions"
+    case listMultipartUploads = "ListMultipartUploads"
+    case deleteObjects = "DeleteObjects"
+    case putObject = "PutObject"
+    case copyObject = "CopyObject"
+    case getObject = "GetObject"
+    case headObject = "HeadObject"
+    case getObjectAttributes = "GetObjectAttributes"
+    case deleteObject = "DeleteObject"
+    case getObjectTagging = "GetObjectTagging"
+    case putObjectTagging = "PutObjectTagging"
+    case deleteObjectTagging = "DeleteObjectTagging"
+    case getObjectAcl = "GetObjectAcl"
+    case putObjectAcl = "PutObjectAcl"
+    case createMultipartUpload = "CreateMultipartUpload"
+    case uploadPart = "UploadPart"
+    case uploadPartCopy = "UploadPartCopy"
+    case completeMultipartUpload = "CompleteMultipartUpload"
+    case abortMultipartUpload = "AbortMultipartUpload"
+    case listParts = "ListParts"
+
+    /// By the method and the subresource.
+    private static let ofBuckets: [String: S3Operation] = [
+        "PUT": .createBucket, "HEAD": .headBucket, "DELETE": .deleteBucket, "GET": .listObjects,
+        "GET list-type": .listObjectsV2, "GET versions": .listObjectVersions,
+        "GET uploads": .listMultipartUploads, "POST delete": .deleteObjects,
+        "GET location": .getBucketLocation, "GET tagging": .getBucketTagging,
+        "PUT tagging": .putBucketTagging, "DELETE tagging": .deleteBucketTagging,
+        "GET cors": .getBucketCors, "PUT cors": .putBucketCors, "DELETE cors": .deleteBucketCors,
+        "GET versioning": .getBucketVersioning, "GET acl": .getBucketAcl, "PUT acl": .putBucketAcl,
+        "GET policy": .getBucketPolicy, "GET lifecycle": .getBucketLifecycle,
+        "GET encryption": .getBucketEncryption,
+    ]
+    private static let ofObjects: [String: S3Operation] = [
+        "PUT": .putObject, "GET": .getObject, "HEAD": .headObject, "DELETE": .deleteObject,
+        "GET attributes": .getObjectAttributes, "GET tagging": .getObjectTagging,
+        "PUT tagging": .putObjectTagging, "DELETE tagging": .deleteObjectTagging,
+        "GET acl": .getObjectAcl, "PUT acl": .putObjectAcl, "POST uploads": .createMultipartUpload,
+        "PUT uploadId": .uploadPart, "POST uploadId": .completeMultipartUpload,
+        "DELETE uploadId": .abortMultipartUpload, "GET uploadId": .listParts,
+    ]
+    /// The parameters that select no subresource, even if they are empty.
+    private static let arguments = Set(
+        ("prefix delimiter marker max-keys encoding-type continuation-token start-after "
+            + "fetch-owner key-marker version-id-marker upload-id-marker max-uploads max-parts "
+            + "part-number-marker max-buckets bucket-region partNumber versionId AWSAccessKeyId "
+            + "Signature Expires content-type content-md5").items(separatedBy: " "))
+
+    package init(_ signed: SignedRequest) throws(S3Error) {
+        let request = signed.request
+        guard ["GET", "PUT", "HEAD", "DELETE", "POST"].contains(request.method) else {
+            throw S3Error(.methodNotAllowed, "S3 does not have this method.")
+        }
+        let route = ([request.method] + Self.subresources(of: request)).joined(separator: " ")
+        let address = request.address
+        let found =
+            switch (address.bucket.isEmpty, address.key.isEmpty) {
+            case (true, let isService): isService && route == "GET" ? Self.listBuckets : nil
+            case (false, true): Self.ofBuckets[route]
+            case (false, false): Self.ofObjects[route]
+            }
+        guard let found else {
+            throw S3Error(.notImplemented, "The operation `\(route.prefix(80))` is not supported.")
+        }
+        switch (found, request["x-amz-copy-source"] != nil) {
+        case (.putObject, true): self = .copyObject
+        case (.uploadPart, true): self = .uploadPartCopy
+        default: self = found
+        }
+        try S3Request.check(version: request.parameter("versionId"))
+        if request.parameter("partNumber") != nil,
+            ![.uploadPart, .uploadPartCopy, .getObject, .headObject].contains(self)
+        {
+            throw S3Error(.invalidArgument, "\(rawValue) has no parameter partNumber.")
+        }
+        for header in request.headers where !accepts(header) {
+            throw .unsupported("In \(rawValue), this value of the header \(header.name)")
+        }
+    }
+
+    /// A read may have unknown parameters with values, such as those that defeat a cache.
+    private static func subresources(of request: S3Request) -> [String] {
+        let isRead = request.method == "GET" || request.method == "HEAD"
+        return request.query.filter { parameter in
+            let name = parameter.name
+            if name == "uploadId" || name == "list-type" { return true }
+            if arguments.contains(name) || name.hasPrefix("response-") { return false }
+            if name.lowercased().hasPrefix("x-") { return false }
+            let route = "GET \(name)"
+            return !isRead || parameter.value.isEmpty || ofBuckets[route] ?? ofObjects[route] != nil
+        }.map(\.name)
+    }
+
+    /// Whether the body is the content of an object or a part.
+    package var hasContent: Bool { self == .putObject || self == .uploadPart }
+
+    private func accepts(_ header: HTTPField) -> Bool {
+        let creates = [.putObject, .copyObject, .createMultipartUpload].contains(self)
+        let writes = [.putObject, .copyObject, .completeMultipartUpload].contains(self)
+        let reads = [.getObject, .headObject, .getObjectAttributes].contains(self)
+        guard let name = header.name.after("x-amz-") else {
+            switch header.name {
+            case "if-match": return writes || self == .deleteObject || !changes
+            case "if-none-match": return writes || !changes
+            case "if-modified-since", "if-unmodified-since": return !changes
+            case "content-range": return false
+            default: return true
+            }
+        }
+        switch name {
+        case "date", "content-sha256", "decoded-content-length", "trailer", "user-agent", "te",
+            "sdk-checksum-algorithm", "checksum-mode", "api-version", "request-payer",
+            "bypass-governance-retention", "optional-object-attributes":
+            return true
+        case "security-token": return header.value.isEmpty
+        case "acl": return ["", "private", "bucket-owner-full-control"].contains(header.value)
+        case "storage-class": return header.value == "STANDARD" || header.value.isEmpty
+        case "bucket-object-lock-enabled": return header.value.lowercased() == "false"
+        case "object-ownership": return header.value == "ObjectWriter"
+        case "tagging": return creates
+        case "metadata-directive", "tagging-directive": return creates || self == .uploadPartCopy
+        case "copy-source", "copy-source-if-match", "copy-source-if-none-match",
+            "copy-source-if-modified-since", "copy-source-if-unmodified-since":
+            return self == .copyObject || self == .uploadPartCopy
+        case "copy-source-range": return self == .uploadPartCopy
+        case "if-match-size", "if-match-last-modified-time": return self == .deleteObject
+        case "mp-object-size": return self == .completeMultipartUpload
+        case "object-attributes", "max-parts", "part-number-marker": return reads
+        case "checksum-algorithm", "checksum-type": return true
+        default:
+            // Some clients repeat an object's metadata with each part.
+            return name.hasPrefix("meta-") || ChecksumAlgorithm(header: header.name) != nil
+        }
+    }
+
+    /// Whether the operation needs a key that may write.
+    package var changes: Bool {
+        !["Get", "Head", "List"].contains { rawValue.hasPrefix($0) }
+    }
+}

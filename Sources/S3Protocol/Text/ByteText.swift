@@ -1,0 +1,123 @@
+// Text as bytes. Keys and signed text never pass through `Character`, because `String` equates
+// canonically equivalent texts and joins a delimiter with a following accent.
+
+extension UInt8 {
+    package static let slash = UInt8(ascii: "/")
+
+    var isDigit: Bool { self &- 0x30 < 10 }
+    var isLowercase: Bool { self &- 0x61 < 26 }
+    var isUppercase: Bool { self &- 0x41 < 26 }
+    var isBlank: Bool { self == 0x20 || self == 0x09 }
+    var hexValue: UInt8? {
+        if isDigit { return self - 0x30 }
+        return (self | 0x20) &- 0x61 < 6 ? (self | 0x20) - 0x57 : nil
+    }
+}
+
+extension String {
+    /// Replaces invalid UTF-8.
+    package init(utf8 bytes: some Collection<UInt8>) { self.init(decoding: bytes, as: UTF8.self) }
+
+    /// The items of a list, without the blanks around them.
+    package func items(separatedBy separator: Unicode.Scalar) -> [String] {
+        Array(utf8).split(separator: UInt8(ascii: separator)).map { String(utf8: $0.trimmed) }
+            .filter { !$0.isEmpty }
+    }
+
+    /// The rest after an ASCII prefix; nil if the text does not start with it.
+    package func after(_ prefix: String) -> String? {
+        utf8.starts(with: prefix.utf8) ? String(utf8: utf8.dropFirst(prefix.utf8.count)) : nil
+    }
+}
+
+extension UInt64 {
+    /// Accepts only decimal digits, and so no sign.
+    package init?(digits: some Collection<UInt8>) {
+        guard digits.allSatisfy(\.isDigit) else { return nil }
+        self.init(String(utf8: digits))
+    }
+}
+
+extension ArraySlice<UInt8> {
+    var trimmed: ArraySlice<UInt8> {
+        var rest = drop(while: \.isBlank)
+        while rest.last?.isBlank == true { rest.removeLast() }
+        return rest
+    }
+
+    /// The parts before and after the first separator. The second is nil if there is none.
+    func cut(at separator: Unicode.Scalar) -> (Self, Self?) {
+        guard let index = firstIndex(of: UInt8(ascii: separator)) else { return (self, nil) }
+        return (self[..<index], self[(index + 1)...])
+    }
+
+    /// Returns nil for an incomplete escape. In a query, `+` stands for a space.
+    func percentDecoded(isQuery: Bool = false) -> [UInt8]? {
+        var bytes: [UInt8] = []
+        bytes.reserveCapacity(count)
+        var rest = self
+        while let byte = rest.popFirst() {
+            if byte == UInt8(ascii: "%") {
+                guard let high = rest.popFirst()?.hexValue, let low = rest.popFirst()?.hexValue
+                else { return nil }
+                bytes.append(high << 4 | low)
+            } else {
+                bytes.append(isQuery && byte == UInt8(ascii: "+") ? 0x20 : byte)
+            }
+        }
+        return bytes
+    }
+}
+
+extension [UInt8] {
+    private static let upperDigits = Array("0123456789ABCDEF".utf8)
+    private static let base64Digits = Array(
+        "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/".utf8)
+
+    package var isUTF8: Bool {
+        allSatisfy { $0 < 0x80 } || String(validating: self, as: UTF8.self) != nil
+    }
+
+    /// Escapes all but the unreserved characters of RFC 3986.
+    package func percentEncoded(keepingSlash: Bool) -> [UInt8] {
+        var bytes: [UInt8] = []
+        bytes.reserveCapacity(count)
+        for byte in self {
+            switch byte {
+            case 0x30...0x39, 0x41...0x5A, 0x61...0x7A, 0x2D, 0x2E, 0x5F, 0x7E: bytes.append(byte)
+            case .slash where keepingSlash: bytes.append(byte)
+            default:
+                bytes += [0x25, Self.upperDigits[Int(byte >> 4)], Self.upperDigits[Int(byte & 15)]]
+            }
+        }
+        return bytes
+    }
+
+    package var base64: String {
+        var text: [UInt8] = []
+        for start in stride(from: 0, to: count, by: 3) {
+            let group = self[start..<Swift.min(start + 3, count)]
+            let bits = group.reduce(0) { $0 << 8 | Int($1) } << (8 * (3 - group.count))
+            for place in 0..<4 {
+                let digit = Self.base64Digits[bits >> (18 - 6 * place) & 63]
+                text.append(place <= group.count ? digit : UInt8(ascii: "="))
+            }
+        }
+        return String(utf8: text)
+    }
+
+    /// Accepts only the padded standard form.
+    package init?(base64 text: String) {
+        self = []
+        var (bits, width) = (0, 0)
+        for digit in text.utf8.prefix(while: { $0 != UInt8(ascii: "=") }) {
+            guard let value = Self.base64Digits.firstIndex(of: digit) else { return nil }
+            (bits, width) = ((bits << 6 | value) & 0xFFFF, width + 6)
+            if width >= 8 {
+                width -= 8
+                append(UInt8(truncatingIfNeeded: bits >> width))
+            }
+        }
+        guard base64 == text else { return nil }
+    }
+}
