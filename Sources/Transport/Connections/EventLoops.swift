@@ -1,6 +1,5 @@
 // Event loops on threads of their own. NIO's groups trap if the system refuses a thread.
 
-import Dispatch
 import Glibc
 package import NIOCore
 import NIOPosix
@@ -51,25 +50,6 @@ package final class EventLoops: Sendable {
     /// Returns each loop in turn.
     package func next() -> any EventLoop {
         loops[turn.wrappingAdd(1, ordering: .relaxed).oldValue % loops.count]
-    }
-
-    /// The loops as a group, over which a listener spreads its connections.
-    var group: any EventLoopGroup { Group(owner: self) }
-
-    private final class Group: EventLoopGroup {
-        private let owner: EventLoops
-
-        init(owner: EventLoops) { self.owner = owner }
-        func next() -> any EventLoop { owner.next() }
-        func makeIterator() -> EventLoopIterator { EventLoopIterator(owner.loops) }
-        func shutdownGracefully(
-            queue: DispatchQueue, _ callback: @escaping @Sendable ((any Error)?) -> Void
-        ) {
-            queue.async { [owner] in
-                owner.shutDown()
-                callback(nil)
-            }
-        }
     }
 
     /// Closes all channels and ends the threads. Blocks, so it must not run on one of the loops.

@@ -50,11 +50,12 @@ package final class HTTPListener: Sendable {
     ) throws(TransportError) {
         let endpoints = try Listener.resolve(address, .system)
         let cores = sysconf(Int32(_SC_NPROCESSORS_ONLN))
-        let loops = EventLoops("http", upTo: min(max(cores / 2, 1), 8))
+        // A bootstrap spreads its connections only over a group of NIO's own.
+        let loops = MultiThreadedEventLoopGroup(numberOfThreads: min(max(cores / 2, 1), 8))
         let (counters, makeTLS) = (TransportCounters(), Self.makeTLS(security))
         let reads = AdaptiveRecvByteBufferAllocator(
             minimum: 2_048, initial: 16_384, maximum: 1 << 18)
-        let bootstrap = ServerBootstrap(group: loops.group)
+        let bootstrap = ServerBootstrap(group: loops)
             .serverChannelOption(.backlog, value: 1_024)
             .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
             .serverChannelInitializer { channel in
