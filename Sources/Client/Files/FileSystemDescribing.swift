@@ -24,13 +24,15 @@ extension FileSystem {
 
     /// Describes `directory` and then each component of a path, up to a missing name or one that is
     /// not a directory. With `opens`, a regular file at the end of the whole path is opened for
-    /// reading. Errors: stale (`directory` is gone), accessDenied, nameTooLong (the path).
+    /// reading. With a client key, `.root` is the key's directory.
+    /// Errors: stale (`directory` is gone), accessDenied, nameTooLong (the path).
     package func describe(
         path: [[UInt8]], from directory: InodeID, attribute: [UInt8], opens: Bool = false,
         _ cancellation: Cancellation? = nil
     ) throws(FileError) -> (trail: [Description], file: OpenFile?) {
         guard path.count <= DescribeRequest.maxNames else { throw .nameTooLong }
         let deadline = deadline(cancellation)
+        let directory = directory == .root ? ownKey?.root ?? .root : directory
         while true {
             var (trail, file) = try walk(path, from: directory, attribute, opens: opens, deadline)
             guard opens, trail.count == path.count + 1, let last = trail.last?.attributes,
