@@ -173,6 +173,7 @@ let package = Package(
         tests("NodeTests", "Base", "Store", "Wire", "Transport", "Node", log),
         tests("PlacementTests", "Base", "Placement", optimized: true),
         tests("ReplicationTests", "Base", "Replication", optimized: true),
+        tests("S3ProtocolTests", "Base", "S3Protocol"),
         tests("SimulationTests", "Base", "Store", "DiskModel", "Simulation"),
         tests("StorageTests", "Base", "Store", "Storage", log, optimized: true),
         tests("StoreTests", "Base", "Store", "DiskModel", optimized: true),

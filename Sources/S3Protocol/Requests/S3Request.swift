@@ -107,7 +107,7 @@ package struct S3Request: Sendable {
         for parameter in query {
             let field = HTTPField(parameter.name.lowercased(), String(utf8: parameter.value))
             guard field.name.hasPrefix("x-amz-"), !Self.signing.contains(field.name),
-                !headers.contains(field)
+                !headers.contains(field), field != Self.placeholder
             else { continue }
             guard field.isValid else {
                 throw S3Error(.invalidArgument, "A parameter is not valid as a header.")
@@ -115,6 +115,9 @@ package struct S3Request: Sendable {
             headers.append(field)
         }
     }
+    /// The SDK for JavaScript puts the checksum of no content into each URL for an upload. Amazon
+    /// S3 ignores it.
+    private static let placeholder = HTTPField("x-amz-checksum-crc32", "AAAAAA==")
     private static let signing: Set<String> = [
         "x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-expires", "x-amz-signature",
         "x-amz-signedheaders",
