@@ -1,0 +1,41 @@
+// The S3 gateway with real clients, invalid requests and faults. The cases are in Tests/S3.
+
+import Glibc
+import Testing
+
+/// The Python that has boto3 and awscli.
+private let python = sources + "/.build/s3-clients/bin/python"
+private let canRun = geteuid() == 0 && access(python, X_OK) == 0
+private let requirement: Comment = "needs root, and the S3 clients that tools/test installs"
+
+private func check(_ cases: String...) throws {
+    try Cell.with { cell in
+        let environment = ["MARTLET": Cell.program, "MARTLET_CELL": cell.path]
+        let command = [python, "-B", sources + "/Tests/S3/check.py"] + cases
+        let outcome = try Running(command, environment: environment).wait(limit: 3_000)
+        try #require(outcome.status == 0, "\(outcome.output)\(outcome.errors)")
+        print(outcome.output, terminator: "")
+    }
+}
+
+@Suite(.serialized, .enabled(if: canRun, requirement)) struct S3Tests {
+    @Test("Gateways and a mount agree with a model, and one conditional writer wins")
+    func objects() throws { try check("objects", "model", "contention") }
+
+    @Test("Bad requests and keys get the errors of S3, and leave no partial object")
+    func refusals() throws { try check("bodies", "access", "refusals") }
+
+    @Test(
+        "Objects and conditions survive kills, and stalled clients block nobody",
+        .enabled(if: Scenario.isFull, "runs with --all"))
+    func faults() throws {
+        try check(
+            "refusals.stalled_clients", "refusals.many_connections", "applications.delta",
+            "model.compare:3:2000:20", "model.compare:4:2000:20", "contention.conditional_writers")
+    }
+}
+
+@Suite(.serialized, .enabled(if: canRun, requirement)) struct S3ClientTests {
+    @Test("The commands, boto3, awscli, rclone and restic work")
+    func clients() throws { try check("commands", "clients") }
+}
