@@ -83,8 +83,8 @@ def rate(client: Client, requests: Iterator[bytes], seconds: float, body: bytes 
 class SmallObjects:
     """PUTs of new 4 KiB objects, and GETs of a fixed set of them."""
 
-    def __init__(self, client: Client, bucket: str, objects: int) -> None:
-        self.client, self.bucket, self.objects = client, bucket, objects
+    def __init__(self, client: Client, stem: str, objects: int) -> None:
+        self.client, self.stem = client, stem
         self.body = noise(SMALL)
         self.batches = itertools.count()
         self.readable = self.new_paths(objects)
@@ -92,7 +92,7 @@ class SmallObjects:
 
     def new_paths(self, count: int) -> list[str]:
         batch = next(self.batches)
-        return [f"{self.bucket}/small-{batch}/{number:08}" for number in range(count)]
+        return [f"{self.stem}-{batch}/{number:08}" for number in range(count)]
 
     def puts(self, seconds: float) -> Iterator[bytes]:
         paths = self.new_paths(int(seconds * 10_000) + CLIENTS)

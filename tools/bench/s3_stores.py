@@ -14,6 +14,7 @@ from pathlib import Path
 import daemons
 from local_cell import run
 from s3_client import Client, Key, UnexpectedResponse
+from s3_loads import SmallObjects
 
 HOST = "127.0.0.1"
 
@@ -61,7 +62,8 @@ class Store:
     def await_bucket(self) -> None:
         client, bucket = self.client, "/bench"
         wait(bucket, lambda: client("HEAD", bucket).status == 200 or client("PUT", bucket).ok())
-        wait(f"a first object in {bucket}", lambda: client("PUT", f"{bucket}/probe", b"x").ok())
+        # A store that has just started may fail its first concurrent writes.
+        wait(f"the first objects in {bucket}", lambda: SmallObjects(client, f"{bucket}/probe", 200))
 
     def settle(self) -> None:
         daemons.settle([self.pids], limit=20, window=0.3)
