@@ -66,6 +66,7 @@ def values() -> None:
         ("from 1 to 7", cell, "storageClass.parameters.goal=8"),
         ("must not hold the cell key", cell, "keys.nodeSecret=martlet-cell-key"),
         ("gateways need a key", "masters={a}", "s3.enabled=true"),
+        ("cannot issue", "masters={a}", "s3.enabled=true", "keys.s3Secret=one"),
         ("root", cell, "s3.root=buckets"),
     ]:
         expect_failure(cause, lambda: render(*settings))  # noqa: B023

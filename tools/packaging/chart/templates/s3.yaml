@@ -48,24 +48,29 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {{- include "martlet.selector" $component | nindent 14 }}
+      {{- /* The directory of a client key exists. */}}
+      {{- if not .Values.keys.s3Secret }}
       initContainers:
         - name: root
           {{- include "martlet.image" . | nindent 10 }}
           command: [martlet, mkdir, -p, --deadline=120, {{ $s3.root | quote }}]
-          env: &environment
+          env:
             - {name: MARTLET_CELL, value: {{ include "martlet.masters" . | quote }}}
             - {name: MARTLET_KEY, value: /etc/martlet/key}
           securityContext: {{- include "martlet.confined" . | nindent 12 }}
           resources: {{- toYaml $s3.resources | nindent 12 }}
           volumeMounts:
             - {name: key, mountPath: /etc/martlet, readOnly: true}
+      {{- end }}
       containers:
         - name: s3
           {{- include "martlet.image" . | nindent 10 }}
           command: [martlet, s3, serve]
           args:
             {{- include "martlet.arguments" (concat $arguments $s3.extraArgs) | nindent 12 }}
-          env: *environment
+          env:
+            - {name: MARTLET_CELL, value: {{ include "martlet.masters" . | quote }}}
+            - {name: MARTLET_KEY, value: /etc/martlet/key}
           ports:
             - {name: s3, containerPort: 9000}
             - {name: metrics, containerPort: 7430}

@@ -20,6 +20,10 @@
 {{- fail "the S3 gateways need a key: set keys.cellSecret to serve all access keys, or keys.s3Secret to serve one" -}}
 {{- end -}}
 
+{{- if and (.Values.s3).enabled .Values.keys.s3Secret (not .Values.s3.tlsSecret) (not (has "--plain" .Values.s3.extraArgs)) -}}
+{{- fail "a client key cannot issue a certificate: with keys.s3Secret, set s3.tlsSecret, or add --plain to s3.extraArgs" -}}
+{{- end -}}
+
 {{- with $class.parameters.goal -}}
 {{- if not (regexMatch "^([1-7]|inherit)$" (toString .)) -}}
 {{- fail "storageClass.parameters.goal must be from 1 to 7, or inherit" -}}
