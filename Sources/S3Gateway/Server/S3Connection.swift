@@ -222,10 +222,7 @@ final class S3Connection: ChannelDuplexHandler, @unchecked Sendable {
         switch output.next {
         case .input(let window):
             (transfer.window, transfer.buffered) = (window, transfer.buffered - taken)
-            if exchange(&transfer.expectsContinue, with: false) {
-                let head = HTTPResponseHead(version: .http1_1, status: .continue)
-                context?.writeAndFlush(wrapOutboundOut(.head(head)), promise: nil)
-            }
+            sendContinue(transfer)
         case .step(let delay) where delay > .zero:
             eventLoop.scheduleTask(in: .nanoseconds(delay.nanoseconds)) {
                 transfer.next = output.next
@@ -241,6 +238,12 @@ final class S3Connection: ChannelDuplexHandler, @unchecked Sendable {
         proceed()
     }
 
+    private func sendContinue(_ transfer: Transfer) {
+        guard exchange(&transfer.expectsContinue, with: false) else { return }
+        let head = HTTPResponseHead(version: .http1_1, status: .continue)
+        context?.writeAndFlush(wrapOutboundOut(.head(head)), promise: nil)
+    }
+
     private func write(_ output: Exchange.Output, of transfer: Transfer) {
         var parts: [HTTPServerResponsePart] = []
         if let response = output.head {
@@ -248,6 +251,8 @@ final class S3Connection: ChannelDuplexHandler, @unchecked Sendable {
             transfer.keepsAlive =
                 transfer.keepsAlive && transfer.input.isComplete && transfer.input.failure == nil
                 && isAdmitted && !gateway.meter.isDraining
+            // Without the interim response, botocore misreads the connection's next response.
+            if transfer.keepsAlive { sendContinue(transfer) }
             var headers = HTTPHeaders(response.headers.map { ($0.name, $0.value) })
             if !transfer.keepsAlive { headers.add(name: "connection", value: "close") }
             let status = HTTPResponseStatus(statusCode: response.status)

@@ -64,6 +64,8 @@ package final class HTTPListener: Sendable {
                 }
             }
             .childChannelOption(.tcpOption(.tcp_nodelay), value: 1)
+            // The kernel would buffer megabytes for a slow client, and hide its progress.
+            .childChannelOption(.tcpOption(.init(rawValue: TCP_NOTSENT_LOWAT)), value: 128 << 10)
             .childChannelOption(.allowRemoteHalfClosure, value: true)
             .childChannelOption(.recvAllocator, value: reads)
             .childChannelOption(.maxMessagesPerRead, value: 1)
