@@ -139,7 +139,8 @@ let package = Package(
         module(
             "Simulation", "Base", "Platform", "Consensus", "FileTree", "MasterState", "Replication",
             "Store", "Wire", "Transport", "Node", "Master", "ChunkServer", "Client", "MartletKit",
-            "Supervisor", "VolumeTools", "DiskModel", path: "Tests/Simulation",
+            "Supervisor", "VolumeTools", "DiskModel", "S3Protocol", "S3Gateway",
+            path: "Tests/Simulation",
             settings: withoutDebugInfo),
         module(
             "Exploration", "Base", "Consensus", "MasterState", "Replication",

@@ -54,6 +54,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case archive
     /// Publications, conditional removals and clones beside mounts. The seed selects a story.
     case publications
+    /// The object store of two S3 gateways beside a mount. The seed selects a story.
+    case objects
 }
 
 /// How a run ended.
@@ -127,6 +129,7 @@ package func simulate(
         case .restarts: RestartsScenario(seed: seed, random: &random)
         case .archive: ArchiveScenario(seed: seed, random: &random)
         case .publications: PublicationsScenario(seed: seed, random: &random)
+        case .objects: ObjectsScenario(seed: seed, random: &random)
         case .keys where seed % 4 == 0: RightsScenario(withKeys: true, random: &random)
         case .keys: FilesScenario(withKeys: true, random: &random)
         }

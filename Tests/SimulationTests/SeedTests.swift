@@ -277,6 +277,14 @@ private func expectNoFailure(
             rare: ["cloned", "snapshot", "gateway-died"])
     }
 
+    @Test("Two S3 gateways and a mount keep objects, listings and uploads right (G7 to G13)")
+    func objects() async throws {
+        try await expectNoFailure(
+            "objects", from: 0, count: 400, batch: 8,
+            probes: ["model", "condition-failed", "slot", "lateParts"],
+            rare: ["aborted", "completed", "separate-part", "gateway-died"])
+    }
+
     @Test("Wrong usage is told and ends with 2")
     func usage() async throws {
         let result = try await simulate(["--sed", "7"])

@@ -65,7 +65,7 @@ package final class PartWriter: ContentWriter {
 
     /// Must not get more than the declared length in all.
     package func write(_ bytes: UnsafeRawBufferPointer) throws {
-        try Upload.whileOpen { try cursor.write(bytes) }
+        try cursor.write(bytes)
     }
 
     package func finish(_ digests: ContentDigests) throws -> PartRecord {

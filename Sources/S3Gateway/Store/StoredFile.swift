@@ -48,7 +48,12 @@ struct WriteCursor {
     var offset: UInt64 = 0
 
     mutating func write(_ bytes: UnsafeRawBufferPointer) throws {
-        try file.fileSystem.write(file.handle, at: offset, bytes)
+        do {
+            try file.fileSystem.write(file.handle, at: offset, bytes)
+        } catch .stale {
+            // An open file disappears only with its session, so the request can be repeated.
+            throw FileError.io
+        }
         offset += UInt64(bytes.count)
     }
 }

@@ -284,7 +284,7 @@ extension ObjectStore {
                     for result in results { try result.get() }
                     return true
                 }
-                try fileSystem.remove(container.inode, name, if: .any)
+                try fileSystem.remove(container.inode, name, if: .any, keepsDeleted: false)
             }
         }
     }
@@ -296,7 +296,8 @@ extension ObjectStore {
                 current.isEmpty
             else { return }
             try fileSystem.remove(
-                bucket.inode, ObjectPath.uploads, if: .unchanged(current.attributes))
+                bucket.inode, ObjectPath.uploads, if: .unchanged(current.attributes),
+                keepsDeleted: false)
         } catch let error as FileError
             where error.isRace || error == .accessDenied || error == .notPermitted
         {
