@@ -464,6 +464,11 @@ final class PublicationsScenario: GatewayScenario, Scenario, @unchecked Sendable
                     $0.directories = Array(repeating: inner, count: count)
                 }
             }
+            // The file's own bytes are no reason to wait for the release of orphans.
+            let (file, begun) = (try program.stage(bytes + bytes, in: root), world.now)
+            expectError(.quota, "refusal") { try program.write(bytes, to: file, at: 20_000) }
+            expect(world.now - begun < .seconds(5), "refusal", "it took \(world.now - begun)")
+            program.files.release(file)
             expectError(.quota, "refusal") { try nest(41) }
             program.sleep(Self.second)
             try nest(38)

@@ -120,16 +120,28 @@ extension FileTree {
     }
     /// Whether the change would fit without the orphans that have changed since a time. A client
     /// that has only looked up a removed file holds it for a few seconds (K13).
-    package func fits(_ change: Change, withoutOrphansSince time: Timestamp) -> Bool {
+    /// A nameless file stays as long as it `isOpen`, and may be what the change is for.
+    package func fits(
+        _ change: Change, withoutOrphansSince time: Timestamp, isOpen: ((InodeID) -> Bool)? = nil
+    ) -> Bool {
         guard let (volume, need) = charge(of: change) else { return true }
-        return rooms(in: volume, withoutOrphansSince: time).allSatisfy { $0.free.covers(need) }
+        return rooms(in: volume, withoutOrphansSince: time, isOpen: isOpen).allSatisfy {
+            $0.free.covers(need)
+        }
     }
     /// What each enclosing quota would leave without those orphans.
-    func rooms(in volume: VolumeID, withoutOrphansSince time: Timestamp) -> [DirectoryProbe.Room] {
+    func rooms(
+        in volume: VolumeID, withoutOrphansSince time: Timestamp,
+        isOpen: ((InodeID) -> Bool)? = nil
+    ) -> [DirectoryProbe.Room] {
         let limited = volumes.chain(volume).filter { $0.volume.settings.quota != .unlimited }
         guard let outermost = limited.last?.key else { return [] }
         let held = volumes.ledger.orphans(limit: Limits.sessions) { volumes.covers(outermost, $0) }
-        let recent = held.compactMap(inodes.find).map { inodes[$0] }.filter { $0.changed >= time }
+        let recent = held.compactMap { inode -> InodeRecord? in
+            guard let slot = inodes.find(inode), inodes[slot].changed >= time else { return nil }
+            let stays = inodes[slot].flags.contains(.linkable) && isOpen?(inode) == true
+            return stays ? nil : inodes[slot]
+        }
         return limited.map { entry in
             let used = recent.filter { volumes.covers(entry.key, $0.volume) }
                 .reduce(volumes.committed(entry)) { $0 - $1.usage }

@@ -93,7 +93,7 @@ extension Leader {
         {
             return .park(conflict)
         }
-        let hold = volumes.check(queued, sessions, context)
+        let hold = volumes.check(queued, sessions, sharing.files, context)
         guard case .park(let conflict)? = hold, case .barrier = conflict else { return hold }
         // The barrier need not wait if no client is writing to the volume.
         advanceBarriers(&context)

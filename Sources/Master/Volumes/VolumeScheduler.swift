@@ -42,7 +42,8 @@ struct VolumeScheduler: Sendable {
 
     /// Holds a change that cannot be proposed yet, and starts the barrier or recall that it needs.
     mutating func check(
-        _ queued: QueuedChange, _ sessions: SessionRegistry, _ context: MasterContext
+        _ queued: QueuedChange, _ sessions: SessionRegistry, _ files: OpenFiles,
+        _ context: MasterContext
     ) -> Hold? {
         // A master of an older release could not decode the entry.
         if queued.change.namesRemover, !context.isEnabled(.deletedOrigins) {
@@ -56,7 +57,7 @@ struct VolumeScheduler: Sendable {
         }
         guard case .volume(let change) = queued.change else {
             return context.metadata.tree.hasVolumes && !queued.isSettled(context)
-                ? checkQuota(queued, context) : nil
+                ? checkQuota(queued, files, context) : nil
         }
         guard !queued.isSettled(context) else { return nil }
         guard change.format <= context.metadata.format else {
@@ -73,7 +74,7 @@ struct VolumeScheduler: Sendable {
                 else { return nil }
             }
             if let refusal = refusal(of: change, sessions, context) { return .refuse(refusal) }
-            if case .claim = change { return checkQuota(queued, context) }
+            if case .claim = change { return checkQuota(queued, files, context) }
             guard let volume = tree.barrier(of: change, by: session),
                 tree.refusal(of: change, by: session) == nil
             else { return nil }
@@ -83,11 +84,13 @@ struct VolumeScheduler: Sendable {
         if case .acquire(let volume, _, _) = change, barriers.withholds(volume, tree) {
             return .park(.pause(volume))
         }
-        return checkQuota(queued, context)
+        return checkQuota(queued, files, context)
     }
 
     /// Parks a change that will fit its quota once clients release allowances or unlinked files.
-    private mutating func checkQuota(_ queued: QueuedChange, _ context: MasterContext) -> Hold? {
+    private mutating func checkQuota(
+        _ queued: QueuedChange, _ files: OpenFiles, _ context: MasterContext
+    ) -> Hold? {
         switch context.metadata.tree.verdict(on: queued.change, by: queued.session) {
         case .fits: return nil
         case .blocked(let volume):
@@ -95,7 +98,8 @@ struct VolumeScheduler: Sendable {
             return .park(.allowances(volume))
         case .exceeds:
             let since = context.logTime + DeletedQuery.orphanTime * -1
-            return context.metadata.tree.fits(queued.change, withoutOrphansSince: since)
+            return context.metadata.tree.fits(
+                queued.change, withoutOrphansSince: since, isOpen: files.isOpen)
                 ? .park(.orphans) : nil
         }
     }
