@@ -48,11 +48,14 @@ final class ObjectsScenario: GatewayScenario, Scenario, @unchecked Sendable {
         guard world.failure == nil else { return }
         switch story {
         case .model: followModel()
-        case .churn: churn()
+        case .churn:
+            outliveDirectory()
+            churn()
         case .uploads: raceUploads()
         case .lateParts:
             sendPartAfterCompletion()
             failAttempts()
+            if !isVolume { refuseBucketRemoval() }
         }
         expectNoLeak()
     }
@@ -220,6 +223,18 @@ final class ObjectsScenario: GatewayScenario, Scenario, @unchecked Sendable {
         }
     }
 
+    /// The directory of a PUT is pruned while the content arrives.
+    private func outliveDirectory() {
+        perform(0) { [self] client in
+            try client.put("p/q/old", [1])
+            let writer = try ObjectWriter(to: ObjectClient.address("p/q/new"), in: client.store)
+            try client.store.delete(ObjectClient.address("p/q/old"))
+            _ = try writer.finish(ObjectClient.digests(of: []))
+            expect(try client.list(limit: 9) == ["p/q/new"], "pruning", "the object is missing")
+            try client.store.delete(ObjectClient.address("p/q/new"))
+        }
+    }
+
     private func churn() {
         objects = ["d-e": [1], "d.": [2], "d0/k": [3], "put/": []]
         perform(0) { [self] client in
@@ -309,7 +324,8 @@ final class ObjectsScenario: GatewayScenario, Scenario, @unchecked Sendable {
                     if mayAbort, thread == 0 {
                         try client.store.abortUpload(
                             upload.id, of: ObjectClient.address(upload.key))
-                        return aborts += 1
+                        aborts += 1
+                        return
                     }
                     // A part that is sent again meanwhile can make one attempt fail.
                     while try attempt(.invalidPart, body: { try client.complete(upload, parts) })
@@ -378,7 +394,7 @@ final class ObjectsScenario: GatewayScenario, Scenario, @unchecked Sendable {
         perform(1) { [self] client in
             try abandon(1, ObjectClient.part, of: upload, by: client)
             try client.put(part: 3, parts[3] ?? [], of: upload)
-            // This list would put part 3 into the slot of part 2. The request ends before it publishes.
+            // This list would put part 3 into the slot of part 2. The request ends early.
             let other = client.completion(of: upload, parts.filter { [1, 3].contains($0.key) })
             expect(try other.advance() == nil, "parts", "a part was not copied")
         }
@@ -400,5 +416,23 @@ final class ObjectsScenario: GatewayScenario, Scenario, @unchecked Sendable {
         }
         objects[upload.key] = joined(parts)
         expectObjects("parts")
+    }
+
+    /// A bucket with an entry that only mounts see cannot be deleted, and keeps its uploads.
+    private func refuseBucketRemoval() {
+        perform(0) { [self] client in
+            for key in objects.keys.sorted() { try client.store.delete(ObjectClient.address(key)) }
+            _ = try client.program.files.makeSymlink(root, [97], target: [98], user: 7, group: 7)
+            var open = AttributeChanges()
+            open.mode = 0o777
+            _ = try client.program.files.setAttributes(.root, open, size: nil)
+            let upload = try client.begin("kept")
+            let code = try attempt(.bucketNotEmpty) {
+                try client.store.deleteBucket(ObjectClient.bucket)
+            }
+            expect(code != nil, "upload", "a bucket with a symbolic link was deleted")
+            try client.put(part: 1, [1], of: upload)
+            reached.insert("bucket-kept")
+        }
     }
 }

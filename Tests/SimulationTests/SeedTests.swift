@@ -282,7 +282,7 @@ private func expectNoFailure(
         try await expectNoFailure(
             "objects", from: 0, count: 400, batch: 8,
             probes: ["model", "condition-failed", "slot", "lateParts"],
-            rare: ["aborted", "completed", "separate-part", "gateway-died"])
+            rare: ["aborted", "completed", "separate-part", "gateway-died", "bucket-kept"])
     }
 
     @Test("Wrong usage is told and ends with 2")

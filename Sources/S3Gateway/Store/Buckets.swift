@@ -85,7 +85,9 @@ extension ObjectStore {
             let notEmpty = S3Error(
                 .bucketNotEmpty,
                 "The bucket is not empty. It may have files that only a mount can see.")
-            guard try list(name, ListingPage(limit: 1)).count == 0 else { throw notEmpty }
+            guard try list(name, ListingPage(limit: 1)).count == 0,
+                try removeUnusedEntries(of: bucket, except: ObjectPath.uploads)
+            else { throw notEmpty }
             try discardUploads(in: name) { _, _ in true }
             guard try removeUnusedEntries(of: bucket) else { throw notEmpty }
             try fileSystem.remove(

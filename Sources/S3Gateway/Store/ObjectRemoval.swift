@@ -79,9 +79,10 @@ extension ObjectStore {
     }
 
     /// Removes the entries of a directory up to the first that is in use. Returns whether none was.
-    func removeUnusedEntries(of directory: Attributes) throws -> Bool {
+    func removeUnusedEntries(of directory: Attributes, except kept: [UInt8] = []) throws -> Bool {
         var isUnused = true
-        try readPages(of: directory.inode) { entries in
+        try readPages(of: directory.inode) { page in
+            let entries = page.filter { $0.name != kept }
             isUnused =
                 try entries.allSatisfy { $0.kind == .directory }
                 && entries.allSatisfy { entry in

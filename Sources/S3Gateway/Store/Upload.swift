@@ -220,14 +220,24 @@ extension ObjectStore {
         }
     }
 
+    /// An upload in which a mount has left other files does not stop the removal of the rest.
     func discardUploads(in bucket: [UInt8], where isDue: (UploadID, Attributes) throws -> Bool)
         throws
     {
+        var failure: S3Error?
         let container = try forEachUpload(in: try self.bucket(bucket).attributes) {
             id, directory, container in
             guard try isDue(id, directory.attributes) else { return }
-            try removeUpload(named: id.name, directory.attributes, in: container)
+            do {
+                try removeUpload(named: id.name, directory.attributes, in: container)
+            } catch is S3Error {
+                failure = S3Error(
+                    .bucketNotEmpty,
+                    "The directory of upload \(String(utf8: id.name)) has other files; remove them "
+                        + "through a mount.")
+            }
         }
+        if let failure { throw failure }
         if let container { try removeContainerIfEmpty(in: container) }
     }
 
