@@ -11,7 +11,7 @@ package import Base
 package struct AccessList: Hashable, Sendable {
     /// The xattr names of the access ACL and of a directory's default ACL.
     package static let access = Array("system.posix_acl_access".utf8)
-    static let standard = Array("system.posix_acl_default".utf8)
+    package static let standard = Array("system.posix_acl_default".utf8)
 
     package enum Tag: UInt16, Sendable {
         case owner = 0x01
@@ -82,7 +82,7 @@ package struct AccessList: Hashable, Sendable {
     }
 
     /// The nine permission bits of the mode. Setting them has the effect of `chmod`.
-    var rights: UInt16 {
+    package var rights: UInt16 {
         get { shared.reduce(0) { $0 | entries[$1.index].rights << $1.shift } }
         set { for (index, shift) in shared { entries[index].rights = newValue >> shift & 7 } }
     }

@@ -101,7 +101,7 @@ extension S3Error {
         let (code, message): (Code, String) =
             switch failure {
             case .accessDenied, .notPermitted:
-                (.accessDenied, "The permissions deny access, or the key is no longer valid.")
+                (.accessDenied, "The mode, the ACL or a flag of a file or directory denies access.")
             case .readOnly: (.accessDenied, "The key is in a snapshot or a mirror, so read-only.")
             case .quota: (.quotaExceeded, "A quota is exceeded; see `martlet volume list`.")
             case .noSpace: (.insufficientStorage, "The cell is full; see `martlet health`.")

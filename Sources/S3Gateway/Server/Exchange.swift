@@ -97,6 +97,8 @@ final class Exchange: @unchecked Sendable {
         do {
             if let failure = input.failure { throw failure }
             output = try advance(input)
+        } catch FileError.accessDenied where lease?.isRevoked == true {
+            output = fail(AccessKeys.unknown)
         } catch {
             output = fail(S3Error(error))
         }

@@ -24,6 +24,16 @@ final class SessionPool: Sendable {
             (self.store, self.key, self.pool) = (store, key, pool)
         }
         deinit { pool.release(key.id) }
+
+        /// Whether the masters refuse even what every valid key may ask.
+        var isRevoked: Bool {
+            do {
+                _ = try store.fileSystem.statistics()
+                return false
+            } catch {
+                return error == .accessDenied
+            }
+        }
     }
 
     private struct Session {
@@ -65,7 +75,8 @@ final class SessionPool: Sendable {
         var session = try acquire(id)
         do {
             if BootClock.now() - session.scoped > Self.scopeLifetime {
-                session = try scoped(session.fileSystem, session.ring, session.key)
+                session.store.scope = try root.scope(of: session.key)
+                session.scoped = BootClock.now()
                 entries.withLock { $0[id]?.status = .ready(session) }
             }
         } catch {
@@ -133,7 +144,7 @@ final class SessionPool: Sendable {
             CellTarget(cell: target.cell, keys: ring, masters: target.masters), options)
         do {
             guard let key = fileSystem.ownKey else { throw AccessKeys.unknown }
-            return try scoped(fileSystem, ring, key)
+            return try session(fileSystem, ring, key)
         } catch {
             fileSystem.close()
             throw error
@@ -159,15 +170,16 @@ final class SessionPool: Sendable {
         }
     }
 
-    private func scoped(_ fileSystem: FileSystem, _ ring: KeyRing, _ key: ClientKey) throws
+    private func session(_ fileSystem: FileSystem, _ ring: KeyRing, _ key: ClientKey) throws
         -> Session
     {
         guard let owner = key.owner else {
             throw S3Error(.invalidAccessKey, "The key was created without `--s3 USER:GROUP`.")
         }
-        let store = ObjectStore(
+        var store = ObjectStore(
             fileSystem, as: Credentials(user: owner.user, group: owner.group),
             scope: try root.scope(of: key), names: names, random: { .random(in: 0 ... .max) })
+        if root.store.fileSystem.ownKey == nil { store.steward = root.store.fileSystem }
         return Session(
             fileSystem: fileSystem, ring: ring, key: key, store: store, scoped: BootClock.now())
     }

@@ -92,7 +92,7 @@ extension ObjectStore {
             guard try removeUnusedEntries(of: bucket) else { throw notEmpty }
             try fileSystem.remove(
                 root.inode, name, if: .unchanged(try fileSystem.attributes(bucket.inode)),
-                by: remover)
+                by: removals.continued())
         }
     }
 

@@ -5,8 +5,39 @@
 
 import Base
 import Client
+import FileTree
 import MartletKit
+import Platform
 package import S3Protocol
+import Synchronization
+
+/// Groups deletions for `martlet deleted restore --last`, as a mount does: a removal ends with a
+/// write or a pause.
+final class RemovalCounter: Sendable {
+    private let user: UInt32
+    /// `last` is nil if the removal has ended.
+    private let state: Mutex<(number: UInt32, last: Instant?)>
+
+    init(user: UInt32, first: UInt64) {
+        self.user = user
+        state = Mutex((UInt32(truncatingIfNeeded: first), nil))
+    }
+
+    /// For a deletion.
+    func continued() -> Remover { next(at: BootClock.now()) }
+    /// For a write, which may replace an object.
+    func single() -> Remover { next(at: nil) }
+
+    private func next(at now: Instant?) -> Remover {
+        let number = state.withLock { state in
+            let pause = now.flatMap { now in state.last.map { now - $0 } }
+            if pause ?? Remover.pause >= Remover.pause { state.number &+= 1 }
+            state.last = now
+            return state.number
+        }
+        return Remover(user: user, process: 0, removal: number, program: Array("martlet s3".utf8))
+    }
+}
 
 extension ObjectStore {
     /// Succeeds if the object does not exist.
@@ -28,7 +59,8 @@ extension ObjectStore {
                 return true
             }
             try fileSystem.remove(
-                location.parent.inode, name, if: .unchanged(object.attributes), by: remover)
+                location.parent.inode, name, if: .unchanged(object.attributes),
+                by: removals.continued())
             return path.names.count > 1
         }
         if mayLeaveEmpty { try prune(path) }
@@ -42,11 +74,32 @@ extension ObjectStore {
                 let trail = try walk(names, in: path.bucket).trail
                 names = Array(names.prefix(trail.count - 1))
                 guard let name = names.popLast(), let directory = trail.last, directory.isEmpty,
-                    try removeIfUnused(directory, named: name, in: trail[names.count].attributes)
+                    case let parent = trail[names.count].attributes,
+                    try isAsCreated(directory.attributes, in: parent),
+                    try removeIfUnused(directory, named: name, in: parent)
                 else { return }
             }
         } catch let error as S3Error where error.code == .noSuchBucket {
             // The last object is gone, so another client could delete the bucket.
+        }
+    }
+
+    /// Whether a PUT would create the directory again with the same permissions. Otherwise a
+    /// deletion would lift the restrictions that a user of a mount has set.
+    private func isAsCreated(_ directory: Attributes, in parent: Attributes) throws -> Bool {
+        func list(_ name: [UInt8], of inode: Attributes) throws -> [UInt8]? {
+            inode.flags.contains(.accessList) ? try attribute(name, of: inode.inode) : nil
+        }
+        do {
+            guard let inherited = try list(AccessList.standard, of: parent) else {
+                return directory.mode & 0o1777 == 0o755 && !directory.flags.contains(.accessList)
+            }
+            // A list of only the three classes leaves no access ACL.
+            return try list(AccessList.standard, of: directory) == inherited
+                && list(AccessList.access, of: directory) ?? inherited == inherited
+                && directory.mode & 0o1777 == AccessList(inherited)?.rights
+        } catch FileError.stale {
+            return false
         }
     }
 
@@ -66,7 +119,7 @@ extension ObjectStore {
             guard let current else { return true }
             guard current.isImplicitDirectory else { return false }
             try fileSystem.remove(
-                parent.inode, name, if: .unchanged(current.attributes), by: remover)
+                parent.inode, name, if: .unchanged(current.attributes), by: removals.continued())
             return true
         } catch FileError.notFound {
             return true

@@ -30,10 +30,14 @@ package struct ObjectStore: Sendable {
     private static let attempts = 64
 
     let caller: CallerContext
-    let scope: BucketScope
+    var scope: BucketScope
     let names: NameCache
     let tuning: Tuning
     let random: @Sendable () -> UInt64
+    let removals: RemovalCounter
+    /// A client with the cell key. It creates a bucket's directory for uploads if the caller may
+    /// write only further down.
+    var steward: FileSystem?
     var fileSystem: FileSystem { caller.fileSystem }
 
     package init(
@@ -42,13 +46,7 @@ package struct ObjectStore: Sendable {
     ) {
         caller = CallerContext(fileSystem: fileSystem, credentials: credentials)
         (self.scope, self.names, self.tuning, self.random) = (scope, names, tuning, random)
-    }
-
-    /// A volume records this with each deleted file.
-    var remover: Remover {
-        Remover(
-            user: caller.credentials.user, process: 0,
-            removal: UInt32(truncatingIfNeeded: random()), program: Array("martlet s3".utf8))
+        removals = RemovalCounter(user: credentials.user, first: random())
     }
 
     /// Follows `names` from a bucket, as far as they exist. The trail starts with the bucket.

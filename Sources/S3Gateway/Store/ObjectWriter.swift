@@ -109,7 +109,7 @@ struct Destination {
             publication.value = value
             (publication.size, publication.modified) = (size, now)
             publication.freezes = size >= store.tuning.frozenSize
-            (publication.staged, publication.remover) = (staging?.place, store.remover)
+            (publication.staged, publication.remover) = (staging?.place, store.removals.single())
         } else if let directory = location.target?.attributes {
             guard conditions.isEmpty else {
                 throw S3Error.unsupported("A condition on the key of an existing directory")

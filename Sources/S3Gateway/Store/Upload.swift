@@ -163,16 +163,21 @@ extension ObjectStore {
             var directories = [
                 NewDirectory(name: id.name, mode: 0o700, value: StoredRecord.upload(record).bytes)
             ]
-            if container == nil {
-                let mode = top.mode & 0o1777 | 0o700
-                directories.insert(
-                    NewDirectory(name: ObjectPath.uploads, mode: mode, value: nil), at: 0)
-            }
+            let missing = NewDirectory(
+                name: ObjectPath.uploads, mode: top.mode & 0o1777 | 0o700, value: nil)
+            if container == nil { directories.insert(missing, at: 0) }
             var publication = publication(in: container ?? top, creating: directories)
             (publication.umask, publication.name) = (0, Upload.dataName)
             publication.modified = id.initiated
-            _ = try fileSystem.publish(data.handle, publication)
-            return id
+            do {
+                _ = try fileSystem.publish(data.handle, publication)
+                return id
+            } catch FileError.accessDenied where container == nil {
+                guard let steward else { throw FileError.accessDenied }
+                _ = try steward.publish(nil, self.publication(in: top, creating: [missing]))
+                // The next attempt finds the directory.
+                throw FileError.exists
+            }
         }
     }
 
