@@ -141,7 +141,7 @@ struct TreeModel {
         node.truncation += new.size < node.size ? 2 : 1
         let isCut = new.size < node.size
         (node.size, node.modified, node.changed, node.holders) = (new.size, new.modified, now, [])
-        node.flags.remove(.linkable)
+        node.flags = node.flags.subtracting([.linkable, .rewritten]).union(.published)
         node.extended[new.attribute] = new.value
         nodes[inode] = node
         if isCut { drop(inode, from: UInt32((Int(new.size) + Limits.chunk - 1) / Limits.chunk)) }
@@ -276,6 +276,7 @@ struct TreeModel {
             }
             if size > old.size { nodes[inode]?.flags.insert(.sparse) }
             if size == 0 { nodes[inode]?.flags.remove(.sparse) }
+            rewrite(inode)
             nodes[inode]?.size = size
             nodes[inode]?.modified = now
             nodes[inode]?.changed = now
@@ -308,11 +309,16 @@ struct TreeModel {
         do throws(FileError) {
             let node = try file(end.inode)
             guard node.truncation == end.truncation else { return nil }
+            rewrite(end.inode)
             nodes[end.inode]?.size = max(node.size, end.end)
             nodes[end.inode]?.modified = now
             nodes[end.inode]?.changed = now
             return nil
         } catch { return error }
+    }
+
+    private mutating func rewrite(_ inode: InodeID) {
+        if nodes[inode]?.flags.remove(.published) != nil { nodes[inode]?.flags.insert(.rewritten) }
     }
 
     private func file(_ inode: InodeID) throws(FileError) -> Node {

@@ -47,7 +47,9 @@ final class ObjectsScenario: GatewayScenario, Scenario, @unchecked Sendable {
         }
         guard world.failure == nil else { return }
         switch story {
-        case .model: followModel()
+        case .model:
+            followModel()
+            rewriteWithOldTime()
         case .churn:
             outliveDirectory()
             churn()
@@ -192,6 +194,27 @@ final class ObjectsScenario: GatewayScenario, Scenario, @unchecked Sendable {
         start(writer) { [self] in try $0.put(number, bytes, in: root) }
         finishAfterFaults(writer)
         objects["file-\(number)"] = bytes
+    }
+
+    /// A mount changes the content of objects, and restores their size and their mtime.
+    private func rewriteWithOldTime() {
+        let bytes = content(length: 100)
+        nonisolated(unsafe) var old: [ObjectInfo] = []
+        perform(0) { client in old = try (1...3).map { try client.put("r/file-\($0)", bytes) } }
+        perform(writer) { [self] program in
+            let directory = try program.files.lookup(root, Array("r".utf8)).inode
+            for (index, file) in old.map(\.attributes).enumerated() {
+                if index == 1 { try program.put(2, [0], in: directory) }
+                if index == 2 { for size in [0, 100] { try program.resize(file.inode, to: size) } }
+                var changes = AttributeChanges()
+                (changes.modified, changes.mode) = (.at(file.modified), 0o664)
+                _ = try program.files.setAttributes(file.inode, changes, size: nil)
+            }
+        }
+        perform(1) { [self] client in
+            let kept = try (1...3).map { try client.get("r/file-\($0)")?.info.etag == old[0].etag }
+            expect(kept == [true, false, false], "model", "the ETags were kept: \(kept)")
+        }
     }
 
     // MARK: Concurrent requests

@@ -31,6 +31,10 @@ package struct InodeFlags: OptionSet, Hashable, Sendable {
     package static let sparse = InodeFlags(rawValue: 8)
     /// It was made without a name, and may get one.
     package static let linkable = InodeFlags(rawValue: 16)
+    /// The file has the content with which it was published (K37).
+    package static let published = InodeFlags(rawValue: 32)
+    /// The file was written or truncated after its publication, whatever its mtime says.
+    package static let rewritten = InodeFlags(rawValue: 64)
     /// Those that users set.
     package static let settable: InodeFlags = [.immutable, .appendOnly]
 }

@@ -69,6 +69,7 @@ extension FileTree {
             return .outdated(attributes(slot), layout(slot, first: 0, count: 0))
         }
         closeEnd(of: file.inode)
+        inodes[slot].noteContentChange()
         if file.isSparse { inodes[slot].flags.insert(.sparse) }
         // Writers' clocks may lag behind each other, so the latest write counts; but a write
         // replaces a time that someone set in the future.

@@ -40,12 +40,14 @@ struct InodeRecord: Sendable {
 }
 
 extension InodeRecord {
-    /// The checkpoint encoding. `kind` holds the kind in its lowest three bits, the linkable flag,
-    /// and whether a birth time follows. `mode` holds four flags above the twelve mode bits.
+    /// The checkpoint encoding. `kind` holds the kind in its lowest three bits, the flags
+    /// `published`, `rewritten` and `linkable`, and whether a birth time follows. `mode` holds four
+    /// flags above the twelve mode bits.
     var coded: (kind: UInt8, mode: UInt16) {
         let isLinkable: UInt8 = flags.contains(.linkable) ? 0x40 : 0
+        let publication: UInt8 = (flags.rawValue & 0x60) >> 2
         return (
-            (kind?.rawValue ?? 0) | isLinkable | (born == .zero ? 0 : 0x80),
+            (kind?.rawValue ?? 0) | publication | isLinkable | (born == .zero ? 0 : 0x80),
             mode | UInt16(flags.rawValue & 0xF) << 12
         )
     }
@@ -53,9 +55,13 @@ extension InodeRecord {
     init?(generation: UInt32, kind code: UInt8, mode: UInt16) {
         self.init(generation: generation)
         kind = FileKind(rawValue: code & 7)
-        guard code & 0x38 == 0, kind != nil || code == 0 else { return nil }
+        guard code & 0x20 == 0, kind != nil || code == 0 else { return nil }
         self.mode = mode & 0o7777
         flags = InodeFlags(rawValue: UInt8(mode >> 12) | (code & 0x40 == 0 ? 0 : 0x10))
+        flags.formUnion(InodeFlags(rawValue: (code & 0x18) << 2))
+    }
+    mutating func noteContentChange() {
+        if flags.contains(.published) { flags = flags.subtracting(.published).union(.rewritten) }
     }
     /// The set of a file's first chunk.
     var firstSet: SetID? { kind == .file && place != 0 ? SetID(rawValue: place) : nil }

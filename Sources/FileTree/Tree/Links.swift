@@ -48,6 +48,7 @@ extension FileTree {
 
     /// Updates mtime and ctime.
     mutating func touch(_ slot: Int) {
+        inodes[slot].noteContentChange()
         inodes[slot].modified =
             isDatedAhead(slot) ? context.time : context.time(after: inodes[slot].modified)
         noteChange(slot)

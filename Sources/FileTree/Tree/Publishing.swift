@@ -32,6 +32,7 @@ extension FileTree {
         guard try finishContent(slot, file, as: new) else { return .retry }
         xattrs.replace(items, of: file.inode)
         inodes[slot].modified = new.modified
+        inodes[slot].flags = inodes[slot].flags.subtracting(.rewritten).union(.published)
 
         let parent = try createDirectories(of: new, by: session)
         if inodes[slot].links == 0 {

@@ -19,6 +19,7 @@ package struct ObjectInfo: Sendable {
         } else {
             let isCurrent =
                 stored?.digests.size == attributes.size && stored?.modified == attributes.modified
+                && !attributes.flags.contains(.rewritten)
             content = isCurrent ? stored : nil
         }
     }
