@@ -55,7 +55,8 @@ struct Fetch {
         bit(of: block).map { poisoned & $0 == 0 && pages == nil } ?? false
     }
     func bit(of block: FileBlock) -> UInt64? {
-        guard block.rawValue >= first.rawValue, block.rawValue - first.rawValue < UInt32(count) else { return nil }
+        guard block.rawValue >= first.rawValue, block.rawValue - first.rawValue < UInt32(count)
+        else { return nil }
         return 1 << UInt64(block.rawValue - first.rawValue)
     }
 }
