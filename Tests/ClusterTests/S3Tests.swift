@@ -31,6 +31,7 @@ private func check(_ cases: String...) throws {
     func faults() throws {
         try check(
             "refusals.stalled_clients", "refusals.many_connections", "applications.delta",
+            "commands.rotation", "commands.full_cell",
             "model.compare:3:2000:20", "model.compare:4:2000:20", "contention.conditional_writers")
     }
 }

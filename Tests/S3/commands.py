@@ -7,12 +7,13 @@ import shlex
 import signal
 import socket
 import ssl
-from contextlib import suppress
+import subprocess
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from clients import AWS
 from s3_client import Client, Connection, Key, Request
-from stage import CELL, PATIENCE, equal, eventually, martlet, quick, run
+from stage import CELL, MIB, PATIENCE, PROGRAM, equal, eventually, martlet, noise, quick, refused, run
 
 
 def free_port():
@@ -36,18 +37,31 @@ def is_listening(port):
     return False
 
 
+def new_folder(stage):
+    """The cleanup of the Swift suite finds cells only beside its own."""
+    return CELL.with_name(stage.new_name(stage.folder.name))
+
+
+@contextmanager
+def small_cell(cell, port, *options):
+    """Yields the output of `up`."""
+    small = ["--masters", 1, "--chunkservers", 1, "--segment-size", "8MiB", "--deadline", PATIENCE]
+    try:
+        yield martlet("up", cell, "--s3", port, *small, *options)
+    finally:
+        if cell.exists():
+            martlet("down", cell, "--destroy")
+
+
 @quick
 def up(stage):
-    # The cleanup of the Swift suite finds cells only beside its own.
-    cell, mount = (CELL.with_name(stage.folder.name + suffix) for suffix in ("-cell", "-mnt"))
+    cell, mount = new_folder(stage), new_folder(stage)
     with socket.create_server(("127.0.0.1", 0)) as busy:
         port = busy.getsockname()[1]
         assert "in use" in martlet("up", cell, "--s3", port, status=1)
     assert "1 to 65535" in martlet("up", cell, "--s3", 65536, status=2)
     assert not cell.exists()
-    small = ["--masters", 1, "--chunkservers", 1, "--segment-size", "8MiB", "--deadline", PATIENCE]
-    try:
-        output = martlet("up", cell, "--s3", port, "--mount", mount, *small)
+    with small_cell(cell, port, "--mount", mount) as output:
         environment, s3 = stage.environment(**exported(output)), Client(port, key_in(output))
         equal(environment["AWS_ENDPOINT_URL"], f"http://127.0.0.1:{port}")
         run(AWS, "s3", "mb", "s3://first", env=environment)
@@ -68,9 +82,34 @@ def up(stage):
             assert "choose another with --s3" in martlet("up", cell, status=3)
         assert "export" not in martlet("up", cell)
         equal(s3("GET", "/first/a").status, 403)
-    finally:
-        if cell.exists():
-            martlet("down", cell, "--destroy")
+
+
+def rotation(stage):
+    """Both secrets work until the rotation of the cell key is finished."""
+    cell, port = new_folder(stage), free_port()
+    with small_cell(cell, port) as output:
+        old = Client(port, key_in(output))
+        old("PUT", "/bucket").ok()
+        martlet("key", "rotate", "--cell", cell)
+        new = Client(port, key_in(martlet("s3", "credentials", "s3", "--cell", cell)))
+        assert new.key.access_key == old.key.access_key and new.key != old.key
+        eventually("the new secret works", lambda: new("PUT", "/bucket/a", b"a").status == 200)
+        old("GET", "/bucket/a").ok()
+        finish = [PROGRAM, "key", "rotate", "--finish", "--cell", cell]
+        eventually("it ends", lambda: subprocess.run(finish, capture_output=True).returncode == 0)
+        eventually("the old secret fails", lambda: old("GET", "/bucket/a").status == 403)
+        eventually("the new one writes", lambda: new("PUT", "/bucket/a", b"b").status == 200)
+
+
+def full_cell(stage):
+    cell, port = new_folder(stage), free_port()
+    with small_cell(cell, port, "--capacity", "96MiB") as output:
+        s3 = Client(port, key_in(output))
+        s3("PUT", "/bucket").ok()
+        s3("PUT", "/bucket/old", b"old").ok()
+        refused(s3("PUT", "/bucket/old", noise(200 * MIB)), 507, "InsufficientStorage")
+        equal((s3.keys("/bucket"), s3("GET", "/bucket/old").body), (["old"], b"old"))
+        eventually("there is room", lambda: s3("PUT", "/bucket/new", noise(MIB)).status == 200)
 
 
 @quick
