@@ -13,7 +13,20 @@ from pathlib import Path
 
 from clients import AWS
 from s3_client import Client, Connection, Key, Request
-from stage import CELL, MIB, PATIENCE, PROGRAM, equal, eventually, martlet, noise, quick, refused, run
+from stage import (
+    CELL,
+    MIB,
+    OWNER,
+    PATIENCE,
+    PROGRAM,
+    equal,
+    eventually,
+    martlet,
+    noise,
+    quick,
+    refused,
+    run,
+)
 
 
 def free_port():
@@ -129,6 +142,8 @@ def keys(stage):
     listed = {each["name"]: each for each in json.loads(martlet("key", "list", "--json"))["keys"]}
     fields = [listed[name][f"s3_{field}"] for field in ("access_key", "user", "group")]
     equal(fields, [key.access_key, 1, 1234])
+    martlet("mkdir", "-p", "--owner", "1:1234", stage.root)
+    equal(stage.files.stat().st_uid, OWNER)
     assert "1:1234" in martlet("key", "list")
     Client(stage.s3.port, key)("GET", "/").ok()
 

@@ -14,7 +14,7 @@ struct MakeDirectory: ParsableCommand {
     var parents = false
     @Option(
         help: .init(
-            "Give the named directories to this user and group. With -p, also existing ones.",
+            "The owner of each named directory that is created.",
             valueName: "user:group"))
     var owner: String?
     @OptionGroup var cell: CellOptions
@@ -26,8 +26,9 @@ struct MakeDirectory: ParsableCommand {
         let cell = try cell.open("mkdir")
         defer { cell.disconnect() }
         for path in paths {
+            let isNew = try owner != nil && cell.find(path.argument) == nil
             try cell.makeDirectory(path.argument, mode: mode, withParents: parents)
-            if let owner {
+            if isNew, let owner {
                 try cell.setOwner(of: path.argument, user: owner.user, group: owner.group)
             }
         }

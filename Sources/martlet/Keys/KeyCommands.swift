@@ -178,10 +178,10 @@ struct KeyNew: ParsableCommand {
             print(S3Credentials(of: key, in: target).export)
             if !readOnly, directory.deniesWriting(to: owner) {
                 write(
-                    error:
-                        "martlet: note: \(owner.argument) may not write to \(path.shown): change "
-                        + "its mode, or run `martlet mkdir -p --owner \(owner.argument) "
-                        + "\(path.shellQuoted)`")
+                    error: "martlet: note: \(owner.argument) may not write to \(path.shown), which "
+                        + "belongs to \(directory.user):\(directory.group): change its mode or ACL "
+                        + "in a mount, or create a bucket for this user with `martlet mkdir "
+                        + "--owner \(owner.argument) ROOT/BUCKET`")
             }
         } else if !readOnly, !key.rights(on: directory).contains(.write) {
             write(
