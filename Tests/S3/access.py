@@ -7,6 +7,7 @@ from s3_client import Client
 from stage import CELL, OWNER, equal, eventually, martlet, quick, refused, run
 
 DENIED = (403, "AccessDenied")
+UNKNOWN = "InvalidAccessKeyId"
 STRANGER = "2000:2000"
 
 
@@ -71,7 +72,8 @@ def revocation_and_expiry(stage):
         eventually("the key is refused", lambda s3=s3: s3("GET", bucket / "a").status == 403)
         with bucket.unchanged():
             refused(s3("PUT", bucket / "a", b"x"), 403)
-            refused(Client(stage.other.port, s3.key)("GET", bucket / "a"), 403)
+            refused(Client(stage.other.port, s3.key)("GET", bucket / "a"), 403, UNKNOWN)
+        eventually("the cause is named", lambda s3=s3: s3("GET", bucket / "a").code == UNKNOWN)
     martlet("key", "renew", expired, "--for", "1h", "-o", stage.folder / expired)
     eventually("the renewed key works", lambda: second("GET", bucket / "a").status == 200)
 
@@ -104,6 +106,27 @@ def modes_and_lists(stage):
     os.chmod(bucket.folder / "shared", 0o1775)
     refused(stranger("DELETE", bucket / "shared/a"), *DENIED)
     refused(stranger("PUT", bucket / "shared/a", b"x"), *DENIED)
+
+
+@quick
+def restricted_directory_stays(stage):
+    bucket, (_, stranger) = stage.bucket(), client(stage, owner=STRANGER)
+    stage.s3("PUT", bucket / "secret/a", b"content").ok()
+    (bucket.folder / "secret").chmod(0o700)
+    stage.s3("DELETE", bucket / "secret/a").ok()
+    stage.s3("PUT", bucket / "secret/b", b"content").ok()
+    refused(stranger("GET", bucket / "secret/b"), *DENIED)
+
+
+@quick
+def upload_to_own_directory(stage):
+    """An upload in parts needs no more rights than a PUT."""
+    bucket, (_, member) = stage.bucket(), client(stage, owner=STRANGER)
+    martlet("mkdir", "--owner", STRANGER, f"{stage.root}{bucket.path}/team")
+    path = bucket / "team/a"
+    upload = member.create_upload(path)
+    member.complete(path, upload, {1: member.upload_part(path, upload, 1, b"content")}).ok()
+    equal(bucket.files(), {"team": None, "team/a": b"content"})
 
 
 @quick

@@ -134,3 +134,34 @@ def volumes(stage):
     refused(s3("DELETE", old), 403)
     martlet("deleted", "restore", f"{volume}/a")
     equal(stage.other("GET", bucket / "a").ok().body, data)
+
+
+@quick
+def rewrite_with_old_time(stage):
+    bucket, s3, enabled = stage.bucket(), stage.s3, {"x-amz-checksum-mode": "ENABLED"}
+    s3(
+        "PUT", bucket / "a", b"aaa", headers={"x-amz-checksum-crc32": checksum("crc32", b"aaa")}
+    ).ok()
+    file = bucket.folder / "a"
+    before = file.stat()
+    with file.open("r+b") as handle:
+        handle.write(b"bbb")
+    os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
+    read = s3("GET", bucket / "a", headers=enabled).ok()
+    equal((read.body, read.headers.get("x-amz-checksum-crc32")), (b"bbb", None))
+    refused(s3("PUT", bucket / "a", b"lost", headers={"if-match": etag(b"aaa")}), 412)
+
+
+@quick
+def undelete(stage):
+    """Uploads leave no deleted files, and a DELETE is one removal with its directories."""
+    bucket, s3 = stage.bucket(volume=[]), stage.s3
+    volume, path = stage.root + bucket.path, bucket / "one/a"
+    upload = s3.create_upload(path)
+    s3.complete(path, upload, {1: s3.upload_part(path, upload, 1, b"parts")}).ok()
+    s3("DELETE", path, query={"uploadId": s3.create_upload(path)}).ok()
+    assert UPLOADS not in martlet("deleted", "list", volume)
+    with bucket.unchanged():
+        s3("DELETE", path).ok()
+        equal(s3.keys(bucket.path), [])
+        martlet("deleted", "restore", "--last", f"{volume}/one")
