@@ -115,8 +115,8 @@ package struct S3Request: Sendable {
             headers.append(field)
         }
     }
-    /// The SDK for JavaScript puts the checksum of no content into each URL for an upload. Amazon
-    /// S3 ignores it.
+    /// The SDK for JavaScript puts the checksum of no content into each URL for an upload. If it
+    /// were enforced, those URLs could upload only empty objects.
     private static let placeholder = HTTPField("x-amz-checksum-crc32", "AAAAAA==")
     private static let signing: Set<String> = [
         "x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-expires", "x-amz-signature",
