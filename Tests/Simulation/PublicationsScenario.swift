@@ -303,6 +303,12 @@ final class PublicationsScenario: GatewayScenario, Scenario, @unchecked Sendable
         expectRequests(["create", "write", "publish"]) { [self] program in
             try program.publish(bytes, as: 4, in: root) { $0.freezes = false }
         }
+        // A file that is cut commits its end first, or a reader could see the cut bytes.
+        expectRequests(["create", "write", "extend", "publish"]) { [self] program in
+            try program.publish(bytes + [9], as: 6, in: root) {
+                ($0.size, $0.freezes) = ($0.size - 1, false)
+            }
+        }
         nonisolated(unsafe) var number = 4
         perform(admin) { [self] in try $0.publish(bytes, as: 5, in: root) { $0.freezes = false } }
         expectRequests(["describe", "read"]) { [self] program in

@@ -55,9 +55,13 @@ extension FileSystem {
         throws(FileError)
     {
         let (volume, isNameless) = file.node.state.withLock { ($0.label.volume, $0.isNameless) }
+        // Another thread can open the published file before the reply arrives. It would take an
+        // uncommitted end for the size, so a file that is cut must have none.
+        let isCut = file.node.state.withLock { publication.size < $0.size }
         // The leader may have to recall this client's own allowance for the new directories. The
         // return of a write lease waits for uncommitted sizes, so the publication must have none.
-        if !publication.directories.isEmpty, metadata.writeLeases.limitsFiles(in: volume) {
+        if isCut || !publication.directories.isEmpty && metadata.writeLeases.limitsFiles(in: volume)
+        {
             try data.flusher.settle(file.node, deadline)
         } else {
             try data.flusher.store(file.node, deadline)
