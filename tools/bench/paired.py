@@ -17,6 +17,15 @@ class Estimate(NamedTuple):
     interval: tuple[float, float] | None  # 95 % confidence. A single pair has none.
     pairs: int
 
+    @property
+    def is_shown(self) -> bool:
+        """Whether the measurement shows a difference."""
+        return self.interval is not None and not self.interval[0] <= 1 <= self.interval[1]
+
+    def inverted(self) -> "Estimate":
+        interval = self.interval and (1 / self.interval[1], 1 / self.interval[0])
+        return Estimate(1 / self.ratio, interval, self.pairs)
+
     def __str__(self) -> str:
         if self.interval is None:
             return f"{self.ratio:.2f}"

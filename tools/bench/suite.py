@@ -54,6 +54,17 @@ def warn(text: str) -> None:
     print(f"{Path(sys.argv[0]).name}: {text}", file=sys.stderr, flush=True)
 
 
+def find_martlet(name: str) -> str:
+    """Return the path of a program, or of the kept build of a commit such as a release."""
+    if found := shutil.which(name):
+        return os.path.abspath(found)
+    tool = Path(__file__).resolve().parents[1] / "release"
+    result = subprocess.run([tool, name], stdout=subprocess.PIPE, text=True)
+    if result.returncode:
+        sys.exit(f"'{name}' is neither an executable file nor a commit that builds")
+    return result.stdout.strip()
+
+
 def drop_caches() -> None:
     """Evict clean pages, dentries and inodes from the kernel, for clients and servers alike.
 

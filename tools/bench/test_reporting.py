@@ -3,9 +3,29 @@
 import random
 import unittest
 
+import headlines
 import pages
 import paired
 from results import FACTOR, Comparison, Figure
+
+
+class HeadlineTests(unittest.TestCase):
+    def test_an_interval_that_includes_1_gives_no_figure(self) -> None:
+        ratios = {
+            "a": paired.Estimate(2.84, (0.42, 19.07), 4),
+            "b": paired.Estimate(3.43, (3.18, 3.69), 4),
+            "c": paired.Estimate(0.96, (0.93, 0.99), 4),
+            "d": paired.Estimate(9, None, 1),
+        }
+        self.assertEqual(
+            headlines.claims(ratios, {name: name.upper() for name in ratios}, "The rate"),
+            "The rate is 3.4 times for B and 0.96 times for C. "
+            "There is no measurable difference for A and D.",
+        )
+        self.assertEqual(
+            headlines.claims(ratios, {"a": "A"}, "The rate"),
+            "There is no measurable difference for A.",
+        )
 
 
 class StatisticsTests(unittest.TestCase):
