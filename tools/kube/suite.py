@@ -4,11 +4,20 @@ import sys
 import time
 import traceback
 
-from . import api, features, hazards, release, site
+from . import api, features, gateways, hazards, release, site
 from .base import Failure, run, succeeds
 
 # The modules register their tests in this order.
-MODULES = (features, hazards, release)
+MODULES = (features, hazards, release, gateways)
+
+
+def group(name: str) -> str:
+    return site.TESTS[name].__module__.rpartition(".")[2]
+
+
+def select(words: list[str]) -> list[str]:
+    """Each word names a test or its module. Without words, all tests are selected."""
+    return [name for name in site.TESTS if not words or {name, group(name)} & set(words)]
 
 
 def describe_cluster() -> None:
