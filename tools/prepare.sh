@@ -8,7 +8,7 @@ fail() { say "$@"; exit 2; }
 BUILD_PACKAGES=(libfuse3-dev liblz4-dev libisal-dev libssl-dev libexpat1-dev libxxhash-dev libjemalloc2
     fuse3 git ca-certificates)
 TEST_PACKAGES=(sqlite3 python3 attr acl iproute2 nftables procps e2fsprogs rsync curl xz-utils shellcheck python3-venv
-    openssl rclone restic)
+    openssl rclone restic strace)
 
 install_packages() { # install_packages PACKAGE...: those that are missing
     local package missing=() become=()
@@ -31,6 +31,24 @@ install_packages() { # install_packages PACKAGE...: those that are missing
     "${become[@]}" env DEBIAN_FRONTEND=noninteractive \
         apt-get install -y -q --no-install-recommends "${missing[@]}" >&2 ||
         fail "these Debian packages could not be installed: ${missing[*]}"
+}
+
+# Debian's python3 is named by path because python3-venv belongs to it.
+install_python() { # install_python FOLDER REQUIREMENT...: into a virtual environment in .build
+    local folder=$root/.build/$1
+    printf '%s\n' "${@:2}" | grep -qsvxFf "$folder/requirements" || [[ ! -e $folder/requirements ]] || return 0
+    say "installing ${*:2} in $folder"
+    { /usr/bin/python3 -m venv "$folder" && "$folder/bin/pip" install -q "${@:2}"; } >&2 ||
+        fail "${*:2} could not be installed; pip needs access to a package index"
+    printf '%s\n' "${@:2}" >"$folder/requirements"
+}
+
+unpack_prometheus() { # An installation would start a server.
+    local folder=$root/.build/prometheus
+    if PATH=$PATH:$folder/usr/bin command -v promtool >/dev/null; then return; fi
+    mkdir -p "$folder"
+    (cd "$folder" && apt-get download -q prometheus && dpkg-deb -x prometheus_*.deb . && rm prometheus_*.deb) >&2 ||
+        say "there is no Prometheus: the alerts are not tested"
 }
 
 check_swift() {

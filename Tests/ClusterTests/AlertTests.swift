@@ -47,8 +47,9 @@ private final class Watch {
             "prometheus", "--config.file=\(folder)/prometheus.yml",
             "--storage.tsdb.path=\(folder)/measures", "--web.listen-address=\(address)",
         ])
-        try eventually("Prometheus sees all of the cell") {
-            try ask("count(up == 1)").contains("=> \(targets.count) @")
+        // Four samples take longer than the patience of any rule.
+        try eventually("Prometheus has watched all of the cell", limit: 60) {
+            try ask("count(sum_over_time(up[1m]) >= 4)").contains("=> \(targets.count) @")
         }
     }
     deinit { process.signal(SIGKILL) }
@@ -102,8 +103,6 @@ private final class Watch {
             let members = cell.members.filter { $0 != "mount" }
             let watch = try Watch(
                 members.compactMap { cell.address(of: $0) } + [metrics], folder: cell.folder)
-            // Longer than the patience of any.
-            usleep(3_000_000)
             try eventually("all is quiet", limit: 60) { try watch.firing().isEmpty }
 
             try lose(cell, watch)

@@ -49,7 +49,7 @@ import Testing
         try Cell.with { cell in
             let others = [cell.folder + "/second", cell.folder + "/third"]
             for point in others { try cell.mount(point) }
-            let count = getenv("MARTLET_ALL") == nil ? 16 : 160
+            let count = Scenario.isFull ? 160 : 16
             let command = [sources + "/tools/check-coherence", "--count", "\(count)", cell.folder]
             let outcome = try Running(command + [cell.mount] + others).wait(limit: 900)
             #expect(outcome.status == 0, "\(outcome.output)\(outcome.errors)")
@@ -59,10 +59,8 @@ import Testing
     @Test("Concurrent writers, readers and listers see every closed write, with delayed replies")
     func concurrentCoherence() throws {
         try Cell.with { cell in
-            let second = cell.folder + "/second"
-            mkdir(second, 0o755)
-            try cell.martlet("mount", cell.path, second)
-            let seconds = getenv("MARTLET_ALL") == nil ? "6" : "90"
+            let second = try cell.mountSecond()
+            let seconds = Scenario.isFull ? "90" : "6"
             let delays = try ["mount", "mount-2"].map { "--delay=\(try cell.pid($0))" }
             let command = [sources + "/tools/check-coherence", "--concurrent", seconds] + delays
             let outcome = try Running(command + [cell.folder, cell.mount, second]).wait(limit: 300)
@@ -101,13 +99,23 @@ import Testing
             let calls = try start(31, 2_000, [cell.folder + "/local", cell.mount + "/calls"])
             let servers = cell.members.filter { !$0.hasPrefix("mount") }
             var random = SeededRandom(seed: 31)
+            var isBusy: Bool { programs.isRunning || calls.isRunning }
+            /// Lets the first mount serve a random number of requests.
+            func serve(atMost bound: Int) throws {
+                let mount = try cell.pid("mount")
+                let goal = ioCount("syscr", of: mount) + random.below(bound)
+                try eventually("the programs go on", limit: 120) {
+                    !isBusy || ioCount("syscr", of: mount) >= goal
+                }
+            }
             repeat {
                 try cell.kill(servers[random.below(servers.count)])
-                usleep(UInt32(random.below(800_000)))
+                try serve(atMost: 500)
                 try cell.up()
-                // Time enough for sets to go on without it, and not always for more.
-                usleep(UInt32(2_000_000 + random.below(2_000_000)))
-            } while programs.isRunning || calls.isRunning
+                // The sets go on without it, but may not have all replicas at the next kill.
+                try cell.settled()
+                try serve(atMost: 10_000)
+            } while isBusy
             for outcome in [try programs.wait(), try calls.wait()] {
                 #expect(outcome.status == 0, "\(outcome.output)\(outcome.errors)")
             }
@@ -115,42 +123,5 @@ import Testing
     }
 
     @Test("What is open outlives its names, wherever they go; attributes are seen at once")
-    func openFiles() throws {
-        try Cell.with { cell in
-            let script = """
-                import os, sys
-                root = sys.argv[1]
-                new = os.O_RDWR | os.O_CREAT | os.O_EXCL
-                def check(file):
-                    assert os.fstat(file).st_size == 5 and os.pread(file, 9, 0) == b'hello'
-                    os.ftruncate(file, 1); os.pwrite(file, b'x' * 70000, 200000); os.fsync(file)
-                    os.ftruncate(file, 2); os.ftruncate(file, 100000)
-                    assert os.pread(file, 9, 0) == b'h' + bytes(8)
-                    os.close(file)
-                for i in range(8):
-                    here, other = root + '/d%d' % i, root + '/x%d' % i
-                    os.makedirs(here + '/p'); os.mkdir(here + '/q')
-                    def open_new(name):
-                        file = os.open(here + name, new); os.write(file, b'hello'); return file
-                    file = open_new('/p/a'); os.unlink(here + '/p/a'); check(file)
-                    file = open_new('/p/b'); open(other, 'w').close()
-                    os.rename(other, here + '/p/b'); check(file)
-                    file = open_new('/p/c'); os.link(here + '/p/c', other)
-                    os.unlink(here + '/p/c'); os.unlink(other); check(file)
-                    file = open_new('/p/d'); os.rename(here + '/p/d', other)
-                    os.unlink(other); check(file)
-                    file = open_new('/q/e'); os.rename(here + '/q', other)
-                    os.unlink(other + '/e'); os.rmdir(other); check(file)
-                    # The root is nobody's, the directory is this client's.
-                    os.chmod(here, 0o2755); os.mkdir(here + '/s')
-                    found = os.lstat(here)
-                    assert (found.st_mode, found.st_nlink) == (0o42755, 4), found
-                    modes = {e.name: e.stat(follow_symlinks=False).st_mode
-                             for e in os.scandir(root)}
-                    assert modes['d%d' % i] == 0o42755, modes
-                """
-            let outcome = try Running(["python3", "-c", script, cell.mount]).wait()
-            #expect(outcome.status == 0, "\(outcome.errors)")
-        }
-    }
+    func openFiles() throws { try Cell.with { try $0.check("one_mount.open_files") } }
 }

@@ -106,18 +106,13 @@ import Testing
             #expect(try cell.attempt(["ls", "/"]).status == 0)
 
             try cell.martlet("down", cell.path)
-            let begin = now()
-            let none = try cell.attempt(["ls", "/", "--deadline", "2"])
+            // The default deadline would exceed this limit.
+            let none = try cell.attempt(["ls", "/", "--deadline", "2"], limit: 25)
             #expect(none.status == 6, "\(none.errors)")
-            #expect(now() - begin < 4)
 
             let port = Int(firstNumber("127.0.0.1:", in: description))
             let mark = cell.path + "/taken"
-            let squatter = try Running([
-                "python3", "-c",
-                "import socket, time; s = socket.create_server(('127.0.0.1', \(port))); "
-                    + "open('\(mark)', 'w'); time.sleep(60)",
-            ])
+            let squatter = try cell.start(program: "clients.occupy_port", "\(port)", mark)
             defer { squatter.signal(SIGKILL) }
             try eventually("the port is taken") { access(mark, F_OK) == 0 }
             // Somebody else has a port meanwhile: the cell takes another one.

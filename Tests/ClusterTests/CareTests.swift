@@ -25,8 +25,9 @@ import Testing
             try eventually("its sets go on without it") {
                 try cell.martlet("events").output.contains("dropped chunkserver-2, which was down")
             }
-            // Longer than the delay before repair.
-            usleep(3_000_000)
+            try throughout(seconds: 3, "nothing is copied after the repair delay") {
+                try !cell.attempt(["health"]).output.contains("redundancy: full")
+            }
             let quiet = try cell.attempt(["health"])
             #expect(quiet.status == 0 && quiet.output.hasPrefix("MARTLET OK\n"), "\(quiet.output)")
             #expect(quiet.output.contains("maintenance   chunkserver-2 for 59 min"))
@@ -117,8 +118,7 @@ import Testing
     func measures() throws {
         try Cell.with(["-o", "metrics=127.0.0.1:0"]) { cell in
             let writer = try Running([
-                "bash", "-c",
-                "while :; do head -c 9000 /dev/zero > \(cell.mount)/f; sleep .05; done",
+                "dd", "if=/dev/zero", "of=\(cell.mount)/f", "count=1M", "oflag=sync",
             ])
             defer { writer.signal(SIGKILL) }
             var line = ""

@@ -304,6 +304,12 @@ final class Cell {
         }
     }
 
+    /// Waits until fsck has no finding. The leader changes sets in the background, and fsck reports
+    /// each set that it has not finished.
+    func awaitCleanCheck(limit: Double = 60) throws {
+        try eventually("fsck is clean", limit: limit) { try attempt(["fsck"]).status == 0 }
+    }
+
     // MARK: The end
 
     /// Prints the ends of the logs.

@@ -62,10 +62,9 @@ import Testing
             try eventually("it was made") { access(folder + "/disk/superblock", F_OK) == 0 }
             running.signal(SIGTERM)
             _ = try running.wait(limit: 20)
-            let again = try cell.start(master(cell, key, ["--must-exist"]))
-            try eventually("it starts") { access(folder + "/disk/lock", F_OK) == 0 }
-            usleep(200_000)
-            #expect(again.isRunning)
+            let log = cell.folder + "/log"
+            let again = try cell.start(master(cell, key, ["--must-exist", "--log", log]))
+            try eventually("it serves") { readText(log).contains("serving") }
             again.signal(SIGTERM)
             _ = try again.wait(limit: 20)
             // The folder of another kind of server is not touched.

@@ -23,7 +23,7 @@ import Testing
             try writeFile(cell.folder + "/first", first)
             try cell.martlet("put", cell.folder + "/first", "/first")
             // No set has two copies on one server.
-            try eventually("fsck is clean") { try cell.attempt(["fsck"]).status == 0 }
+            try cell.awaitCleanCheck()
 
             // The next segment can't be made there.
             let disk = cell.path + "/chunkserver-1/disk-2"

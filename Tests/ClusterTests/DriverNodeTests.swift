@@ -103,15 +103,6 @@ private final class TestNode {
 /// A process with an open file. The test process must have none: it starts the mount processes,
 /// and a child that closes such a file on exec would wait for the mount that it is meant to serve.
 private final class Application {
-    private static let script = """
-        import itertools, os, sys, time
-        f = os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT | os.O_APPEND)
-        for n in itertools.count():
-            while not os.path.lexists(order := f'{sys.argv[2]}/{n}'): time.sleep(0.01)
-            try: exec(os.readlink(order)); result = 'ok'
-            except OSError as error: result = error.strerror
-            os.symlink(result, order + '.result')
-        """
     private let folder: String
     private let process: Running
     private var count = 0
@@ -119,7 +110,7 @@ private final class Application {
     init(opening path: String, in cell: Cell) throws {
         folder = cell.folder + "/orders"
         mkdir(folder, 0o755)
-        process = try Running(["python3", "-c", Self.script, path, folder])
+        process = try cell.start(program: "clients.follow_orders", path, folder)
     }
 
     /// Runs Python statements on the descriptor `f`. Returns "ok" or the text of the error.

@@ -5,44 +5,12 @@ import Glibc
 import Testing
 
 @Suite(.serialized) struct JournalTests {
-    /// Makes numbered files until the mount is gone, and prints the number of each that it synced,
-    /// with the directory; and with a minus, how many records it synced in a log.
-    private static let writer = """
-        import os, sys
-        d = sys.argv[1] + '/w'; os.mkdir(d); os.mkdir(d + '/deep')
-        def sync(path):
-            f = os.open(path, os.O_RDONLY); os.fsync(f); os.close(f)
-        log = os.open(d + '/deep/log', os.O_CREAT | os.O_WRONLY | os.O_APPEND)
-        i = 0
-        while True:
-            os.write(log, b'%9d\\n' % i); os.fdatasync(log); print(-i - 1, flush=True)
-            with open(f'{d}/deep/new', 'w') as f: f.write(str(i) * 3000)
-            os.rename(f'{d}/deep/new', f'{d}/{i}')
-            if i % 300 == 250:
-                sync(f'{d}/{i}'); sync(d); print(i, flush=True)
-            i += 1
-        """
-    private static let reader = """
-        import os, sys
-        d, said = sys.argv[1] + '/w', [int(line) for line in sys.argv[2].split()]
-        synced = [number for number in said if number >= 0]
-        log = [int(line) for line in open(d + '/deep/log')]
-        assert log == list(range(len(log))) and len(log) >= -min(said), (len(log), min(said))
-        there = sorted(int(name) for name in os.listdir(d) if name != 'deep')
-        assert there == list(range(len(there))), there
-        assert synced and synced[-1] < len(there), (synced, len(there))
-        for i in there:
-            content = open(f'{d}/{i}').read()
-            assert (str(i) * 3000).startswith(content), i
-            assert i not in synced or len(content) == len(str(i)) * 3000, i
-        """
 
     @Test("Of a mount that is killed the first changes remain, with all that was synced")
     func killed() throws {
         try Cell.with { cell in
-            let second = cell.folder + "/second"
-            try cell.mount(second)
-            let writer = try Running(["python3", "-c", Self.writer, cell.mount])
+            try cell.mountSecond()
+            let writer = try cell.start(program: "journal.write_until_killed")
             try eventually("the writer is past its second sync", limit: 120) {
                 access(cell.mount + "/w/600", F_OK) == 0
             }
@@ -54,8 +22,7 @@ import Testing
             let own = clients.first { $0.contains(":\(cell.mount) ") }
             let id = String(own?.split(separator: " ").first ?? "")
             try cell.martlet("client", "evict", id)
-            let read = try Running(["python3", "-c", Self.reader, second, written.output]).wait()
-            #expect(read.status == 0, "\(read.errors)")
+            try cell.check("journal.verify", written.output)
         }
     }
 
@@ -69,7 +36,7 @@ import Testing
                 let list = try cell.martlet("client", "list", "--json").output
                 return number("lost_changes", in: list) ?? 0 > 0
             }
-            #expect(readText(cell.path + "/mount/log").contains("/own/second"))
+            #expect(readText(cell.path + "/mount/log").contains("/own/link-"))
             #expect(try cell.attempt(["sync", cell.mount]).status == 1)
             try cell.martlet("sync", cell.mount)
             let own = open(cell.mount + "/own", O_RDONLY | O_DIRECTORY)
@@ -80,7 +47,7 @@ import Testing
                 try cell.attempt(["health"]).output.contains("CLIENT_LOST_WRITES")
             }
             let unmounted = try cell.attempt(["umount", cell.mount])
-            #expect(unmounted.status == 1 && unmounted.errors.contains("/own/second"))
+            #expect(unmounted.status == 1 && unmounted.errors.contains("/own/link-"))
         }
     }
 
@@ -93,9 +60,8 @@ import Testing
             try cell.signal("mount", SIGSTOP)
             defer { try? cell.signal("mount", SIGCONT) }
             let blocked = try Running(["stat", second + "/held"])
-            usleep(300_000)
+            try blocked.waitUntilBlocked()
             try run(["mkdir", second + "/unrelated"])
-            usleep(300_000)
             #expect(blocked.isRunning)
             try cell.signal("mount", SIGCONT)
             #expect(try blocked.wait().status == 0)
@@ -132,10 +98,10 @@ extension Cell {
         defer { close(own) }
         let masters = members.filter { $0.hasPrefix("master-") }
         for master in masters { try signal(master, SIGSTOP) }
-        // One batch is on its way at a time: the second name has to wait.
-        for name in ["first", "second"] {
-            #expect(mkdirat(own, name, 0o755) == 0)
-            usleep(100_000)
+        // One batch is on its way at a time, and these changes fill two.
+        let target = String(repeating: "x", count: 4_000)
+        for number in 0..<2 * Limits.journalBytes / target.count {
+            #expect(symlinkat(target, own, "link-\(number)") == 0)
         }
         try signal("mount", SIGSTOP)
         for master in masters { try signal(master, SIGCONT) }

@@ -95,7 +95,7 @@ extension Cell {
     @Test("Commands keep to a client's key, and say what is wrong with a key or a token")
     func commands() throws {
         try Cell.with(mounted: false) { cell in
-            let file = sources + "/README.md"
+            let file = cell.path + "/cell.json"
             try cell.martlet("mkdir", "/projects")
             try cell.martlet("put", file, "/outside")
             let team = ["--key", try cell.key("team", "--path", "/projects", "--no-root-squash")]

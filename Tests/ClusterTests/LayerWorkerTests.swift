@@ -72,7 +72,10 @@ private struct ModelFile {
                 }
                 #expect(try cell.content(of: "/v/file") == file.bytes)
             }
-            try cell.martlet("fsck")
+            // No file is below its goal.
+            #expect(try number("count", in: cell.attempt(["fsck", "--json"]).output) == 0)
+            // The empty sets of goal 1 revert to the cell's goal, and get their replicas meanwhile.
+            try cell.awaitCleanCheck()
             try eventually("the workers have closed their sessions") {
                 try !cell.martlet("client", "list").output.contains("layer worker")
             }

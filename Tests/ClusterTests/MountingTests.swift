@@ -6,30 +6,6 @@ import Glibc
 import Testing
 
 @Suite(.serialized) struct MountingTests {
-    /// One process for each call, made while the cell is away and a timer ticks. Straight to the C
-    /// library, because Python repeats what was interrupted.
-    private static let underTimer = """
-        import ctypes, os, signal, sys, time
-        c = ctypes.CDLL(None, use_errno=True); d, here = os.fsencode(sys.argv[1]), sys.argv[2]
-        f, g = (os.open(d + name, os.O_RDWR) for name in (b'/f', b'/g'))
-        os.mkdir(d + b'/a'); os.pwrite(f, b'x' * 9, 1 << 27)
-        calls = (('fsync', f), ('mkdir', d + b'/m', 448), ('rename', d + b'/a', d + b'/b'),
-                 ('ftruncate', g, 5), ('access', d + b'/g', 0), ('unlink', d + b'/h'))
-        open(here + '/ready', 'w').close()
-        while not os.path.exists(here + '/go'): time.sleep(0.01)
-        for name, *a in calls:
-            if os.fork(): continue
-            signal.signal(signal.SIGALRM, lambda *_: None)
-            signal.siginterrupt(signal.SIGALRM, False)
-            signal.setitimer(signal.ITIMER_REAL, 0.02, 0.02)
-            if getattr(c, name)(*a) < 0: print(name, os.strerror(ctypes.get_errno()), flush=True)
-            os._exit(0)
-        for _ in calls: os.wait()
-        """
-    private static let manyReaders = """
-        import os, sys, threading
-        for _ in range(140): threading.Thread(target=os.stat, args=(sys.argv[1] + '/f',)).start()
-        """
 
     @Test("While a cell is away, SIGKILL ends calls, however many wait, and handled signals none")
     func signals() throws {
@@ -39,36 +15,21 @@ import Testing
             func signal(_ number: Int32) throws {
                 for master in masters { try cell.signal(master, number) }
             }
-            let busy = try Running(["python3", "-c", Self.underTimer, cell.mount, cell.folder])
+            let busy = try cell.start(program: "mounting.under_timer")
             try eventually("files are open") { access(cell.folder + "/ready", F_OK) == 0 }
             try signal(SIGSTOP)
             try writeFile(cell.folder + "/go", [])
-            let many = try Running(["python3", "-c", Self.manyReaders, cell.mount])
-            try eventually("140 threads wait") {
-                readText("/proc/\(many.pid)/status").contains("Threads:\t141")
+            try eventually("the timer has interrupted the calls") {
+                access(cell.folder + "/interrupted", F_OK) == 0
             }
-            usleep(500_000)
+            let many = try cell.start(program: "mounting.many_readers")
+            try eventually("140 threads wait") { access(cell.folder + "/waiting", F_OK) == 0 }
             many.signal(SIGKILL)
             #expect(try many.wait(limit: 30).status == 128 + SIGKILL)
             try signal(SIGCONT)
-            #expect(try busy.wait().output == "")
+            #expect(try busy.succeed().output == "")
         }
     }
-
-    /// Keeps a handle of a file in another, or opens the file by it.
-    private static let handles = """
-        import ctypes, os, sys
-        c = ctypes.CDLL(None, use_errno=True); how, mount, file, place = sys.argv[1:]
-        h = ctypes.create_string_buffer(136); h[0] = 128; i = ctypes.c_int()
-        if how == 'keep':
-            assert not c.name_to_handle_at(-100, os.fsencode(file), h, ctypes.byref(i), 0)
-            open(place, 'wb').write(h.raw)
-        else:
-            h.raw = open(place, 'rb').read()
-            f = c.open_by_handle_at(os.open(mount, os.O_RDONLY), h, os.O_RDONLY)
-            if f < 0: sys.exit(os.strerror(ctypes.get_errno()))
-            print(os.stat(f).st_size if how == 'open' else os.readlink('/proc/self/fd/%d' % f))
-        """
 
     @Test("mount(8) mounts, remounts and unmounts a directory; handles outlive a mount and a name")
     func habits() throws {
@@ -89,8 +50,8 @@ import Testing
             #expect(again.status == 32 && again.errors.contains("mounted there already"))
 
             func handle(_ how: String, _ name: String) throws -> String {
-                let words = ["python3", "-c", Self.handles, how, place, place + name]
-                return try run(words + [cell.folder + name.replacing("/", with: "-")]).output
+                let store = cell.folder + "/handle" + name.replacing("/", with: "-")
+                return try cell.check("mounting.handles", how, place, place + name, store).output
             }
             _ = try handle("keep", "/in/f")
             _ = try handle("keep", "/in")
@@ -127,7 +88,7 @@ import Testing
         try Cell.with { cell in
             let (bound, ready) = (cell.folder + "/bound", cell.folder + "/ready")
             mkdir(bound, 0o755)
-            let script = "mount --bind \(cell.mount) \(bound) && touch \(ready) && sleep 60"
+            let script = "mount --bind \(cell.mount) \(bound) && touch \(ready) && sleep infinity"
             let holder = try Running(
                 (inContainer ? ["unshare", "-m"] : []) + ["sh", "-c", script])
             try eventually("the bind mount exists") { access(ready, F_OK) == 0 }

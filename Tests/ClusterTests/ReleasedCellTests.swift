@@ -12,16 +12,30 @@ import Testing
         find . -mindepth 1 -print0 | sort -z | xargs -0 getfattr -hd -m - -e hex
         """
 
+    private func unpack(_ archive: String) throws -> Cell {
+        let cell = try Cell()
+        try run(["tar", "-xf", "\(sources)/Tests/Released/\(archive)", "-C", cell.folder])
+        return cell
+    }
+
+    /// Compares a directory of the mount with a listing in the archive.
+    private func expect(
+        _ directory: String = "", of cell: Cell, like file: String = "expected", _ occasion: String
+    ) throws {
+        let listed = try run(["sh", "-c", Self.list, cell.mount + directory]).output
+        let expected = readText("\(cell.folder)/\(file)")
+        try #require(expected.contains("./large"))
+        let differences = Set(listed.split(separator: "\n"))
+            .symmetricDifference(expected.split(separator: "\n"))
+        #expect(listed == expected, "\(occasion): \(differences.sorted().prefix(10))")
+    }
+
     @Test(
         "A cell of an earlier release has every name, attribute and byte, and can be written",
-        arguments: ["7078c47.tar.gz", "057c5a5.tar.xz", "a1e4cb6.tar.xz"])
+        arguments: ["7078c47.tar.gz", "057c5a5.tar.xz", "a1e4cb6.tar.xz", "717aa68.tar.xz"])
     func opens(archive: String) throws {
-        let cell = try Cell()
+        let cell = try unpack(archive)
         defer { cell.remove() }
-        let folder = #filePath.split(separator: "/").dropLast(2).joined(separator: "/")
-        try run(["tar", "-xf", "/\(folder)/Released/\(archive)", "-C", cell.folder])
-        let expected = readText(cell.folder + "/expected")
-        try #require(expected.contains("./large"))
         try cell.martlet("meta", "verify", cell.folder + "/meta.dump")
         let new = cell.mount + "/new"
         for round in ["first", "second"] {
@@ -30,17 +44,14 @@ import Testing
                 #expect(readText(new) == "first")
                 unlink(new)
             }
-            let listed = try run(["sh", "-c", Self.list, cell.mount]).output
-            let differences = Set(listed.split(separator: "\n"))
-                .symmetricDifference(expected.split(separator: "\n"))
-            #expect(listed == expected, "\(round) start: \(differences.sorted().prefix(10))")
+            try expect(of: cell, "\(round) start")
             if !archive.hasPrefix("7078c47") { try expectKeyAndSettings(cell) }
             try writeFile(new, Array(round.utf8), sync: true)
             try cell.martlet("down", cell.path)
         }
         try cell.restoreMasters(from: cell.folder + "/meta.dump")
         try cell.up(["--mount", cell.mount])
-        #expect(try run(["sh", "-c", Self.list, cell.mount]).output == expected, "from its dump")
+        try expect(of: cell, "from its dump")
         try eventually("the audit finds no loss") {
             let json = try cell.attempt(["fsck", "--json"]).output
             return number("unchecked_files", in: json) == 0 && !json.contains("\"path\"")
@@ -49,9 +60,8 @@ import Testing
 
     @Test("The snapshots, deleted files and streams of release a1e4cb6 are usable")
     func volumes() throws {
-        let cell = try Cell()
+        let cell = try unpack("a1e4cb6.tar.xz")
         defer { cell.remove() }
-        try run(["tar", "-xf", sources + "/Tests/Released/a1e4cb6.tar.xz", "-C", cell.folder])
         try cell.up(["--mount", cell.mount])
         let script = """
             cd "$1"
@@ -67,6 +77,38 @@ import Testing
         try run(
             ["sh", "-ec", script, Cell.program, cell.folder],
             environment: ["MARTLET_CELL": cell.path])
+    }
+
+    @Test("The metadata archive, snapshots, streams and objects of release 717aa68 are usable")
+    func archiveAndObjects() throws {
+        let cell = try unpack("717aa68.tar.xz")
+        defer { cell.remove() }
+        try cell.shell("rm -r cell/master-*/disk")
+        // Without metadata, `up` starts only the chunk servers.
+        #expect(try cell.attempt(["up", cell.path]).status == 3)
+        let recovered = cell.folder + "/recovered"
+        try eventually("every chunk server answers") {
+            let outcome = try cell.attempt(["meta", "recover", recovered, "--force"])
+            return outcome.status == 0 && outcome.errors == ""
+        }
+        try cell.martlet("meta", "load", recovered)
+        try cell.up(["--mount", cell.mount])
+        try cell.martlet("meta", "adopt", "--deadline", "90")
+        try expect(of: cell, "from its archive")
+        let objects = try cell.check("released.describe_objects").output
+        #expect(objects == readText(cell.folder + "/expected-objects"))
+        try cell.shell(
+            """
+            m volume list --key cell/manager.key | grep bucket-volume
+            m deleted restore /vol/gone; [[ $(<mnt/vol/gone) == removed ]]
+            m volume create /mirror; m volume create /timed; m snapshot receive /timed <timed.stream
+            for name in one two; do m snapshot receive /mirror <$name.stream; done
+            """)
+        for (volume, name) in [
+            ("vol", "one"), ("vol", "two"), ("mirror", "one"), ("mirror", "two"), ("timed", "one"),
+        ] {
+            try expect("/\(volume)/.snapshots/\(name)", of: cell, like: "expected-\(name)", volume)
+        }
     }
 
     /// The stored client key is read-only and confined to /tree.

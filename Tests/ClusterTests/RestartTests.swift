@@ -1,4 +1,4 @@
-// Restarts and crashes of real mount processes (K30 to K36). The cases are in Tests/Restarts.
+// Restarts and crashes of real mount processes (K30 to K36). The cases are in Tests/Programs.
 
 import Glibc
 import Testing
@@ -6,14 +6,7 @@ import Testing
 @Suite(.serialized, .enabled(if: geteuid() == 0, "bind mounts need root")) struct RestartTests {
     private func check(_ cases: String...) throws {
         try Cell.with(mounted: false) { cell in
-            let environment = ["MARTLET": Cell.program, "MARTLET_CELL": cell.path]
-            for words in cases {
-                let script = ["python3", "-B", sources + "/Tests/Restarts/check.py"]
-                let command = script + words.split(separator: " ").map(String.init)
-                let outcome = try Running(command, environment: environment).wait(limit: 3_000)
-                try #require(outcome.status == 0, "\(words): \(outcome.output)\(outcome.errors)")
-                print(outcome.output, terminator: "")
-            }
+            for name in cases { try cell.check("restarts.\(name)", limit: 900) }
         }
     }
 
@@ -25,7 +18,12 @@ import Testing
 
     @Test("Programs get right results through restarts and kills")
     func load() throws {
-        guard Scenario.isFull else { return try check("load restart 3", "load kill 2") }
-        try check("load restart 100", "load kill 100", "many 10000")
+        try Cell.with(mounted: false) { cell in
+            for (event, count) in [("restart", 3), ("kill", 2)] {
+                let times = "\(Scenario.isFull ? 100 : count)"
+                print(try cell.check("loads.load", event, times, limit: 3_000).output)
+            }
+            if Scenario.isFull { print(try cell.check("loads.many", "10000", limit: 3_000).output) }
+        }
     }
 }

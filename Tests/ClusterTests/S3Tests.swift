@@ -12,9 +12,7 @@ private func check(_ cases: String...) throws {
     try Cell.with { cell in
         let environment = ["MARTLET": Cell.program, "MARTLET_CELL": cell.path]
         let command = [python, "-B", sources + "/Tests/S3/check.py"] + cases
-        let outcome = try Running(command, environment: environment).wait(limit: 3_000)
-        try #require(outcome.status == 0, "\(outcome.output)\(outcome.errors)")
-        print(outcome.output, terminator: "")
+        print(try run(command, environment: environment, limit: 3_000).output, terminator: "")
     }
 }
 
@@ -25,15 +23,19 @@ private func check(_ cases: String...) throws {
     @Test("Bad requests and keys get the errors of S3, and leave no partial object")
     func refusals() throws { try check("bodies", "access", "refusals") }
 
-    @Test(
-        "Objects and conditions survive kills, and stalled clients block nobody",
-        .enabled(if: Scenario.isFull, "runs with --all"))
-    func faults() throws {
-        try check(
-            "refusals.stalled_clients", "refusals.many_connections", "applications.delta",
-            "commands.rotation", "commands.full_cell",
-            "model.compare:3:2000:20", "model.compare:4:2000:20", "contention.conditional_writers")
+    @Test("Stalled clients block nobody", .enabled(if: Scenario.isFull))
+    func stalls() throws { try check("refusals.stalled_clients", "refusals.many_connections") }
+
+    @Test("A Delta table, a key rotation and a full cell work", .enabled(if: Scenario.isFull))
+    func operations() throws {
+        try check("applications.delta", "commands.rotation", "commands.full_cell")
     }
+
+    @Test("Objects agree with the model through kills", .enabled(if: Scenario.isFull))
+    func kills() throws { try check("model.compare:3:2000:20", "model.compare:4:2000:20") }
+
+    @Test("One conditional writer wins through kills", .enabled(if: Scenario.isFull))
+    func conditions() throws { try check("contention.conditional_writers") }
 }
 
 @Suite(.serialized, .enabled(if: canRun, requirement)) struct S3ClientTests {

@@ -1,9 +1,9 @@
 // Fault scenarios with real processes: their selection, their cell and workload, and the checks
 // that end each of them.
 //
-// MARTLET_ALL (tools/test --all) runs all of them, MARTLET_SCENARIOS=kill-primary,power-cut runs
-// the named ones, and the number MARTLET_ROTATE selects two. MARTLET_OLDER lists the programs of
-// older releases for the rolling upgrade.
+// tools/test finds each scenario by its call of `isChosen`, and names it in MARTLET_SCENARIOS.
+// MARTLET_ALL selects the long form of a test. MARTLET_OLDER lists the commits from which the
+// rolling upgrade starts.
 
 import Base
 import Glibc
@@ -12,43 +12,15 @@ import Testing
 struct Scenario {
     /// Scales the latency bounds, because twelve processes may share two cores.
     static let slowness = 2.5
-    static let all =
-        rotating + [
-            "many-power-cuts", "corrupt-two-logs", "clock-skew", "grow-and-shrink", "broken-links",
-            "avoid-slow-disk",
-        ]
-    /// The scenarios that tolerate other load on the machine and take at most a minute.
-    private static let rotating = [
-        "kill-primary", "kill-backup", "kill-two-replicas", "kill-all-servers",
-        "kill-servers-in-turn", "pause-primary", "freeze-primary", "freeze-backup",
-        "partition-replicas", "one-way-link", "client-loses-primary", "isolate-client",
-        "expire-client", "kill-leader", "freeze-leader", "kill-two-masters", "isolate-leader",
-        "partition-masters", "power-cut", "power-cut-primary", "disk-error", "leader-disk-error",
-        "overbooked-disk", "corrupt-replica", "corrupt-only-replica", "lost-disk-write",
-        "corrupt-master-log", "torn-master-log", "corrupt-checkpoint", "empty-master-disk",
-        "stale-disk", "restore-old-dump", "full-servers", "full-masters", "slow-backup",
-        "slow-leader-disk", "drain-server", "heal-partition", "repair-under-load", "random-network",
-    ]
-
-    /// The scenarios of this run.
-    static let chosen: Set<String> = {
-        if getenv("MARTLET_ALL") != nil { return Set(all) }
-        if let list = getenv("MARTLET_SCENARIOS") {
-            return Set(String(cString: list).split(separator: ",").map(String.init))
-        }
-        guard let text = getenv("MARTLET_ROTATE"), let number = Int(String(cString: text))
-        else { return [] }
-        return Set([0, rotating.count / 2].map { rotating[(number + $0) % rotating.count] })
-    }()
-
-    static func isChosen(_ name: String) -> Bool { chosen.contains(name) }
-    /// Whether everything runs, at full length.
+    /// Whether tests run at full length.
     static let isFull = getenv("MARTLET_ALL") != nil
+    static let older = list("MARTLET_OLDER")
 
-    /// The programs of older releases.
-    static let older = (getenv("MARTLET_OLDER").map { String(cString: $0) } ?? "").split(
-        separator: ":"
-    ).map(String.init)
+    static func isChosen(_ name: String) -> Bool { list("MARTLET_SCENARIOS").contains(name) }
+
+    private static func list(_ variable: String) -> [String] {
+        (getenv(variable).map { String(cString: $0) } ?? "").split(separator: ",").map(String.init)
+    }
 
     let cell: Cell
     let workload: Workload
@@ -135,31 +107,13 @@ struct Scenario {
             }
             #expect(crash == nil, "\(name): \(member)")
         }
-        var report = ""
-        do {
-            try eventually("fsck is clean", limit: 60 * Self.slowness) {
-                let outcome = try cell.attempt(["fsck"])
-                report = outcome.output + outcome.errors
-                return outcome.status == 0
-            }
-        } catch { throw TestFailure("\(error)\n\(report)") }
+        try cell.awaitCleanCheck(limit: 60 * Self.slowness)
         try workload.compare()
-        let verified = try cell.attempt(["verify", "/"])
-        #expect(verified.status == 0, "\(name): \(verified.output)")
-        let files = names(in: writing).map { writing + "/" + $0 }
-        let removal = try Running(["rm", "-r"] + files).wait()
-        #expect(removal.status == 0, "\(name): \(removal.errors)")
+        try cell.martlet("verify", "/")
+        try Running(["rm", "-r"] + names(in: writing).map { writing + "/" + $0 }).succeed()
         try eventually("nothing is stored any more", limit: 60) {
             number("stored", in: try cell.martlet("status", "--json").output.tail) == 0
         }
-    }
-}
-
-@Suite struct SelectionTests {
-    @Test("MARTLET_SCENARIOS names only scenarios that exist")
-    func chosenScenariosExist() {
-        let unknown = Scenario.chosen.subtracting(Scenario.all).sorted()
-        #expect(unknown == [], "choose from: \(Scenario.all.sorted().joined(separator: ", "))")
     }
 }
 

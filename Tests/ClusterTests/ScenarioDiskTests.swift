@@ -16,8 +16,7 @@ import Testing
             try cell.makeLossy(victims)
             var random = SeededRandom(seed: UInt64(getpid()))
             for round in 0..<rounds {
-                try scenario.workload.progress(limit: 60)
-                usleep(UInt32(random.below(1_000_000)))
+                try scenario.workload.progress(syncs: 3 + random.below(16), limit: 60)
                 try cell.cutPower(of: victims, seed: round == 0 ? 0 : 1 + random.below(1 << 30))
                 let dark = now()
                 try cell.up()
@@ -225,27 +224,11 @@ import Testing
             try writeFile(cell.folder + "/local", content)
             try writeFile(cell.mount + "/file", content, sync: true)
             try cell.makeLossy(["chunkserver-1"])
-            // Finds the blocks that can't be read; the others must be right.
-            let script = """
-                from os import O_RDONLY, POSIX_FADV_DONTNEED, close, open, path, posix_fadvise
-                from os import pread
-                from sys import argv
-                size, lost = 64 << 10, []
-                for offset in range(0, path.getsize(argv[1]), size):
-                    files = [open(name, O_RDONLY) for name in argv[1:3]]
-                    posix_fadvise(files[1], 0, 0, POSIX_FADV_DONTNEED)
-                    right = pread(files[0], size, offset)
-                    try: assert pread(files[1], size, offset) == right
-                    except OSError as error:
-                        assert error.errno == 5
-                        lost.append(offset)
-                    for file in files: close(file)
-                print(*lost)
-                """
             func lost() throws -> [Int] {
                 try run(["sh", "-c", "echo 1 >/proc/sys/vm/drop_caches"])
-                let files = [cell.folder + "/local", cell.mount + "/file"]
-                let output = try run(["python3", "-c", script] + files, limit: 60).output
+                let output = try cell.check(
+                    "clients.print_lost_blocks", cell.folder + "/local", cell.mount + "/file"
+                ).output
                 return output.split(whereSeparator: \.isWhitespace).compactMap { Int($0) }
             }
             #expect(try lost() == [])

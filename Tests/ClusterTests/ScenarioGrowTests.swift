@@ -10,7 +10,7 @@ import Testing
         _ times: Int, of count: Int, in scenario: Scenario, _ random: inout SeededRandom
     ) throws {
         for _ in 0..<times {
-            usleep(UInt32(200_000 + random.below(800_000)))
+            try scenario.workload.progress(syncs: 1 + random.below(4), reads: 0, limit: 60)
             try scenario.cell.kill("chunkserver-\(1 + random.below(count))")
             try scenario.cell.up()
             try scenario.workload.progress(limit: 60)
@@ -64,7 +64,9 @@ import Testing
     @Test(
         "From an older release to this one, server by server: one short stall each",
         .enabled(if: !Scenario.older.isEmpty), arguments: Scenario.older)
-    func upgrade(from older: String) throws {
+    func upgrade(from release: String) throws {
+        let built = try run([sources + "/tools/release", release], limit: 3_600)
+        let older = String(built.output.dropLast())
         try Scenario.run("UPGRADE", program: older) { scenario in
             let cell = scenario.cell
             cell.program = Cell.program

@@ -30,7 +30,7 @@ import Testing
             try scenario.cell.signal(leader, SIGSTOP)
             try scenario.workload.progress(syncs: 10, limit: 30)
             try scenario.expectStalls(write: 3, read: 3)
-            sleep(8)
+            try scenario.workload.endure(seconds: 8)
             try scenario.cell.signal(leader, SIGCONT)
             try scenario.workload.progress(syncs: 40, reads: 40, limit: 30)
             try scenario.expectStalls(write: 3, read: 3)
@@ -49,8 +49,8 @@ import Testing
             let synced = try Running([
                 "dd", "if=/dev/zero", "of=\(scenario.writing)/synced", "count=1", "conv=fsync",
             ])
-            sleep(5)
-            #expect(synced.isRunning)
+            try synced.waitUntilBlocked()
+            try throughout(seconds: 5, "fsync waits") { synced.isRunning }
             try scenario.cell.up()
             let back = now()
             #expect(try synced.wait(limit: 10 * Scenario.slowness).status == 0)
@@ -176,16 +176,10 @@ import Testing
             let (file, content) = (cell.mount + "/file", noise(4 << 20, seed: 36))
             try writeFile(file, content, sync: true)
             try cell.makeSmall(masters, mebibytes: 96)
-            let script = """
-                from os import setxattr
-                from sys import argv, exit
-                try:
-                    for _ in range(int(argv[2])): setxattr(argv[1], "user.a", bytes(16 << 10))
-                except OSError as error: exit(error.errno)
-                """
             /// Long changes until one fails; the errno, 0 for none.
             func change(_ count: Int) throws -> Int32 {
-                try Running(["python3", "-c", script, file, "\(count)"]).wait().status
+                try cell.start(program: "clients.make_large_changes", file, "\(count)").wait()
+                    .status
             }
             let first = try cell.leader()
             try cell.fillDisk(of: first)
@@ -204,7 +198,7 @@ import Testing
             for master in masters { try cell.fillDisk(of: master, false) }
             try eventually("changes go on") { try change(1) == 0 }
             #expect(try change(200) == 0)
-            #expect(try cell.attempt(["fsck"]).status == 0)
+            try cell.awaitCleanCheck()
             // Disks of this size always cause a warning.
             let report = try cell.attempt(["health"]).output
             #expect(
@@ -251,7 +245,7 @@ import Testing
                     try writeFile(clock, Array("\(error)".utf8))
                     for number in 0..<20 {
                         try look("\(cell.mount)/\(master)-\(error)-\(number)")
-                        usleep(100_000)
+                        try scenario.workload.progress(syncs: 2, reads: 0, limit: 30)
                     }
                     try scenario.workload.progress(syncs: 10, limit: 30)
                     try scenario.expectStalls(write: 1, read: 1)

@@ -15,12 +15,10 @@ import Testing
             try cut(network, before.primary, before.backups[0])
             try scenario.workload.progress(limit: 30)
             try scenario.expectStalls(write: 3, read: 5)
-            sleep(15)
-            let during = try scenario.place()
-            print("    \(name): \(during.epoch - before.epoch) epochs in 15 s")
-            #expect(during.epoch > before.epoch)
-            // One drops the other, and a spare is filled and joins; no more than that.
-            #expect(during.epoch <= before.epoch + 3)
+            try eventually("the set has a new epoch") { try scenario.place().epoch > before.epoch }
+            try throughout(seconds: 15, "one leaves, a spare joins, and nothing else changes") {
+                try scenario.place().epoch <= before.epoch + 3
+            }
             try scenario.expectStalls(write: 3, read: 5)
             try network.heal()
             try scenario.copies(3, limit: 30 * Scenario.slowness)
@@ -121,8 +119,7 @@ import Testing
     func clientFromAll() throws {
         try Scenario.runOnHosts("isolate-client") { scenario, network in
             try network.cut(["client-1"], network.others("client-1"))
-            sleep(20)
-            #expect(try scenario.workload.stalls().write > 15)
+            try scenario.workload.awaitStall(seconds: 20)
             try network.heal()
             let healed = now()
             try scenario.workload.progress(limit: 10 * Scenario.slowness)
@@ -137,28 +134,26 @@ import Testing
         try Cell.withHosts(servers: 3) { cell, network in
             let reading = cell.folder + "/mnt2"
             try cell.mount(reading, on: "client-2")
-            let script = """
-                from os import O_CREAT, O_RDWR, fsync, open as open_file, pwrite
-                from sys import argv, exit
-                file = open_file(argv[1], O_RDWR | O_CREAT)
-                try:
-                    for turn in range(1 << 30):
-                        pwrite(file, bytes([65 + turn % 26]) * (1 << 20), 0)
-                        fsync(file)
-                        open(argv[2], "w").write(str(turn))
-                except OSError as error: exit(error.errno)
-                """
             let turns = cell.folder + "/turns"
-            let writer = try Running(["python3", "-c", script, cell.mount + "/file", turns])
+            let writer = try cell.start(
+                program: "clients.overwrite_until_error", cell.mount + "/file", turns)
             try eventually("the first client writes") { (Int(readText(turns)) ?? 0) > 10 }
             try network.cut(["client-1"], network.others("client-1"))
-            sleep(40)
+            try eventually("its session expires", limit: 90) {
+                try !cell.martlet("client", "list").output.contains(":\(cell.mount) ")
+            }
             #expect(writer.isRunning)
             let content = noise(1 << 20, seed: 13)
             try writeFile(reading + "/file", content, sync: true)
             try network.heal()
             #expect(try writer.wait(limit: 60).status == EIO)
-            sleep(5)
+            try eventually("its late writes are delivered or dropped", limit: 150) {
+                let sockets = try run(network.enter("client-1") + ["ss", "-Htn"]).output
+                // The third column counts the bytes that the peer has not acknowledged.
+                return sockets.split(separator: "\n").allSatisfy {
+                    $0.split(separator: " ")[2] == "0"
+                }
+            }
             #expect(readBytes(reading + "/file") == content)
             // The mount itself goes on, in a new session.
             #expect(readBytes(cell.mount + "/file") == content)
@@ -178,7 +173,8 @@ import Testing
             ]
             try network.cut(lost, network.others(lost[0], lost[1]))
             try scenario.workload.progress(limit: 30)
-            sleep(30)
+            // TCP lengthens the interval of its retransmissions meanwhile.
+            try scenario.workload.endure(seconds: 30)
             try network.heal()
             let healed = now()
             try eventually("\(lost) are back", limit: 10 * Scenario.slowness) {
@@ -227,9 +223,7 @@ import Testing
                 try cut(leader, masters.filter { $0 != leader })
                 try scenario.workload.progress(syncs: 20, limit: 30)
                 try scenario.expectStalls(write: 5, read: 5)
-                sleep(5)
-                print("    partition-masters, \(name): \(Int(try round() - before)) ballots")
-                #expect(try round() <= before + 2)
+                try throughout(seconds: 5, "\(name): few ballots") { try round() <= before + 2 }
                 try network.heal()
                 try scenario.workload.progress(syncs: 20, limit: 30)
                 try scenario.expectStalls(write: 5, read: 5)
@@ -270,7 +264,7 @@ import Testing
                 case 2: try network.cut([victim], others, oneWay: random.below(2) == 0)
                 default: try network.cut(others, others, percent: 5)
                 }
-                usleep(UInt32(500_000 + random.below(6_000_000)))
+                try scenario.workload.endure(seconds: Double(5 + random.below(60)) / 10)
                 try network.heal()
                 try scenario.workload.progress(limit: 30)
             }

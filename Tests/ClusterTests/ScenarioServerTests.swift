@@ -55,8 +55,7 @@ import Testing
             let servers = cell.members.filter { $0.hasPrefix("chunkserver-") }
             for server in servers { Glibc.kill(try cell.pid(server), SIGSTOP) }
             for server in servers { try cell.kill(server) }
-            sleep(10)
-            #expect(try scenario.workload.stalls().write > 5)
+            try scenario.workload.awaitStall(seconds: 10)
             try cell.up()
             let back = now()
             try scenario.workload.progress(limit: 10 * Scenario.slowness)
@@ -89,7 +88,7 @@ import Testing
         try Scenario.run("pause-primary") { scenario in
             let place = try scenario.place()
             try scenario.cell.signal(place.primary, SIGSTOP)
-            sleep(2)
+            try scenario.workload.endure(seconds: 2)
             try scenario.cell.signal(place.primary, SIGCONT)
             try scenario.workload.progress(limit: 30)
             try scenario.expectStalls(write: 4, read: 4)
@@ -105,7 +104,7 @@ import Testing
         let during = try scenario.place()
         #expect(during.epoch > before.epoch)
         #expect(!([during.primary] + during.backups).contains(victim))
-        sleep(Scenario.isFull ? 55 : 20)
+        try scenario.workload.endure(seconds: Scenario.isFull ? 55 : 20)
         // What it served before it was stopped it must not serve now: the reader would see it.
         try scenario.cell.signal(victim, SIGCONT)
         try scenario.copies(3, limit: 30 * Scenario.slowness)

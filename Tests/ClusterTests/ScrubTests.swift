@@ -29,7 +29,7 @@ extension Cell {
             try cell.martlet("mkdir", "/tree")
             try cell.martlet("put", cell.folder + "/data", "/tree/data")
             #expect(try cell.martlet("verify", "/").output.contains("all intact and identical"))
-            #expect(try cell.attempt(["fsck"]).status == 0)
+            try cell.awaitCleanCheck()
 
             let flipped = stride(from: 100_000, to: data.count, by: 1 << 20).reduce(0) {
                 $0 + cell.damage("chunkserver-2", data[$1..<$1 + 32])
@@ -74,7 +74,7 @@ extension Cell {
             #expect(verified.output.contains("chunkserver-3: damaged"))
             try eventually("it is repaired") { try cell.attempt(["verify", "/data"]).status == 0 }
 
-            #expect(try cell.attempt(["fsck"]).status == 0)
+            try cell.awaitCleanCheck()
             try cell.kill("chunkserver-3")
             try run(["rm", "-rf", "\(cell.path)/chunkserver-3/disk"])
             try eventually("fsck reports it") {
@@ -84,9 +84,8 @@ extension Cell {
                         || outcome.output.contains("\"unavailable\""))
             }
             try cell.up()
-            try eventually("the empty disk is refilled without the repair delay") {
-                try cell.attempt(["fsck"]).status == 0
-            }
+            // The empty disk is refilled without the repair delay.
+            try cell.awaitCleanCheck(limit: 30)
             #expect(try cell.attempt(["fsck", "--wait", "x"]).status == 16)
         }
     }
@@ -150,9 +149,7 @@ extension Cell {
             #expect(try cell.attempt(["set", "accept-loss", "999", "--yes"]).status == 8)
             #expect(try cell.attempt(["fsck"]).status == 4)
             try cell.martlet("set", "accept-loss", set, "--yes")
-            try eventually("it has all copies again", limit: 120) {
-                try cell.attempt(["fsck"]).status == 0
-            }
+            try cell.awaitCleanCheck(limit: 120)
             // Nothing is left to accept.
             #expect(try cell.attempt(["set", "accept-loss", set, "--yes"]).status == 9)
 

@@ -22,12 +22,12 @@ struct Outcome {
 /// A process that a test started.
 final class Running {
     let pid: pid_t
-    private let words: [String]
+    private let command: String
     private let outputPath: String
     private var result: Outcome?
 
     init(_ words: [String], environment: [String: String] = [:]) throws {
-        self.words = words
+        command = words.joined(separator: " ")
         outputPath = "\(Cell.root)/output-\(getpid())-\(Running.next())"
         var actions = posix_spawn_file_actions_t()
         posix_spawn_file_actions_init(&actions)
@@ -64,8 +64,7 @@ final class Running {
     /// Kills it with its children and waits a while: what hangs in the kernel stays behind.
     private func destroy() {
         kill(-pid, SIGKILL)
-        let limit = now() + 10
-        while isRunning, now() < limit { usleep(1_000) }
+        _ = poll(limit: 10, everyMicroseconds: 1_000) { !isRunning }
     }
 
     private static func variables(_ changes: [String: String]) -> [String] {
@@ -99,24 +98,41 @@ final class Running {
     /// Waits for its end; after `limit` seconds it is killed, with its children, and that is an
     /// error.
     func wait(limit: Double = 120) throws -> Outcome {
-        let end = now() + limit
-        while isRunning {
-            guard now() < end else {
-                destroy()
-                throw TestFailure(
-                    "no end after \(limit) s: \(words.joined(separator: " "))\n"
-                        + (result?.errors ?? "and it could not be killed"))
-            }
-            usleep(2_000)
+        guard poll(limit: limit, everyMicroseconds: 2_000, { !isRunning }), let result else {
+            destroy()
+            let report = result == nil ? "\(command), which could not be killed" : Self.lastReport
+            throw TestFailure("no end after \(limit) s: \(report)")
         }
-        return result!
+        return result
+    }
+
+    /// Waits for its end; anything but status 0 is an error.
+    @discardableResult func succeed(limit: Double = 120) throws -> Outcome {
+        let outcome = try wait(limit: limit)
+        guard outcome.status == 0 else { throw TestFailure(report(outcome)) }
+        return outcome
+    }
+
+    /// The report of the process that ended last. The tests of one process run one at a time.
+    nonisolated(unsafe) private(set) static var lastReport = ""
+
+    private func report(_ outcome: Outcome) -> String {
+        "status \(outcome.status): \(command)\n"
+            + "\(outcome.output.suffix(4_000))\(outcome.errors.suffix(4_000))"
     }
 
     private func finish(_ status: Int32) {
         let code = status & 0x7F == 0 ? (status >> 8) & 0xFF : 128 + (status & 0x7F)
-        result = Outcome(
+        let outcome = Outcome(
             status: code, output: readText(outputPath + ".out"),
             errors: readText(outputPath + ".err"))
+        result = outcome
+        // An expectation about the status alone would not show the output. tools/test prints these
+        // lines only for tests that fail.
+        let text = report(outcome)
+        if exchange(&Self.lastReport, with: text) != text, code != 0 {
+            _ = write(STDERR_FILENO, text + "\n", text.utf8.count + 1)
+        }
         unlink(outputPath + ".out")
         unlink(outputPath + ".err")
     }
@@ -127,30 +143,7 @@ final class Running {
 func run(
     _ words: [String], environment: [String: String] = [:], limit: Double = 120
 ) throws -> Outcome {
-    let outcome = try Running(words, environment: environment).wait(limit: limit)
-    guard outcome.status == 0 else {
-        throw TestFailure(
-            "status \(outcome.status): \(words.joined(separator: " "))\n\(outcome.errors)")
-    }
-    return outcome
-}
-
-/// Seconds since the machine was started.
-func now() -> Double {
-    var time = timespec()
-    clock_gettime(CLOCK_BOOTTIME, &time)
-    return Double(time.tv_sec) + Double(time.tv_nsec) / 1e9
-}
-
-/// Waits until something is so.
-func eventually(
-    _ what: String, limit: Double = 30, _ condition: () throws -> Bool
-) throws {
-    let end = now() + limit
-    while try !condition() {
-        guard now() < end else { throw TestFailure("not within \(limit) s: \(what)") }
-        usleep(20_000)
-    }
+    try Running(words, environment: environment).succeed(limit: limit)
 }
 
 /// Opens a file for reading, and drops the cached pages that would hide what the servers store.

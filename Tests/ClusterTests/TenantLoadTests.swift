@@ -8,7 +8,7 @@ import Testing
     @Test("top finds the key that writes among many, and the key commands reach each of them")
     func busyKey() throws {
         try Cell.with(mounted: false) { cell in
-            let count = getenv("MARTLET_ALL") == nil ? 3 : ClientKey.bound + 3
+            let count = Scenario.isFull ? ClientKey.bound + 3 : 3
             try cell.martlet("volume", "create", "/team", "--yes")
             for name in (1..<count).map({ "idle-\($0)" }) + ["writer"] {
                 try cell.martlet(

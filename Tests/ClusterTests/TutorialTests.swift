@@ -48,11 +48,12 @@ import Testing
         var setup = "exec 2>&1; cd \"$0\" || exit; export PATH=$0:$PATH LC_ALL=C\n"
         for step in steps {
             let shell = ["bash", "-c", setup + step.command, cell.folder]
-            let deadline = now() + 30
             var outcome = try Running(shell).wait()
-            while step.isRepeatable, !step.accepts(outcome), now() < deadline {
-                usleep(200_000)
-                outcome = try Running(shell).wait()
+            if step.isRepeatable, !step.accepts(outcome) {
+                _ = try poll(limit: 30) {
+                    outcome = try Running(shell).wait()
+                    return step.accepts(outcome)
+                }
             }
             guard step.accepts(outcome) else {
                 throw TestFailure(

@@ -6,7 +6,7 @@ import Testing
 @Suite(.serialized) struct VolumeModelTests {
     @Test(
         "Volume operations follow their model under quotas, full disks and interruptions",
-        .enabled(if: geteuid() == 0 && Scenario.isFull, "needs root and --all"), arguments: 1...4)
+        .enabled(if: geteuid() == 0 && Scenario.isFull, "needs root"), arguments: 1...4)
     func model(seed: Int) throws {
         let place = try Cell()
         defer { place.remove() }

@@ -2,11 +2,6 @@
 
 import Testing
 
-/// A command has left the phase in which the test meant to kill it.
-private struct MissedKill: Error {
-    let command: String
-}
-
 extension Cell {
     /// Expects a failure that leaves the files, the snapshots and the deleted files of a volume.
     fileprivate func expectRefusal(
@@ -28,24 +23,17 @@ extension Cell {
         return try shell("m \(command) --json | python3 -c \"\(code)\"")
     }
 
-    /// Kills a command once a condition holds, and ends its session without the usual wait.
-    fileprivate func kill(_ command: String, when condition: String) throws {
-        let status = try shell(
-            """
-            \(program) \(command) > killed.log 2>&1 &
-            until { \(condition); } >&2 || ! kill -0 $!; do sleep 0.01; done
-            kill -9 $! || true; wait $! || printf $?
-            """)
-        if status.isEmpty { throw MissedKill(command: command) }
-        try #require(status == "137", "\(command): \(readText(folder + "/killed.log"))")
+    /// Kills a command at one of its requests, and ends its session without the usual wait. The
+    /// condition shows that the kill came in the intended phase.
+    fileprivate func kill(_ command: String, at request: Int, leaving condition: String) throws {
+        // A thread makes one `write` for each request.
+        let injection = "-e trace=write -e inject=write:signal=KILL:when=\(request)"
+        try expect("strace -f -o /dev/null \(injection) \(program) \(command)", 137, "exit")
         let label = "martlet " + command.prefix { $0 != " " }
         let session = try value(
             "*(c['id'] for c in j if '\(label)' in c['client'])", of: "client list")
-        if session.isEmpty { throw MissedKill(command: command) }
         try martlet("client", "evict", session)
-        guard try shell("{ \(condition); } >&2 || echo late").isEmpty else {
-            throw MissedKill(command: command)
-        }
+        try shell(condition)
     }
 }
 
@@ -85,18 +73,6 @@ extension Cell {
 
     @Test("A killed restore, clone or receive finishes when repeated, within an exact quota")
     func killedCommands() throws {
-        // On a busy machine, a command can finish before the test has seen it begin.
-        for _ in 1..<5 {
-            do {
-                return try killAndRepeatCommands()
-            } catch let miss as MissedKill {
-                print("the kill of '\(miss.command)' came too late; starting again")
-            }
-        }
-        try killAndRepeatCommands()
-    }
-
-    private func killAndRepeatCommands() throws {
         try Cell.with(small) { cell in
             // Each level of directories takes a request of its own.
             try cell.shell(
@@ -104,9 +80,10 @@ extension Cell {
                 m volume create /v --yes --files 401; m volume create /c --files 402
                 mkdir -p mnt/v/$(printf 'd/%.0s' {1..400}); m snapshot create /v s; rm -r mnt/v/d
                 """)
-            try cell.kill("snapshot restore /v s", when: "[[ -d mnt/v/d ]]")
+            try cell.kill("snapshot restore /v s", at: 200, leaving: "[[ -d mnt/v/d ]]")
             try cell.shell("m snapshot restore /v s")
-            try cell.kill("clone /v /c/v", when: "compgen -G 'mnt/c/.martlet-clone-*/d'")
+            try cell.kill(
+                "clone /v /c/v", at: 600, leaving: "compgen -G 'mnt/c/.martlet-clone-*/d'")
             // Another tree under the temporary name is not the clone's to remove.
             try cell.shell("mkdir -p mnt/other/$(ls -A mnt/c)/own")
             try cell.expect("m clone /v /other/v", 9, "in use")
@@ -116,15 +93,7 @@ extension Cell {
                 m clone /v /c/v; [[ $(list mnt/v/.snapshots/s) == "$(list mnt/c/v)" ]]
                 """)
             #expect(names(in: cell.mount + "/c") == ["v"])
-            // This is the state after a kill between the rename and the last change.
-            try cell.shell(
-                """
-                python3 -c 'if 1:
-                    import os
-                    value = b"%d %d" % (os.stat("mnt/v").st_ino, os.stat("mnt/c/v").st_ino)
-                    os.setxattr("mnt/c/v", "trusted.martlet.clone", value)'
-                touch mnt/c/v
-                """)
+            try cell.check("clients.mark_unfinished_clone", cell.mount + "/v", cell.mount + "/c/v")
             try cell.expect("m clone /v/d /c/v", 1, "exists")
             try cell.shell("m clone /v /c/v; [[ $(stat -c %y mnt/v) == $(stat -c %y mnt/c/v) ]]")
             try cell.expect("m clone /v /c/v", 1, "exists")
@@ -136,7 +105,8 @@ extension Cell {
                 m snapshot send /w t > t
                 """)
             try cell.kill(
-                "snapshot receive /m --force < t", when: "ls -A mnt/m/.snapshots | grep -q martlet")
+                "snapshot receive /m --force < t", at: 1_050,
+                leaving: "[[ -d mnt/m/d && $(find mnt/m | wc -l) -lt 400 ]]")
             try cell.shell("m snapshot receive /m --force < t; diff -r mnt/w mnt/m")
             #expect(try cell.value("j['volumes'][0]['deleted_files']", of: "volume list /c") == "0")
         }

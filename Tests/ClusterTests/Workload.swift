@@ -59,6 +59,21 @@ final class Workload {
         }
     }
 
+    /// Lets a fault last. The workload may stall meanwhile, but must not fail.
+    func endure(seconds: Double) throws {
+        try throughout(seconds: seconds, "the workload runs") {
+            _ = try lines()
+            return process.isRunning
+        }
+    }
+
+    /// Waits until a write has stalled for so long.
+    func awaitStall(seconds: Double) throws {
+        try eventually("a write stalls for \(seconds) s", limit: seconds + 30) {
+            try stalls().write > seconds
+        }
+    }
+
     /// The longest calls since the last reset; one that is under way counts as far as it is.
     func stalls() throws -> (write: Double, read: Double) {
         let lines = try lines()

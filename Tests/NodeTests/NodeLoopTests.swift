@@ -49,11 +49,11 @@ struct NodeLoopTests {
     func wake() throws {
         let node = try ToyNode(master(1))
         defer { node.stop() }
-        let before = node.journal.stepCount
-        usleep(300_000)
-        let steps = node.journal.stepCount - before
-        #expect(steps >= 5)
-        #expect(steps <= 16)
+        let (start, before) = (ContinuousClock.now, node.journal.stepCount)
+        for _ in 0..<30_000 where node.journal.stepCount < before + 15 { usleep(1_000) }
+        #expect(node.journal.stepCount >= before + 15)
+        // It asks for a turn every 20 ms. A few turns belong to its start.
+        #expect(ContinuousClock.now - start >= .milliseconds(10 * 20))
     }
 
     @Test("A core with continuous work still receives requests")

@@ -201,6 +201,19 @@ func bannedWords() {
     expectNone(violations)
 }
 
+@Test("Cluster tests wait for conditions, and never for a time")
+func noSleeps() {
+    let tests = Repository.tests.filter {
+        $0.path.hasPrefix("Tests/ClusterTests/") && $0.name != "Waiting.swift"
+    }
+    expectNone(places(tests) { $0.mentions("sleep(") })
+    // The loads of mount restarts pace themselves.
+    let programs = Repository.files(in: "Tests/Programs").filter {
+        !["support.py", "loads.py"].contains($0.name)
+    }
+    expectNone(places(programs) { $0.mentions("sleep(") })
+}
+
 @Test("Every rule that code cites is stated in docs/RULES.md")
 func rules() {
     let stated = Set(

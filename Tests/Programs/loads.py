@@ -14,7 +14,8 @@ import subprocess
 import time
 from pathlib import Path
 
-from mounts import FOLDER, Call, Mount, eventually, martlet
+from mounts import Mount
+from support import FOLDER, Call, eventually, martlet
 
 
 class Run:

@@ -1,31 +1,17 @@
 """Mounts of a running cell, and the ways in which the tests replace their processes."""
 
 import ctypes
-import errno
 import os
 import re
 import signal
 import subprocess
-import threading
-import time
 import urllib.request
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 
-PROGRAM = os.environ["MARTLET"]
-CELL = Path(os.environ["MARTLET_CELL"])
-FOLDER = CELL.parent
-PATIENCE = int(os.environ.get("PATIENCE", 120))
+from support import CELL, FOLDER, PROGRAM, eventually, martlet
+
 MNT_FORCE, MNT_DETACH = 1, 2
-
-
-def martlet(*words, status=0, program=PROGRAM, **options):
-    """Returns standard output and standard error."""
-    result = subprocess.run(
-        [program, *map(str, words)], capture_output=True, text=True, timeout=300, **options
-    )
-    assert result.returncode == status, (words, result.returncode, result.stderr)
-    return result.stdout + result.stderr
 
 
 class Command:
@@ -44,56 +30,6 @@ class Command:
         errors = self.process.communicate("\n", 300)[1]
         assert self.process.returncode == status, errors
         return errors
-
-
-def eventually(what, holds, limit=PATIENCE):
-    end = time.monotonic() + limit
-    while not (result := holds()):
-        assert time.monotonic() < end, f"timed out until {what}"
-        time.sleep(0.01)
-    return result
-
-
-def error_of(call, *arguments):
-    """The name of the call's errno, or None."""
-    try:
-        call(*arguments)
-    except OSError as error:
-        return errno.errorcode[error.errno]
-    return None
-
-
-class Call(threading.Thread):
-    """A call that may block."""
-
-    def __init__(self, call, *arguments):
-        super().__init__(daemon=True)
-        self.call, self.value, self.error = lambda: call(*arguments), None, None
-        self.start()
-
-    def run(self):
-        try:
-            self.value = self.call()
-        except BaseException as error:
-            self.error = error
-
-    def wait_until_blocked(self):
-        """Returns once the thread waits for the reply to a FUSE request, or for a page."""
-
-        def is_blocked():
-            assert self.is_alive(), f"the call has returned: {self.value or self.error}"
-            place = Path(f"/proc/self/task/{self.native_id}/wchan").read_text()
-            return re.search("request_wait|fuse|folio_wait|page_bit", place)
-
-        eventually("the call blocks", is_blocked)
-        return self
-
-    def result(self):
-        self.join(180)
-        assert not self.is_alive(), "a call hangs"
-        if self.error:
-            raise self.error
-        return self.value
 
 
 class Mount:
@@ -163,16 +99,3 @@ def start_time(pid):
     with suppress(OSError):
         return int(Path(f"/proc/{pid}/stat").read_text().rsplit(")")[-1].split()[19])
     return 0
-
-
-@contextmanager
-def stopped(prefix):
-    """Stops the cell's servers whose names have a prefix."""
-    pids = [int(file.read_text()) for file in (CELL / "pids").glob(prefix + "*")]
-    for pid in pids:
-        os.kill(pid, signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        for pid in pids:
-            os.kill(pid, signal.SIGCONT)

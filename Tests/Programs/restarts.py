@@ -1,7 +1,4 @@
-"""check.py CASE [ARGUMENT...]: restarts and kills the mounts of the cell in MARTLET_CELL.
-
-RestartTests runs these cases. `load` and `postgres` also print the length of the pauses.
-"""
+"""Restarts and crashes of the mounts of a cell. RestartTests runs these cases."""
 
 import ctypes
 import fcntl
@@ -14,16 +11,15 @@ import subprocess
 import sys
 from pathlib import Path
 
-import loads
-from mounts import (
+from mounts import Command, Mount
+from support import (
     CELL,
     FOLDER,
     PROGRAM,
     Call,
-    Command,
-    Mount,
     error_of,
     eventually,
+    is_invalidating,
     martlet,
     stopped,
 )
@@ -181,11 +177,7 @@ def open_uncached(mount, name):
 
 def wait_for_blocked_invalidation(mount):
     """Without a leader, the mount drops the kernel's pages. That waits for a page being read."""
-    tasks = Path(f"/proc/{mount.server}/task")
-    eventually(
-        "an invalidation blocks",
-        lambda: any("(invalidate) D" in stat.read_text() for stat in tasks.glob("*/stat")),
-    )
+    eventually("an invalidation blocks", lambda: is_invalidating(mount.server))
 
 
 def calls():
@@ -294,9 +286,3 @@ def idmap():
         assert os.getxattr(mount / "idmap/file", "trusted.a") == b"value"
         assert os.listxattr(mount / "idmap/file") == ["trusted.a"]
         subprocess.run(["umount", shifted], check=True)
-
-
-if __name__ == "__main__":
-    cases = [restart, refusals, keeper, calls, both_killed, crash_loop, idmap]
-    cases += [loads.load, loads.many, loads.postgres]
-    {case.__name__: case for case in cases}[sys.argv[1]](*sys.argv[2:])

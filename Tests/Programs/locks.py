@@ -1,0 +1,73 @@
+"""Locks through two mounts (K8). LockTests runs these cases."""
+
+import fcntl
+import signal
+import struct
+import subprocess
+import sys
+import threading
+from contextlib import suppress
+
+from support import FIRST, SECOND, Call, error_of, eventually, waits_for_mount
+
+
+class Rang(Exception):
+    pass
+
+
+def ring(*_):
+    raise Rang()
+
+
+def lock(kind, file, waits):
+    if kind == "flock":
+        fcntl.flock(file, fcntl.LOCK_EX | (0 if waits else fcntl.LOCK_NB))
+    elif kind == "fcntl":
+        fcntl.lockf(file, fcntl.LOCK_EX | (0 if waits else fcntl.LOCK_NB))
+    else:
+        whole = struct.pack("hhqqi0q", fcntl.F_WRLCK, 0, 0, 0, 0)
+        fcntl.fcntl(file, fcntl.F_OFD_SETLKW if waits else fcntl.F_OFD_SETLK, whole)
+
+
+def tries(kind, file):
+    error = error_of(lock, kind, file, False)
+    assert error in (None, "EAGAIN", "EACCES"), error
+    return error is None
+
+
+def hold(kind, path):
+    with open(path, "r+b") as file:
+        lock(kind, file, True)
+        print("held", flush=True)
+        signal.pause()
+
+
+def interrupt(thread):
+    eventually("the lock waits", lambda: waits_for_mount(thread.native_id))
+    signal.pthread_kill(thread.ident, signal.SIGALRM)
+
+
+def holders():
+    signal.signal(signal.SIGALRM, ring)
+    for kind in ["flock", "fcntl", "ofd"]:
+        name = "/lock-" + kind
+        open(FIRST + name, "w").close()
+        command = [sys.executable, sys.argv[0], "locks.hold", kind, FIRST + name]
+        holder = subprocess.Popen(command, stdout=subprocess.PIPE)
+        assert holder.stdout.readline() == b"held\n"
+        with open(SECOND + name, "r+b") as file:
+            assert not tries(kind, file), kind + " has two holders"
+            # A signal that is handled ends the wait.
+            with suppress(Rang):
+                Call(interrupt, threading.current_thread())
+                lock(kind, file, True)
+                raise AssertionError(kind + " has two holders after a wait")
+            # Those of other kinds are not in the way.
+            assert tries("fcntl" if kind == "flock" else "flock", file)
+            holder.kill()
+            lock(kind, file, True)
+            with open(FIRST + name, "r+b") as other:
+                assert not tries(kind, other)
+        with open(FIRST + name, "r+b") as other:
+            lock(kind, other, True)
+        holder.wait()
