@@ -1,0 +1,57 @@
+"""Stages, and the jobs of which they consist."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import Enum
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+
+# Returns the description of something that the machine lacks, or None.
+Need = Callable[[], str | None]
+
+
+class Load(Enum):
+    """The lane of a job, and its share of that lane. The two lanes run side by side."""
+
+    # The lane "cpu" has the lowest priority, so it gets only the time that waiting tests leave.
+    CPU_BOUND = ("cpu", 0.5)
+    BUILD = ("cpu", 1.0)
+    # Tests with real threads, sockets or processes. Their timeouts would expire at a low priority.
+    WAITING = ("cells", 0.25)
+    # Tests that assert latencies, or that run many servers.
+    ALONE = ("cells", 1.0)
+
+    def __init__(self, lane: str, share: float) -> None:
+        self.lane, self.share = lane, share
+
+
+@dataclass(frozen=True)
+class Job:
+    """One process. Its result is recorded under a hash of its command and of the files it reads."""
+
+    name: str
+    command: tuple[str, ...]
+    load: Load
+    # Files and directories, relative to the root.
+    reads: tuple[str, ...] = ()
+    # Each of these runs once before the first job that names it.
+    builds: tuple["Job", ...] = ()
+    # The least number of Swift tests that the command must report; 0 for any other command.
+    tests: int = 0
+    # Such a job gets mount and network namespaces of its own, if the machine allows them.
+    starts_cells: bool = False
+
+
+@dataclass(frozen=True)
+class Stage:
+    name: str
+    summary: str
+    jobs: tuple[Job, ...]
+    # What tools/test cannot install.
+    needs: tuple[Need, ...] = ()
+    # Shell commands that install the rest, with the functions of tools/prepare.sh.
+    installs: tuple[str, ...] = ()
+
+    def lacks(self) -> list[str]:
+        return [lack for need in self.needs if (lack := need())]

@@ -1,0 +1,247 @@
+"""The table of stages. In each lane, jobs start in the order of this table."""
+
+import re
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
+from functools import cache
+
+from . import machine, swift
+from .jobs import ROOT, Job, Load, Stage
+from .records import Tree
+from .swift import CLUSTER, EVERYTHING, MANUAL, MARTLET, PRODUCT, Test, build, shell, tests_job
+
+# The releases from which a cell upgrades host by host.
+ROLLING_RELEASES = ("057c5a5", "a1e4cb6", "717aa68")
+# The stage ci omits these, because they take over a minute or tolerate no other load.
+SLOW_SCENARIOS = {
+    *("many-power-cuts", "corrupt-two-logs", "clock-skew"),
+    *("grow-and-shrink", "broken-links", "avoid-slow-disk"),
+}
+# These start first, so that no job runs alone at the end.
+LONG_JOBS = re.compile(r"\b(Simulation|Alert|Alike|Fault|Key|LayerWorker|S3\w*|Transfer)Tests$")
+
+# Markers in the source of a test.
+SCENARIO = r'Scenario\.isChosen\("(.+?)"\)'
+UPGRADE = r"Scenario\.older"
+HAS_LONG_FORM = r"Scenario\.isFull|MARTLET_ALL"
+HAS_NO_SHORT_FORM = r"\.enabled\(if: .*Scenario\.(isFull|older)"
+FULL = "MARTLET_ALL=1"
+
+# Debian 12 has no ruff, and its S3 clients predate the checksums that are sent today.
+LINTERS = "install_python lint 'ruff~=0.17.0' 'mypy~=2.5.0'"
+S3_CLIENTS = "install_python s3-clients 'boto3~=1.45.9' 'awscli~=1.46.3'"
+DELTA = f"{S3_CLIENTS} 'deltalake~=1.7.0'"
+BROWSER = "install_packages chromium chromium-driver python3-selenium"
+
+TESTS = list(swift.find_tests())
+
+
+def grouped(tests: Iterable[Test], key: Callable[[Test], str | None]) -> dict[str, list[Test]]:
+    groups: dict[str, list[Test]] = {}
+    for test in tests:
+        if name := key(test):
+            groups.setdefault(name, []).append(test)
+    return groups
+
+
+def script(
+    name: str, load: Load, *command: str, reads: Iterable[str], builds: Iterable[Job]
+) -> Job:
+    return Job(name, command, load, (*PRODUCT, *reads), tuple(builds))
+
+
+def lint() -> Iterator[Job]:
+    """These jobs wait for no build, so they report first."""
+    formatted = "Package.swift Sources Tests tools"
+    for name, command in {
+        "format": f"swift format lint --strict --recursive --parallel {formatted}",
+        "scripts": "tools/check-scripts",
+        "patches": "tools/check-mutants --apply-only",
+    }.items():
+        files = tuple(path for path in EVERYTHING if path not in MANUAL)
+        yield Job(f"lint.{name}", tuple(command.split()), Load.WAITING, files)
+
+
+def short_tests(tests: Iterable[Test], bundle: Job = swift.BUNDLE) -> list[Job]:
+    """A job for each module of unit tests, and for each suite of cluster tests."""
+    usual = [test for test in tests if not (test.find(SCENARIO) or test.find(HAS_NO_SHORT_FORM))]
+    groups = grouped(usual, lambda test: test.group if test.module == CLUSTER else test.module)
+    jobs = []
+    for name, members in groups.items():
+        is_whole_module = len(members) == sum(test.module == name for test in TESTS)
+        pattern = rf"{name}\." if is_whole_module else ""
+        jobs.append(tests_job(name, members, builds=(bundle,), pattern=pattern))
+    return sorted(
+        jobs, key=lambda j: (j.load is Load.ALONE, not LONG_JOBS.search(j.name), -j.tests)
+    )
+
+
+def scenarios(tests: Iterable[Test], *variables: str) -> Iterator[Job]:
+    for name, members in grouped(tests, lambda test: test.find(SCENARIO)).items():
+        job = tests_job(name, members, f"MARTLET_SCENARIOS={name}", *variables)
+        yield replace(job, load=Load.ALONE)
+
+
+def two_scenarios(tree: Tree) -> Iterator[Job]:
+    """Each change of the sources selects another pair."""
+    short = scenarios(test for test in TESTS if not test.find(HAS_NO_SHORT_FORM))
+    jobs = [job for job in short if job.name not in SLOW_SCENARIOS]
+    first = int.from_bytes(tree.digest("Sources"))
+    return (jobs[(first + offset) % len(jobs)] for offset in (0, len(jobs) // 2))
+
+
+def at_full_length(is_chosen: Callable[[Test], object]) -> Iterator[Job]:
+    for test in filter(is_chosen, TESTS):
+        yield tests_job(test.name.partition(".")[2], [test], FULL)
+
+
+def is_s3(test: Test) -> bool:
+    return test.module == CLUSTER and test.suite.startswith("S3")
+
+
+def is_seed(test: Test) -> bool:
+    return test.suite == "SeedTests"
+
+
+def is_long(test: Test) -> bool:
+    return bool(
+        test.find(HAS_LONG_FORM) and not (test.find(SCENARIO) or is_s3(test) or is_seed(test))
+    )
+
+
+def upgrades() -> Iterator[Job]:
+    tests = [test for test in TESTS if test.find(UPGRADE)]
+    for commit in ROLLING_RELEASES:
+        release = Job(f"release {commit}", ("tools/release", commit), Load.BUILD)
+        job = tests_job(commit, tests, f"MARTLET_OLDER={commit}", builds=(swift.BUNDLE, release))
+        yield replace(job, reads=(*job.reads, "tools/release"))
+
+
+def page() -> Iterator[Job]:
+    command = ("/usr/bin/python3", "tools/check-page", ".build/page")
+    job = script("browser", Load.ALONE, *command, reads=["tools/check-page"], builds=[MARTLET])
+    yield replace(job, starts_cells=True)
+
+
+def package() -> Iterator[Job]:
+    making = shell("rm -rf .build/package; tools/package .build/package")
+    yield script(
+        "hosts",
+        Load.ALONE,
+        *shell("exec tools/check-package .build/package/*.deb"),
+        reads=[
+            *(*MANUAL, "LICENSE", *swift.within("tools/packaging", but=["chart"])),
+            *(f"tools/{name}" for name in ("check-package", "package", "install", "monitoring")),
+        ],
+        builds=[Job("package", making, Load.BUILD, builds=(MARTLET,))],
+    )
+
+
+def kubernetes() -> Iterator[Job]:
+    """Each group of tests gets a new cluster."""
+    tools = ("check-kubernetes", "kube", "image", "oci.py", "packaging/chart")
+    for group in ("features", "hazards", "release", "gateways"):
+        yield script(
+            group,
+            Load.ALONE,
+            *("env", "MARTLET_CSI_PROGRAM=.build/release/martlet-csi"),
+            *("tools/check-kubernetes", group),
+            reads=["Sources/martlet-csi", *(f"tools/{name}" for name in tools)],
+            # Package.swift declares the driver only with MARTLET_CSI.
+            builds=[MARTLET, build("martlet-csi", "MARTLET_CSI=1")],
+        )
+
+
+def library() -> Iterator[Job]:
+    tool = "tools/check-library"
+    example = Job("library", (tool, "--build"), Load.BUILD)
+    job = script("example", Load.WAITING, tool, reads=[tool], builds=[MARTLET, example])
+    yield replace(job, starts_cells=True)
+
+
+@cache
+def reads_of(prefix: str) -> tuple[str, ...]:
+    if not (tests := [test for test in TESTS if test.name.startswith(prefix)]):
+        sys.exit(f"martlet: a patch in Tests/Mutants names '{prefix}', which is no test")
+    return swift.reads(tests)
+
+
+def mutants() -> Iterator[Job]:
+    tool = "tools/check-mutants"
+    combined = Job("mutants", (tool, "--build"), Load.BUILD)
+    for patch in sorted(ROOT.glob("Tests/Mutants/*.patch")):
+        checks = "".join(re.findall(r"^Caught by: (.*)", patch.read_text(), re.M)).split(", ")
+        suites = [check for check in checks if not check.startswith("simulate ")]
+        modules = [suite.split(".")[0] for suite in suites]
+        reads = [tool, f"Tests/Mutants/{patch.name}", *swift.SIMULATOR]
+        reads += (path for suite in suites for path in reads_of(suite))
+        # At a low priority, a timeout could pass for the detection of the mutant.
+        load = Load.WAITING if Load.WAITING in map(swift.load, modules) else Load.CPU_BOUND
+        job = script(patch.stem, load, tool, "--run", patch.stem, reads=reads, builds=[combined])
+        yield replace(job, starts_cells=CLUSTER in modules)
+
+
+def ci(tree: Tree) -> Iterator[Job]:
+    yield from lint()
+    yield from short_tests(TESTS)
+    yield from two_scenarios(tree)
+    for program, sources in ("explore", "tools/explore"), ("bench", "tools/bench/micro"):
+        reads = (*PRODUCT, *swift.UNIT_TESTS_READ, sources)
+        yield replace(build(program), name=f"build.{program}", reads=reads)
+
+
+def table(tree: Tree) -> list[Stage]:
+    cells = (machine.fuse, machine.root)
+    return [
+        Stage(
+            "ci",
+            "lint, unit tests, a few simulator seeds, cluster tests and two scenarios",
+            tuple(ci(tree)),
+            needs=(machine.fuse,),
+            installs=(LINTERS, S3_CLIENTS, "unpack_prometheus"),
+        ),
+        Stage(
+            "scenarios",
+            "every fault scenario with real processes",
+            tuple(scenarios(TESTS, FULL)),
+            needs=(*cells, machine.loop_devices),
+        ),
+        Stage(
+            "upgrade",
+            "the host-by-host upgrade from each release, under load",
+            tuple(upgrades()),
+            needs=(machine.fuse, *map(machine.commit, ROLLING_RELEASES)),
+        ),
+        Stage(
+            "long",
+            "the long forms of other tests: failovers, restarts of mounts, and models",
+            tuple(at_full_length(is_long)),
+            needs=cells,
+        ),
+        Stage(
+            "s3",
+            "the S3 gateway with real clients, kills and stalled connections",
+            tuple(at_full_length(is_s3)),
+            needs=cells,
+            installs=(DELTA,),
+        ),
+        Stage("page", "the status page in Chromium", tuple(page()), installs=(BROWSER,)),
+        Stage(
+            "package",
+            "the Debian package and its units on four systemd hosts",
+            tuple(package()),
+            needs=(*cells, machine.cgroup2),
+            installs=("install_packages dpkg-dev debootstrap systemd-container",),
+        ),
+        Stage(
+            "kubernetes",
+            "the image, the chart, the driver and the S3 gateways with real pods",
+            tuple(kubernetes()),
+            needs=(*cells, machine.cgroup2, machine.micromamba),
+            installs=("install_packages zlib1g-dev binutils libseccomp2",),
+        ),
+        Stage("library", "MartletKit from another package", tuple(library())),
+        Stage("seeds", "the whole range of simulator seeds", tuple(at_full_length(is_seed))),
+        Stage("mutants", "every patch of Tests/Mutants is caught", tuple(mutants()), needs=cells),
+    ]

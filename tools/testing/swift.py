@@ -1,0 +1,167 @@
+"""The jobs that build programs and run Swift tests.
+
+The tests are found in their sources, so that the status of a stage needs no build. A job fails if
+its run reports fewer tests than were found.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import cache
+
+from .jobs import ROOT, Job, Load
+
+
+def within(folder: str, but: Sequence[str]) -> tuple[str, ...]:
+    """The entries of a folder, without those that match a pattern."""
+    paths = sorted((ROOT / folder).iterdir())
+    return tuple(f"{folder}/{path.name}" for path in paths if not any(map(path.match, but)))
+
+
+PRODUCT = (
+    *within("Sources", but=["martlet-csi"]),
+    *("Package.swift", "tools/build", "tools/compilers"),
+)
+MANUAL = ("README.md", "docs")
+EVERYTHING = (*MANUAL, "Package.swift", ".swift-format", ".ci", "Sources", "Tests", "tools")
+SIMULATOR = ("Tests/Simulation", "Tests/DiskModel", "tools/simulate")
+# What tests read besides PRODUCT and their own sources.
+UNIT_TESTS_READ = (*SIMULATOR, "Tests/Exploration", "Tests/Vectors")
+CLUSTER_TESTS_READ = (
+    *(f"Tests/Programs/{name}.py" for name in ("run", "support", "mounts")),
+    *("Tests/Released", "Tests/S3", "tools/bench/s3_client.py"),
+    *("tools/lossyfs", "tools/reconnect", "tools/workload", "tools/monitoring"),
+    *("tools/check-alike", "tools/check-coherence", "tools/concurrency.py", "tools/shrinking.py"),
+    *("tools/check-volumes", "tools/volume_model"),
+)
+ALSO_READ = {"StyleTests": EVERYTHING, "ClusterTests.TutorialTests": ("docs/TUTORIAL.md",)}
+
+CLUSTER = "ClusterTests"
+WAITING_MODULES = {
+    CLUSTER,
+    "ClientTests",
+    "MountTests",
+    "NodeTests",
+    "StorageTests",
+    "TransportTests",
+}
+TIMED_SUITES = re.compile(r"ClusterTests\.(Scenario\w+|FailoverTests)")
+SUITE = re.compile(r"^(?:@Suite\b.*)?\b(?:struct|extension) (\w+Tests)\b", re.M)
+
+
+@dataclass(frozen=True)
+class Test:
+    module: str
+    suite: str
+    function: str
+    file: str
+    # From the attribute @Test up to the next one.
+    source: str
+
+    @property
+    def group(self) -> str:
+        return f"{self.module}.{self.suite}" if self.suite else self.module
+
+    @property
+    def name(self) -> str:
+        return f"{self.group}{'/' if self.suite else '.'}{self.function}"
+
+    def find(self, pattern: str) -> str | None:
+        """The last group of a match in the source, or else the whole match."""
+        match = re.search(pattern, self.source)
+        return match[match.lastindex or 0] if match else None
+
+
+def find_tests() -> Iterator[Test]:
+    for file in sorted(ROOT.glob("Tests/*Tests/**/*.swift")):
+        module, suite = file.relative_to(ROOT).parts[1], ""
+        for part in re.split(r"^(?= *@Test\b)", file.read_text(), flags=re.M):
+            if match := re.match(r"( *)@Test\b.*?\bfunc (\w+)[(<]", part, re.S):
+                yield Test(
+                    module, suite if match[1] else "", match[2], str(file.relative_to(ROOT)), part
+                )
+            suite = [suite, *SUITE.findall(part)][-1]
+
+
+def shell(script: str) -> tuple[str, ...]:
+    return ("bash", "-ec", script)
+
+
+def build(product: str, *variables: str) -> Job:
+    """Without --product, SwiftPM also builds the example programs of the dependencies."""
+    return Job(product, ("env", *variables, "tools/build", "--product", product), Load.BUILD)
+
+
+BUNDLE = build("martletPackageTests")
+# `martlet --version` reads the commit from this file.
+MARTLET = Job(
+    "martlet",
+    shell("""tools/build --product martlet
+        git rev-parse --short HEAD >.build/release/martlet.commit || :"""),
+    Load.BUILD,
+)
+# StyleTests compare the imports with it.
+DESCRIPTION = Job(
+    "description",
+    shell("swift package --scratch-path .build/description dump-package >.build/package.json"),
+    Load.WAITING,
+)
+BUILDS = {
+    CLUSTER: (MARTLET, build("workload"), build("reconnect"), build("lossyfs")),
+    "SimulationTests": (build("simulate"),),
+    "StyleTests": (DESCRIPTION,),
+}
+
+
+@cache
+def with_programs(file: str) -> tuple[str, ...]:
+    """A file of the cluster tests, and the programs that it calls."""
+    modules = sorted(set(re.findall(r'"(\w+)\.', (ROOT / file).read_text())))
+    programs = [f"Tests/Programs/{module}.py" for module in modules]
+    return (file, *(program for program in programs if (ROOT / program).exists()))
+
+
+@cache
+def shared_files() -> list[str]:
+    """The files of the cluster tests that declare something besides a suite and private code."""
+    files = within(f"Tests/{CLUSTER}", but=[])
+    declaration = re.compile(r"^(?!import |private |@Suite)[@a-z]", re.M)
+    return [file for file in files if declaration.search((ROOT / file).read_text())]
+
+
+def reads(tests: Sequence[Test]) -> tuple[str, ...]:
+    """Cluster tests take long, so a change of one suite does not invalidate the others."""
+    module = tests[0].module
+    names = sorted({module, *(test.group for test in tests)})
+    paths = [*PRODUCT, *(path for name in names for path in ALSO_READ.get(name, ()))]
+    if module != CLUSTER:
+        return (*paths, f"Tests/{module}", *UNIT_TESTS_READ)
+    files = sorted({*shared_files(), *(test.file for test in tests)})
+    return (*paths, *CLUSTER_TESTS_READ, *(path for file in files for path in with_programs(file)))
+
+
+def load(module: str) -> Load:
+    return Load.WAITING if module in WAITING_MODULES else Load.CPU_BOUND
+
+
+def tests_job(
+    name: str,
+    tests: Sequence[Test],
+    *variables: str,
+    builds: tuple[Job, ...] = (BUNDLE,),
+    pattern: str = "",
+) -> Job:
+    """One process for tests of one module. `pattern` selects them, instead of their names."""
+    module, groups = tests[0].module, sorted({test.group for test in tests})
+    pattern = pattern or "|".join(re.escape(test.name + "(") for test in tests)
+    command = ["env", *variables, ".build/release/martletPackageTests.xctest"]
+    command += ["--testing-library", "swift-testing", "--filter", f"^({pattern})"]
+    return Job(
+        name,
+        (*command, *["--no-parallel"] * (module == CLUSTER)),
+        Load.ALONE if any(map(TIMED_SUITES.fullmatch, groups)) else load(module),
+        reads=reads(tests),
+        builds=(*builds, *BUILDS.get(module, ())),
+        tests=len(tests),
+        starts_cells=module == CLUSTER,
+    )

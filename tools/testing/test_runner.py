@@ -1,0 +1,154 @@
+"""Tests of the runner and its records, with shell commands as jobs."""
+
+import io
+import os
+import re
+import signal
+import tempfile
+import time
+import unittest
+from collections.abc import Callable
+from contextlib import redirect_stdout
+from dataclasses import replace
+from pathlib import Path
+
+from . import stages, swift
+from .jobs import ROOT, Job, Load, Stage
+from .records import FAILED, NOT_RUN, PASSED, Records, Tree
+from .runner import Runner, can_isolate
+
+
+class RunnerTests(unittest.TestCase):
+    def setUp(self) -> None:
+        self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        for name in "code", "manual", "trace":
+            (self.root / name).touch()
+
+    def job(self, name: str, script: str = "", reads: str = "code") -> Job:
+        command = ("sh", "-ec", f"cd {self.root}; echo {name} >>trace; {script}")
+        return Job(name, command, Load.ALONE, (reads,))
+
+    def records(self) -> Records:
+        return Records(self.root / "stages", Tree(self.root))
+
+    def resume(self, stage: Stage) -> list[str]:
+        """Returns the names of the jobs that ran."""
+        (self.root / "trace").write_text("")
+        records = self.records()
+        runner = Runner(self.root / "logs", records, dict(os.environ))
+        for job in records.unfinished(stage):
+            runner.add(stage, job)
+        with redirect_stdout(io.StringIO()) as output:
+            runner.run()
+        self.output = output.getvalue()
+        return (self.root / "trace").read_text().split()
+
+    def eventually(self, holds: Callable[[], object]) -> None:
+        end = time.monotonic() + 60
+        while not holds():
+            self.assertLess(time.monotonic(), end)
+            time.sleep(0.01)
+
+    def await_end_of_child(self) -> None:
+        # A process that has ended has no such link, even before it is reaped.
+        link = Path("/proc", (self.root / "pid").read_text().strip(), "cwd")
+        self.eventually(lambda: not link.exists())
+
+    def test_a_change_repeats_only_the_jobs_that_read_it(self) -> None:
+        stage = Stage("s", "", (self.job("a"), self.job("b", reads="manual")))
+        self.assertEqual(self.records().status(stage)[0], NOT_RUN)
+        self.assertEqual(self.resume(stage), ["a", "b"])
+        self.assertEqual(self.resume(stage), [])
+        (self.root / "manual").write_text("new")
+        self.assertEqual(self.records().status(stage), (NOT_RUN, "1 of 2 jobs remain"))
+        self.assertEqual(self.resume(stage), ["b"])
+        (self.root / "manual").write_text("")
+        self.assertEqual(self.records().status(stage)[0], PASSED)
+
+    def test_a_killed_run_ends_its_job_and_continues_there(self) -> None:
+        hang = "test -e pid || { sleep infinity & echo $! >new; mv new pid; wait; }"
+        stage = Stage("s", "", (self.job("a"), self.job("b", hang), self.job("c")))
+        if not (child := os.fork()):
+            try:
+                self.resume(stage)
+            finally:
+                os._exit(0)
+        self.eventually((self.root / "pid").exists)
+        os.kill(child, signal.SIGKILL)
+        os.waitpid(child, 0)
+        self.await_end_of_child()
+        self.assertEqual(self.resume(stage), ["b", "c"])
+
+    @unittest.skipUnless(can_isolate(), "needs root")
+    def test_a_job_with_cells_leaves_no_daemon(self) -> None:
+        job = self.job("a", "setsid sleep infinity & echo $! >pid; until pgrep -s $!; do :; done")
+        self.resume(Stage("s", "", (replace(job, starts_cells=True),)))
+        self.await_end_of_child()
+
+    def test_a_failure_is_shown_and_stays_visible_after_a_pass(self) -> None:
+        stage = Stage("s", "", (self.job("a", "echo cause; test -e mended"), self.job("b")))
+        self.assertEqual(self.resume(stage), ["a", "b"])
+        self.assertIn("cause", self.output)
+        self.assertEqual(self.records().status(stage), (FAILED, "a"))
+        (self.root / "mended").touch()
+        self.assertEqual(self.resume(stage), ["a"])
+        state, details = self.records().status(stage)
+        self.assertEqual((state, details.endswith("did not pass: a")), (PASSED, True))
+
+    def test_a_build_runs_once_and_its_failure_stops_only_its_users(self) -> None:
+        good, bad = self.job("good"), self.job("bad", "false")
+        users = {"a": good, "b": bad, "c": good}
+        jobs = tuple(replace(self.job(name), builds=(build,)) for name, build in users.items())
+        stage = Stage("s", "", jobs)
+        self.assertEqual(self.resume(stage), ["good", "bad", "a", "c"])
+        self.assertEqual(self.records().status(stage), (FAILED, "b"))
+
+    def test_a_job_whose_files_change_meanwhile_is_not_recorded(self) -> None:
+        stage = Stage("s", "", (self.job("a", "echo edit >code"),))
+        self.resume(stage)
+        (self.root / "code").write_text("")
+        self.assertEqual(self.records().status(stage)[0], NOT_RUN)
+
+    def test_skipped_and_missing_tests_are_no_pass(self) -> None:
+        one = """echo '✔ Test "one" passed after 1 second.'"""
+        two = """echo '➜ Test "two" skipped: "needs root"'"""
+        for script, state, details in (
+            (one, FAILED, "a"),
+            (f"{one}; {two}", NOT_RUN, '1 of 1 jobs remain; skipped two: "needs root"'),
+        ):
+            stage = Stage("s", "", (replace(self.job("a", script), tests=2),))
+            self.resume(stage)
+            self.assertEqual(self.records().status(stage), (state, details))
+
+    def test_the_status_names_what_the_machine_lacks(self) -> None:
+        stage = Stage("s", "", (self.job("a"),), needs=(lambda: "needs tape", lambda: None))
+        self.assertEqual(self.records().status(stage), (NOT_RUN, "1 of 1 jobs remain; needs tape"))
+
+
+class TableTests(unittest.TestCase):
+    jobs = [(stage.name, job) for stage in stages.table(Tree(ROOT)) for job in stage.jobs]
+
+    def test_every_swift_test_is_found_and_belongs_to_a_job(self) -> None:
+        sources = "".join(file.read_text() for file in ROOT.glob("Tests/**/*.swift"))
+        self.assertEqual(len(stages.TESTS), sources.count("@Test"))
+        filters = {
+            job.command[job.command.index("--filter") + 1] for _, job in self.jobs if job.tests
+        }
+        pattern = re.compile("|".join(filters))
+        self.assertEqual([t.name for t in stages.TESTS if not pattern.match(t.name + "(")], [])
+
+    def test_the_names_and_the_files_of_jobs_are_valid(self) -> None:
+        self.assertEqual(len({(stage, job.name) for stage, job in self.jobs}), len(self.jobs))
+        paths = {path for _, job in self.jobs for path in job.reads}
+        self.assertEqual([path for path in paths if not (ROOT / path).exists()], [])
+        self.assertLessEqual(stages.SLOW_SCENARIOS, {job.name for _, job in self.jobs})
+
+    def test_a_cluster_suite_reads_the_shared_code_and_its_own(self) -> None:
+        (job,) = (job for _, job in self.jobs if job.name == "ClusterTests.LockTests")
+        names = {Path(path).name for path in job.reads}
+        self.assertLessEqual({"LockTests.swift", "locks.py", "Cell.swift", "support.py"}, names)
+        self.assertFalse({"LookupTests.swift", "lookups.py"} & names)
+
+    def test_few_jobs_read_the_manual(self) -> None:
+        readers = {j.name for _, j in self.jobs if any(p.startswith(swift.MANUAL) for p in j.reads)}
+        self.assertEqual(readers, {"StyleTests", "ClusterTests.TutorialTests", "hosts"})
