@@ -79,7 +79,18 @@ def frozen(handle: str) -> Iterator[None]:
 
 def unstage(handle: str) -> None:
     """The kubelet would first call stat(2) on the mount, and wait for as long as that hangs."""
-    csi.call(NODE_SOCKET, "NodeUnstageVolume", {1: handle, 2: staging_path(handle)})
+
+    def is_answered() -> bool:
+        try:
+            csi.call(NODE_SOCKET, "NodeUnstageVolume", {1: handle, 2: staging_path(handle)})
+        except Failure as failure:
+            # CSI prescribes this reply while the kubelet's own call for the volume is pending.
+            if "\nABORTED: " not in str(failure):
+                raise
+            return False
+        return True
+
+    wait("no other call for the volume is pending", is_answered)
     wait("all volumes are unstaged", lambda: not martlet_mounts())
 
 
