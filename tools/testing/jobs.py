@@ -12,18 +12,18 @@ Need = Callable[[], str | None]
 
 
 class Load(Enum):
-    """The lane of a job, and its share of that lane. The two lanes run side by side."""
+    """A job's lane, its share of that lane, and its nice value. The lanes run side by side."""
 
-    # The lane "cpu" has the lowest priority, so it gets only the time that waiting tests leave.
-    CPU_BOUND = ("cpu", 0.5)
-    BUILD = ("cpu", 1.0)
     # Tests with real threads, sockets or processes. Their timeouts would expire at a low priority.
-    WAITING = ("cells", 0.25)
+    WAITING = ("cells", 0.25, 0)
     # Tests that assert latencies, or that run many servers.
-    ALONE = ("cells", 1.0)
+    ALONE = ("cells", 1.0, 0)
+    # Other jobs wait for builds, so builds precede the remaining work.
+    BUILD = ("builds", 1.0, 12)
+    CPU_BOUND = ("cpu", 0.5, 19)
 
-    def __init__(self, lane: str, share: float) -> None:
-        self.lane, self.share = lane, share
+    def __init__(self, lane: str, share: float, nice: int) -> None:
+        self.lane, self.share, self.nice = lane, share, nice
 
 
 @dataclass(frozen=True)

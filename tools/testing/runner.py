@@ -77,8 +77,6 @@ class Runner:
                 self._waiting.append(Task(build))
 
     def run(self) -> None:
-        # Builds come first, because both lanes wait for them.
-        self._waiting.sort(key=lambda task: task.stage is not None)
         try:
             while self._start_jobs():
                 self._finish(self._wait_for_one())
@@ -111,8 +109,8 @@ class Runner:
         return self._logs / task.folder / re.sub(r"[^\w.-]", "-", task.job.name)
 
     def _spawn(self, task: Task) -> subprocess.Popen[bytes]:
-        is_idle = task.job.load.lane == "cpu"
-        command = [*SUPERVISE, *(("chrt", "--idle", "0") if is_idle else ())]
+        nice = task.job.load.nice
+        command = [*SUPERVISE, *(("chrt", "--idle", "0") if nice else ())]
         command += ISOLATE if task.job.starts_cells and can_isolate() else ()
         self._log(task).parent.mkdir(parents=True, exist_ok=True)
         with self._log(task).open("wb") as log:
@@ -124,10 +122,10 @@ class Runner:
                 stderr=log,
                 start_new_session=True,
             )
-        if is_idle:
+        if nice:
             # If the kernel schedules by session, SCHED_IDLE counts only within one.
             with suppress(OSError):
-                Path(f"/proc/{process.pid}/autogroup").write_text("19")
+                Path(f"/proc/{process.pid}/autogroup").write_text(str(nice))
         return process
 
     def _wait_for_one(self) -> Task:

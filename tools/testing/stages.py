@@ -19,7 +19,9 @@ SLOW_SCENARIOS = {
     *("grow-and-shrink", "broken-links", "avoid-slow-disk"),
 }
 # These start first, so that no job runs alone at the end.
-LONG_JOBS = re.compile(r"\b(Simulation|Alert|Alike|Fault|Key|LayerWorker|S3\w*|Transfer)Tests$")
+LONG_JOBS = re.compile(
+    r"\b(Simulation|Alert|Alike|Fault|Key|LayerWorker|ReleasedCell|S3\w*|Transfer)Tests$"
+)
 
 # Markers in the source of a test.
 SCENARIO = r'Scenario\.isChosen\("(.+?)"\)'

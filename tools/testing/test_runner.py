@@ -100,7 +100,7 @@ class RunnerTests(unittest.TestCase):
         users = {"a": good, "b": bad, "c": good}
         jobs = tuple(replace(self.job(name), builds=(build,)) for name, build in users.items())
         stage = Stage("s", "", jobs)
-        self.assertEqual(self.resume(stage), ["good", "bad", "a", "c"])
+        self.assertEqual(self.resume(stage), ["good", "a", "bad", "c"])
         self.assertEqual(self.records().status(stage), (FAILED, "b"))
 
     def test_a_job_whose_files_change_meanwhile_is_not_recorded(self) -> None:
