@@ -2,7 +2,6 @@
 
 import Base
 import Client
-import Glibc
 import Platform
 import Synchronization
 import Testing
@@ -12,9 +11,11 @@ import Wire
 private final class Flushes: Sendable {
     private let outcomes = Mutex<[InodeID: FileError?]>([:])
     private let threads = Mutex<[NamedThread]>([])
+    private let observed = Mutex<[ObservedThread]>([])
 
     func start(_ client: FileSystem, _ file: OpenFile, _ cancellation: Cancellation? = nil) {
         let thread = NamedThread("test") { [self] in
+            observed.withLock { $0.append(ObservedThread()) }
             var failure: FileError?
             do throws(FileError) {
                 try client.flush(file, cancellation)
@@ -27,15 +28,20 @@ private final class Flushes: Sendable {
     }
     /// The error of each flush that has ended.
     var ended: [InodeID: FileError?] { outcomes.withLock { $0 } }
+    /// Waits until each flush has stored its data, and waits for a change.
+    func waitUntilBlocked(_ client: FileSystem, _ cell: FakeCell, writes: Int) throws {
+        try #require(cell.reaches { $0.writes >= writes })
+        // This reply follows those of the writes.
+        _ = try client.statistics()
+        try #require(eventually { observed.withLock { $0.count } == threads.withLock { $0.count } })
+        // A blocked call wakes periodically to check its deadline, and sleeps again.
+        let goals = observed.withLock { $0 }.map { (thread: $0, sleeps: ($0.sleeps ?? 0) + 5) }
+        try #require(eventually { goals.allSatisfy { $0.thread.sleeps ?? .max >= $0.sleeps } })
+    }
     /// Waits for all of them.
     func join() {
         for thread in threads.withLock({ $0 }) { thread.join() }
     }
-}
-
-private func wait(until condition: () -> Bool) {
-    for _ in 0..<500 where !condition() { usleep(10_000) }
-    #expect(condition())
 }
 
 extension FakeCell {
@@ -64,7 +70,7 @@ private final class Gate: Sendable {
         }
     }
     /// Waits for the first.
-    func waitForOne() { wait { state.withLock { $0.seen > 0 } } }
+    func waitForOne() { #expect(eventually { state.withLock { $0.seen > 0 } }) }
     func open() { state.withLock { $0.isOpen = true } }
 }
 
@@ -92,8 +98,7 @@ private final class Gate: Sendable {
         flushes.start(client, files[0])
         gate.waitForOne()
         for file in files.dropFirst() { flushes.start(client, file) }
-        wait { cell.state.withLock { $0.writes } >= before + count }
-        usleep(300_000)
+        try flushes.waitUntilBlocked(client, cell, writes: before + count)
         #expect(flushes.ended.isEmpty)
         let two = try cell.client()
         _ = try two.setAttributes(cut, AttributeChanges(), size: 3)
@@ -134,14 +139,14 @@ private final class Gate: Sendable {
         flushes.start(client, files[0], cancellations[0])
         gate.waitForOne()
         flushes.start(client, files[1], cancellations[1])
-        usleep(200_000)
+        try flushes.waitUntilBlocked(client, cell, writes: 2)
         for file in files[2...] { flushes.start(client, file) }
-        usleep(200_000)
+        try flushes.waitUntilBlocked(client, cell, writes: 4)
         cancellations[1].cancel()
-        wait { flushes.ended.count == 1 }
+        #expect(eventually { flushes.ended.count == 1 })
         #expect(flushes.ended == [files[1].inode: .interrupted])
         cancellations[0].cancel()
-        wait { flushes.ended.count == 2 }
+        #expect(eventually { flushes.ended.count == 2 })
         #expect(flushes.ended[files[0].inode] == .interrupted)
         gate.open()
         flushes.join()

@@ -115,6 +115,10 @@ struct FakeState {
     var reads = 0
     var writes = 0
     var writeRequests = 0
+    /// The revalidations of open files.
+    var looks = 0
+    /// The polls for recalls that found none.
+    var idlePolls = 0
     /// The reads of data, with the index of their server.
     var dataReads: [(server: Int, request: ReadRequest)] = []
     /// The payload bytes in the reply to each `PageRequest`.
@@ -298,6 +302,7 @@ extension FakeCell {
         case .layout(let inode, let first, let count):
             return .outcome(.layout(layout(inode, first, count, state)))
         case .look(let files):
+            state.looks += 1
             let outcomes = files.map { known -> FileEndOutcome in
                 guard let file = state.files[known.inode] else { return .failed(.stale) }
                 return file.truncation == known.truncation
@@ -314,6 +319,7 @@ extension FakeCell {
         case .wanted where !state.volume.recalls.isEmpty:
             return .volume(.recalls(exchange(&state.volume.recalls, with: [])))
         case .wanted:
+            state.idlePolls += 1
             return .wanted(state.wanted.filter { state.appenders[$0] == session }.sorted())
         case .statistics:
             return .statistics(CellStatistics(capacity: 1, free: 1, files: 1))

@@ -2,7 +2,6 @@
 
 import Base
 import Client
-import Glibc
 import Platform
 import Synchronization
 import Testing
@@ -173,11 +172,7 @@ private func inParallel(_ count: Int, _ body: @escaping @Sendable (Int) throws -
         for index in 0..<8 {
             _ = try client.read(file, at: start + index * Self.block, count: Self.block)
         }
-        func isFetched() -> Bool {
-            cell.state.withLock { $0.dataReads.contains { $0.request.chunk.index == 1 } }
-        }
-        for _ in 0..<5_000 where !isFetched() { usleep(1_000) }
-        #expect(isFetched())
+        #expect(cell.reaches { $0.dataReads.contains { $0.request.chunk.index == 1 } })
     }
 
     @Test("Readers of a hot file use all replicas, and backups must be as current as the primary")

@@ -2,7 +2,6 @@
 
 import Base
 import Client
-import Glibc
 import Platform
 import Testing
 import Transport
@@ -51,9 +50,7 @@ private struct Remains {
     private func expectFreed(_ remains: Remains) {
         #expect(remains.client == nil)
         // The thread of the event loop may still be releasing its last callbacks.
-        let end = BootClock.now() + .seconds(5)
-        while remains.connector != nil, BootClock.now() < end { usleep(1_000) }
-        #expect(remains.connector == nil)
+        #expect(eventually { remains.connector == nil })
     }
 
     @Test("A client that was used is freed when it is closed", arguments: [false, true])

@@ -2,7 +2,6 @@
 
 import Base
 import Client
-import Glibc
 import Platform
 import Synchronization
 import Testing
@@ -68,12 +67,13 @@ extension FakeCell {
             try two.write(other, [UInt8(value)], at: 2)
             try two.flush(other)
             #expect(try two.read(other, at: 0, count: 9) == [1, 1, UInt8(value)])
-            usleep(500_000)
+            // The first revalidation has had its effect when the second one arrives.
+            try #require(cell.counts(2, \.looks))
         }
         #expect(kernel.dropped == [])
         try one.write(file, [9], at: 0)
         try one.flush(file)
-        for _ in 0..<1_000 where kernel.dropped.isEmpty { usleep(10_000) }
+        #expect(eventually { !kernel.dropped.isEmpty })
         #expect(kernel.dropped == [file.inode])
         #expect(try two.read(other, at: 0, count: 9) == [9, 1, 4])
         one.close()

@@ -2,7 +2,6 @@
 
 import Base
 import Client
-import Glibc
 import Platform
 import Synchronization
 import Testing
@@ -50,15 +49,11 @@ private final class StalledClient: Sendable {
     }
 
     func recover() { cell.setFaults { $0.write = nil } }
-    func eventually(_ holds: (FakeState) -> Bool) -> Bool {
-        for _ in 0..<1_500 where !cell.state.withLock({ holds($0) }) { usleep(10_000) }
-        return cell.state.withLock { holds($0) }
-    }
     func returnsHealthyLease() -> Bool {
         cell.state.withLock {
             ($0.changes, $0.volume.recalls) = ([], [VolumeRecall(.release, healthy.rawValue)])
         }
-        return eventually { state in
+        return cell.reaches { state in
             state.changes.contains {
                 if case .volume(.release(healthy, _)) = $0 { true } else { false }
             }
@@ -101,11 +96,11 @@ private final class StalledClient: Sendable {
     func concurrentRecalls() throws {
         let mount = try StalledClient()
         mount.cell.state.withLock { $0.volume.recalls = [VolumeRecall(.flush, stalled.rawValue)] }
-        #expect(mount.eventually { $0.volume.recalls.isEmpty })
+        #expect(mount.cell.reaches { $0.volume.recalls.isEmpty })
         #expect(mount.returnsHealthyLease())
         // The fake leader repeats no recall, so only the first attempt can confirm the flush.
         mount.recover()
-        #expect(mount.eventually { $0.volume.confirmedFlushes == 1 })
+        #expect(mount.cell.reaches { $0.volume.confirmedFlushes == 1 })
     }
 
     @Test("The client keeps polling while the leader wants a stalled file flushed")

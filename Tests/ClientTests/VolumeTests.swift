@@ -2,7 +2,6 @@
 
 import Base
 import Client
-import Glibc
 import Synchronization
 import Testing
 import Wire
@@ -50,10 +49,9 @@ private final class Writer {
     }
 
     /// Sends a recall, and waits until `isAnswered`.
-    func recall(_ kind: VolumeRecall.Kind, until isAnswered: (FakeState) -> Bool) throws {
+    func recall(_ kind: VolumeRecall.Kind, until isAnswered: @escaping (FakeState) -> Bool) throws {
         cell.state.withLock { $0.volume.recalls = [VolumeRecall(kind, volume.rawValue)] }
-        for _ in 0..<1_000 where !cell.state.withLock({ isAnswered($0) }) { usleep(10_000) }
-        try #require(cell.state.withLock { isAnswered($0) })
+        try #require(cell.reaches(isAnswered))
     }
     func snapshot() throws {
         try recall(.release) { $0.volume.leases.isEmpty }
@@ -96,7 +94,8 @@ private final class Writer {
         writer.cell.setFaults { $0.diskLatency = .milliseconds(500) }
         try writer.write(1, at: 0, count: 100)
         try writer.recall(.release) { $0.volume.recalls.isEmpty }
-        usleep(100_000)
+        // The client hands a recall on before it polls again.
+        try #require(writer.cell.counts(2, \.idlePolls))
         try writer.write(2, at: 0, count: 100)
         try writer.recall(.flush) { state in
             state.changes.contains { if case .volume(.release) = $0 { true } else { false } }

@@ -173,7 +173,9 @@ struct NodeLoopTests {
         }
         #expect(node.halted.withLock { $0 } == "as told")
         let steps = node.journal.stepCount
-        usleep(100_000)
+        #expect(throws: TransportError.timedOut) {
+            try connection.call(stop, timeout: .milliseconds(100))
+        }
         #expect(node.journal.stepCount == steps)
     }
 

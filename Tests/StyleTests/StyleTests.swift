@@ -201,10 +201,11 @@ func bannedWords() {
     expectNone(violations)
 }
 
-@Test("Cluster tests wait for conditions, and never for a time")
+@Test("Cluster and client tests wait for conditions, and never for a time")
 func noSleeps() {
-    let tests = Repository.tests.filter {
-        $0.path.hasPrefix("Tests/ClusterTests/") && $0.name != "Waiting.swift"
+    let tests = Repository.tests.filter { file in
+        ["Tests/ClusterTests/", "Tests/ClientTests/"].contains(where: file.path.hasPrefix)
+            && file.name != "Waiting.swift"
     }
     expectNone(places(tests) { $0.mentions("sleep(") })
     // The loads of mount restarts pace themselves.
