@@ -1,9 +1,7 @@
 """Runs jobs side by side, reports their results, and records each as soon as it is known."""
 
-import os
 import re
 import shutil
-import signal
 import subprocess
 import time
 from contextlib import suppress
@@ -14,7 +12,8 @@ from pathlib import Path
 from .jobs import Job, Stage
 from .records import FAILED, NOT_RUN, PASSED, Record, Records, duration
 
-ISOLATE = (str(Path(__file__).with_name("isolate.sh")),)
+CONTAIN = str(Path(__file__).with_name("contain.sh"))
+ISOLATE = (CONTAIN, "--namespaces")
 # A job also ends if the runner is killed. `timeout` passes the signal on to the job's whole process
 # group, and bounds a job that hangs.
 SUPERVISE = ("setpriv", "--pdeathsig", "TERM", "timeout", "--verbose", "--kill-after=2m", "2h")
@@ -111,7 +110,7 @@ class Runner:
     def _spawn(self, task: Task) -> subprocess.Popen[bytes]:
         nice = task.job.load.nice
         command = [*SUPERVISE, *(("chrt", "--idle", "0") if nice else ())]
-        command += ISOLATE if task.job.starts_cells and can_isolate() else ()
+        command += ISOLATE if task.job.starts_cells and can_isolate() else (CONTAIN,)
         self._log(task).parent.mkdir(parents=True, exist_ok=True)
         with self._log(task).open("wb") as log:
             process = subprocess.Popen(
@@ -141,9 +140,6 @@ class Runner:
     def _finish(self, task: Task) -> None:
         process, start = self._running.pop(task)
         job, log, seconds = task.job, self._log(task), time.monotonic() - start
-        # Nothing that a job has started in its process group may outlive it.
-        with suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)
         output = log.read_text(errors="replace")
         skipped = [f"{name}{rest}" for name, rest in TEST_SKIPPED.findall(output) if job.tests]
         passed = len(TEST_PASSED.findall(output)) if job.tests else int(process.returncode == 0)

@@ -4,6 +4,7 @@ import io
 import os
 import re
 import signal
+import subprocess
 import tempfile
 import time
 import unittest
@@ -66,7 +67,8 @@ class RunnerTests(unittest.TestCase):
         self.assertEqual(self.records().status(stage)[0], PASSED)
 
     def test_a_killed_run_ends_its_job_and_continues_there(self) -> None:
-        hang = "test -e pid || { sleep infinity & echo $! >new; mv new pid; wait; }"
+        # Like SwiftPM, `timeout` starts a new process group.
+        hang = "test -e pid || timeout 1h sh -c 'echo $$ >new; mv new pid; exec sleep infinity'"
         stage = Stage("s", "", (self.job("a"), self.job("b", hang), self.job("c")))
         if not (child := os.fork()):
             try:
@@ -84,6 +86,12 @@ class RunnerTests(unittest.TestCase):
         job = self.job("a", "setsid sleep infinity & echo $! >pid; until pgrep -s $!; do :; done")
         self.resume(Stage("s", "", (replace(job, starts_cells=True),)))
         self.await_end_of_child()
+
+    def test_a_job_ends_no_process_of_another(self) -> None:
+        other = self.enterContext(subprocess.Popen(["cat"], stdin=subprocess.PIPE))
+        self.resume(Stage("s", "", (self.job("a"), replace(self.job("b"), starts_cells=True))))
+        other.communicate()
+        self.assertEqual(other.returncode, 0)
 
     def test_a_failure_is_shown_and_stays_visible_after_a_pass(self) -> None:
         stage = Stage("s", "", (self.job("a", "echo cause; test -e mended"), self.job("b")))
