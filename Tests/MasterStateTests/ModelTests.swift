@@ -2,6 +2,7 @@
 
 import Base
 import FileTree
+import Glibc
 import MasterState
 import Testing
 
@@ -321,9 +322,9 @@ func snapshotBlocks() throws {
     #expect(throws: DecodeError.self) { try decode(blocks + [blocks[1]]) }
 }
 
-@Test("A directory of a million names is read to its end, over deletes and another leader")
-func millionNames() throws {
-    let count = 1_000_000
+@Test("A huge directory is read to its end, over deletes and another leader")
+func hugeDirectory() throws {
+    let count = getenv("MARTLET_ALL") == nil ? 200_000 : 1_000_000
     var cell = Cell()
     let directory = cell.create("many", .directory)
     var state = cell.metadata
@@ -365,9 +366,9 @@ func millionNames() throws {
             #expect(apply(.unlink(parent: directory, name: name(victim), holders: [])) == .done)
         }
         // Another leader, which started from a snapshot, goes on.
-        if pages % 300 == 0 { state = try decode(encode(state)) }
+        if pages % (count * 3 / 10_000) == 0 { state = try decode(encode(state)) }
     }
-    #expect(pages > 900)
+    #expect(pages > count * 9 / 10_000)
     #expect(!seen.contains { $0 > 1 })
     #expect(!zip(seen, isDeleted).contains { seen, deleted in seen == 0 && !deleted })
 }

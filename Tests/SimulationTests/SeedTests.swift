@@ -48,6 +48,7 @@ private func expectNoFailure(
         return lines
     }
     let step = runsAll ? count : batch ?? count
+    try #require(step >= 4, "the simulator lists its probes only for two seeds or more")
     var missing = runsAll ? probes + rare : probes
     var lines: [Substring] = []
     for seed in stride(from: first, to: first + count, by: step) {
@@ -76,7 +77,7 @@ private func expectNoFailure(
     @Test("Masters keep one log and answer from it, once, under any faults")
     func masters() async throws {
         try await expectNoFailure(
-            "masters", from: 100_000, count: 240, batch: 40,
+            "masters", from: 100_000, count: 240, batch: 20,
             probes: [
                 "leader-changed", "master-restarted", "master-disk-broke", "master-rotten",
                 "checkpoint-taken", "checkpoint-loaded", "checkpoint-came", "master-added",
@@ -121,7 +122,7 @@ private func expectNoFailure(
     @Test("Sets reach their goal and plans end although links stay broken (C22 to C24)")
     func links() async throws {
         try await expectNoFailure(
-            "links", from: 1, count: 30,
+            "links", from: 1, count: 30, batch: 10,
             probes: [
                 "one-way", "server-isolated", "link-unprobed", "moved-at-goal-1", "move-abandoned",
                 "move-redirected", "goal-raised", "goal-lowered",
@@ -153,7 +154,7 @@ private func expectNoFailure(
     @Test("Clients that have directories for themselves agree with the masters, under any faults")
     func rights() async throws {
         try await expectNoFailure(
-            "rights", from: 400_000, count: 120, batch: 12,
+            "rights", from: 400_000, count: 120, batch: 6,
             probes: [
                 "asked-here", "changed-here", "recalled", "compared", "process-buried", "believed",
                 "taken-over", "copy-recalled", "leaders-killed", "batch-granted",
@@ -164,7 +165,7 @@ private func expectNoFailure(
         "Files are as the real client promises, whatever becomes of servers, network and processes")
     func files() async throws {
         try await expectNoFailure(
-            "files", from: 500_000, count: 100, batch: 10,
+            "files", from: 500_000, count: 100, batch: 4,
             probes: [
                 "synced", "replaced", "many-reads", "process-killed", "process-cut-off",
                 "loss-told",
@@ -174,7 +175,7 @@ private func expectNoFailure(
     @Test("The same holds for clients with keys of their own, which open no more than they say")
     func keys() async throws {
         try await expectNoFailure(
-            "keys", from: 600_000, count: 40, batch: 8,
+            "keys", from: 600_000, count: 40, batch: 4,
             probes: ["synced", "many-reads", "changed-here", "stranger-synced", "revoked"])
     }
 

@@ -1,6 +1,7 @@
 // The scrub of a store: what it finds, how fast it goes, and what it remembers (C18).
 
 import Base
+import Glibc
 import Store
 import Testing
 
@@ -143,12 +144,13 @@ private struct Scrubbed {
 
     @Test("A flipped byte that any read could meet is found without a reader, and healed")
     func rot() {
+        let spacing = getenv("MARTLET_ALL") == nil ? 5 : 1
         let whole = Scrubbed()
         var found = 0
         var named = 0
         for file in whole.run.disk.inventory.files {
             guard case .segment = file.file else { continue }
-            for offset in stride(from: 0, to: file.size, by: 97) {
+            for offset in stride(from: 0, to: file.size, by: 97 * spacing) {
                 var again = whole
                 again.run.disk.rot(file.file, at: offset, mask: 4)
                 again.pass()
@@ -176,7 +178,7 @@ private struct Scrubbed {
                 found += numbers.count
             }
         }
-        #expect(found > 200 && named > 100)
+        #expect(found > 200 / spacing && named > 100 / spacing)
     }
 
     @Test("A write that was lost, and one that went elsewhere, are found")
