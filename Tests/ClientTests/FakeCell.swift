@@ -117,8 +117,8 @@ struct FakeState {
     var writeRequests = 0
     /// The revalidations of open files.
     var looks = 0
-    /// The polls for recalls that found none.
-    var idlePolls = 0
+    /// The reads and writes that have arrived, including those that a slow disk still delays.
+    var diskRequests = 0
     /// The reads of data, with the index of their server.
     var dataReads: [(server: Int, request: ReadRequest)] = []
     /// The payload bytes in the reply to each `PageRequest`.
@@ -211,7 +211,11 @@ final class FakeCell: Sendable {
     private func delay(of frame: Frame) -> Interval? {
         if Self.isParked(frame) { return .milliseconds(20) }
         let usesDisk = frame.kind == .writeRequest || (try? ReadRequest(frame))?.count ?? 0 > 0
-        return usesDisk ? state.withLock { $0.faults.diskLatency } : nil
+        guard usesDisk else { return nil }
+        return state.withLock { state in
+            state.diskRequests += 1
+            return state.faults.diskLatency
+        }
     }
     func setFaults(_ change: (inout Faults) -> Void) {
         state.withLock { change(&$0.faults) }
@@ -319,7 +323,6 @@ extension FakeCell {
         case .wanted where !state.volume.recalls.isEmpty:
             return .volume(.recalls(exchange(&state.volume.recalls, with: [])))
         case .wanted:
-            state.idlePolls += 1
             return .wanted(state.wanted.filter { state.appenders[$0] == session }.sorted())
         case .statistics:
             return .statistics(CellStatistics(capacity: 1, free: 1, files: 1))

@@ -89,13 +89,13 @@ private final class Writer {
     @Test("A call that waits for the lease does not hold up its return")
     func waitingCall() throws {
         let writer = try Writer()
-        // The client starts to poll for recalls only after a while.
-        try writer.recall(.flush) { $0.volume.recalls.isEmpty }
+        // The client starts to poll for recalls only after a while. This recall must have ended
+        // before the write, or the release would queue behind it.
+        try writer.recall(.flush) { $0.volume.confirmedFlushes == 1 }
         writer.cell.setFaults { $0.diskLatency = .milliseconds(500) }
         try writer.write(1, at: 0, count: 100)
-        try writer.recall(.release) { $0.volume.recalls.isEmpty }
-        // The client hands a recall on before it polls again.
-        try #require(writer.cell.counts(2, \.idlePolls))
+        // The client refuses new calls before it sends the buffered write.
+        try writer.recall(.release) { $0.volume.recalls.isEmpty && $0.diskRequests > 0 }
         try writer.write(2, at: 0, count: 100)
         try writer.recall(.flush) { state in
             state.changes.contains { if case .volume(.release) = $0 { true } else { false } }
