@@ -28,10 +28,10 @@ private final class Flushes: Sendable {
     }
     /// The error of each flush that has ended.
     var ended: [InodeID: FileError?] { outcomes.withLock { $0 } }
-    /// Waits until each flush has stored its data, and waits for a change.
+    /// Returns when each flush has stored its data and is blocked on the commit of its size.
     func waitUntilBlocked(_ client: FileSystem, _ cell: FakeCell, writes: Int) throws {
         try #require(cell.reaches { $0.writes >= writes })
-        // This reply follows those of the writes.
+        // The reply to this query follows the replies to the writes.
         _ = try client.statistics()
         try #require(eventually { observed.withLock { $0.count } == threads.withLock { $0.count } })
         // A blocked call wakes periodically to check its deadline, and sleeps again.

@@ -94,7 +94,7 @@ private final class Writer {
         try writer.recall(.flush) { $0.volume.confirmedFlushes == 1 }
         writer.cell.setFaults { $0.diskLatency = .milliseconds(500) }
         try writer.write(1, at: 0, count: 100)
-        // The client refuses new calls before it sends the buffered write.
+        // The drain blocks new calls before it sends the buffered write.
         try writer.recall(.release) { $0.volume.recalls.isEmpty && $0.diskRequests > 0 }
         try writer.write(2, at: 0, count: 100)
         try writer.recall(.flush) { state in

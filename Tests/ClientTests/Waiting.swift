@@ -20,7 +20,7 @@ extension FakeCell {
         eventually { state.withLock { holds($0) } }
     }
 
-    /// Waits until a counter has grown by so much.
+    /// Returns whether a counter has increased by `more` within the limit.
     func counts(_ more: Int, _ counter: KeyPath<FakeState, Int>) -> Bool {
         let goal = state.withLock { $0[keyPath: counter] } + more
         return reaches { $0[keyPath: counter] >= goal }
