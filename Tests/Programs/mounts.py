@@ -9,7 +9,7 @@ import urllib.request
 from contextlib import suppress
 from pathlib import Path
 
-from support import CELL, FOLDER, PROGRAM, eventually, martlet
+from support import CELL, FOLDER, PROGRAM, eventually, martlet, of_threads
 
 MNT_FORCE, MNT_DETACH = 1, 2
 
@@ -61,8 +61,7 @@ class Mount:
         self.process.wait(60)
 
     def children(self):
-        tasks = Path(f"/proc/{self.process.pid}/task").glob("*/children")
-        return [int(pid) for task in tasks for pid in task.read_text().split()]
+        return [int(pid) for pid in of_threads(self.process.pid, "children").split()]
 
     def servers_so_far(self):
         return len(re.findall(r"\b(mounted|taken over) path=", self.log.read_text()))

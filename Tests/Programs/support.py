@@ -100,13 +100,19 @@ def waits_for_mount(thread):
     return False
 
 
+def of_threads(process, name):
+    """The content of a file in /proc for each thread. Any of them may end meanwhile."""
+    texts = []
+    with suppress(FileNotFoundError, ProcessLookupError):
+        for thread in Path(f"/proc/{process}/task").iterdir():
+            with suppress(FileNotFoundError, ProcessLookupError):
+                texts.append((thread / name).read_text())
+    return "".join(texts)
+
+
 def thread_states(process):
     """The lines of /proc that give the name and the state of each thread."""
-    lines = []
-    for file in Path(f"/proc/{process}/task").glob("*/stat"):
-        with suppress(FileNotFoundError, ProcessLookupError):
-            lines.append(file.read_text())
-    return "".join(lines)
+    return of_threads(process, "stat")
 
 
 def is_invalidating(mount):
