@@ -28,7 +28,7 @@ SIMULATOR = ("Tests/Simulation", "Tests/DiskModel", "tools/simulate")
 # What tests read besides PRODUCT and their own sources.
 UNIT_TESTS_READ = (*SIMULATOR, "Tests/Exploration", "Tests/Vectors")
 CLUSTER_TESTS_READ = (
-    *(f"Tests/Programs/{name}.py" for name in ("run", "support", "mounts")),
+    "Tests/Programs/run.py",
     *("Tests/Released", "Tests/S3", "tools/bench/s3_client.py"),
     *("tools/lossyfs", "tools/reconnect", "tools/workload", "tools/monitoring"),
     *("tools/check-alike", "tools/check-coherence", "tools/concurrency.py", "tools/shrinking.py"),
@@ -115,10 +115,15 @@ BUILDS = {
 
 @cache
 def with_programs(file: str) -> tuple[str, ...]:
-    """A file of the cluster tests, and the programs that it calls."""
-    modules = sorted(set(re.findall(r'"(\w+)\.', (ROOT / file).read_text())))
-    programs = [f"Tests/Programs/{module}.py" for module in modules]
-    return (file, *(program for program in programs if (ROOT / program).exists()))
+    """A file of the cluster tests, the programs that it calls, and the modules that they import."""
+    files = [file]
+    for path in files:
+        pattern = r"^(?:from|import) (\w+)" if path.endswith(".py") else r'"(\w+)\.'
+        for module in sorted(set(re.findall(pattern, (ROOT / path).read_text(), re.M))):
+            program = f"Tests/Programs/{module}.py"
+            if program not in files and (ROOT / program).exists():
+                files.append(program)
+    return tuple(files)
 
 
 @cache
