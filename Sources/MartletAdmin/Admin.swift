@@ -97,7 +97,7 @@ package struct Admin: SetSource, Sendable {
         }
     }
 
-    func facts() throws(MartletError) -> CellFacts {
+    package func facts() throws(MartletError) -> CellFacts {
         try request("facts") { () throws(FileError) in try fileSystem.admin.facts(cancellation) }
     }
 

@@ -78,6 +78,11 @@ import Testing
                 try run([older, "volume", "create", "/", "--yes", "--cell", cell.path])
                 try cell.martlet("snapshot", "create", "/", "before")
             }
+            if try run([older, "--version"]).output.contains(/protocol [56]/) {
+                // The following runs of `up` would fail if this one were remembered.
+                let refused = try cell.attempt(["up", cell.path, "--s3", "27480"])
+                #expect(refused.status == 3 && refused.errors.contains("upgrade all masters"))
+            }
             for server in cell.members where server != "mount" {
                 try cell.settled()
                 try cell.kill(server)

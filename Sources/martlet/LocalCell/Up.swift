@@ -98,16 +98,17 @@ struct Up: ParsableCommand {
             if isNew { starter.undo() }
             throw error
         }
+        description = starter.description
         var gatewayLines: [String] = []
-        if let port = description.s3Port {
+        if let port = s3 ?? description.s3Port {
             do throws(MartletError) {
                 gatewayLines = try start(
-                    LocalGateway(folder: folder, port: port), until: starter.end)
+                    LocalGateway(folder: folder, port: port), &description, until: starter.end)
             } catch {
                 lacks.append("the S3 gateway was not started: \(error.message)")
             }
         }
-        report(folder, starter.description, gatewayLines)
+        report(folder, description, gatewayLines)
         guard !lacks.isEmpty else { return }
         throw MartletError(
             .partlyDone,
@@ -116,10 +117,14 @@ struct Up: ParsableCommand {
     }
 
     /// Returns the lines that explain how to use the gateway. Without --s3, no key is created, so a
-    /// revoked one stays revoked.
-    private func start(_ gateway: LocalGateway, until end: Instant) throws(MartletError) -> [String]
-    {
+    /// revoked one stays revoked. The port is therefore recorded only once the key exists.
+    private func start(
+        _ gateway: LocalGateway, _ description: inout CellDescription, until end: Instant
+    ) throws(MartletError) -> [String] {
         let credentials = s3 == nil ? nil : try gateway.provision()
+        if exchange(&description.s3Port, with: gateway.port) != gateway.port {
+            try gateway.folder.write(description)
+        }
         try gateway.start(until: end)
         let heading = "S3 endpoint \(gateway.endpoint) serves \(LocalGateway.root)"
         guard let credentials else { return [heading] }
@@ -231,14 +236,14 @@ struct Sizing {
             chunkServers: (1...count.servers).map {
                 Member(id: $0, name: "chunkserver-\($0)", address: ports.next(disks ?? 1))
             },
-            mount: mount.map { MountRecord(path: $0, options: mountOptions) }, s3Port: s3Port)
+            mount: mount.map { MountRecord(path: $0, options: mountOptions) }, s3Port: nil)
         unlink(folder.keyPath)
         try KeyFile.make(at: folder.keyPath, cell: description.cell)
         try folder.write(description)
         return description
     }
 
-    /// A cell that is there: more chunk servers, another mount or S3 port; nothing else can change.
+    /// A cell that is there: more chunk servers or another mount; nothing else can change.
     func grow(
         _ old: CellDescription, in folder: CellFolder
     ) throws(MartletError) -> CellDescription {
@@ -264,13 +269,13 @@ struct Sizing {
         try same(segmentSize, old.segmentSize ?? 0, "--segment-size")
         try same(capacity, old.capacity ?? 0, "--capacity")
         var new = old
-        new.s3Port = s3Port ?? old.s3Port
         let has = old.chunkServers.count
         if let wanted = chunkServers, wanted < has {
             throw MartletError(.usage, "the cell has \(has) chunk servers; `up` cannot remove any")
         }
         if let wanted = chunkServers, wanted > has {
-            var ports = try FreePorts(count: (wanted - has) * old.disks, except: new.s3Port)
+            var ports = try FreePorts(
+                count: (wanted - has) * old.disks, except: s3Port ?? old.s3Port)
             var number = old.chunkServers.map(\.id).max() ?? 0
             for _ in has..<wanted {
                 number += 1
@@ -283,7 +288,7 @@ struct Sizing {
             }
         }
         if let mount { new.mount = MountRecord(path: mount, options: mountOptions) }
-        if mount != nil || s3Port != nil || new.chunkServers.count > has { try folder.write(new) }
+        if mount != nil || new.chunkServers.count > has { try folder.write(new) }
         return new
     }
 }
