@@ -140,10 +140,11 @@ public struct MartletError: Error, CustomStringConvertible, Sendable {
         }
     }
 
-    /// The leader does not support a request yet.
+    /// The leader or a follower does not support a request yet.
     package static var olderMasters: MartletError {
         MartletError(
-            .failed, "the leading master runs an older release; upgrade all masters first")
+            .failed,
+            "a master runs an older release (martlet health names it); upgrade all masters first")
     }
 
     package static func text(of code: Int32) -> String { String(cString: strerror(code)) }

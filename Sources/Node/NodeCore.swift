@@ -43,6 +43,8 @@ package struct NodeSurroundings: Hashable, Sendable {
     package var rotatingPeers: Set<Peer> = []
     /// The IP address of each connected client, or "unix". Only masters receive it.
     package var clientHosts: [ConnectionID: String] = [:]
+    /// The processes that this server has recently refused for their release.
+    package var refused: [OlderRelease] = []
 
     /// Surroundings without keys or clients.
     package init(space: DiskSpace, connections: ConnectionCounts) {

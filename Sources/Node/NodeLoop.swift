@@ -105,6 +105,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private var unflushed: [Link] = []
     private var admission: Admission
     private var gate = KeyGate()
+    private var hosts = HostWatch()
     private var hasVolumes = false
     /// After a change, the core receives this at the start of the next turn.
     private var surroundings = NodeSurroundings(space: DiskSpace(), connections: ConnectionCounts())
@@ -293,6 +294,8 @@ extension NodeLoop {
         surroundings.memoryPercent = UInt8(
             clamping: Measure.residentBytes * 100 / max(1, Hardware.memory))
         surroundings.keys = dialer.credentials.keys.fingerprints
+        hosts.expire(now: now)
+        surroundings.refused = hosts.refused
         if surroundings != previous { hasNewSurroundings = true }
         if surroundings.keys != previous.keys {
             for link in links where !link.closeIfKeyRetired() { reportKeys(on: link) }
@@ -548,7 +551,10 @@ extension NodeLoop {
     /// Refuses older releases, invalid client keys, duplicate identities, and connections from this
     /// process itself.
     package func admit(_ caller: ProvenPeer) -> Refused? {
-        if let refusal = refusal(ofVersion: caller.version) { return refusal }
+        if let refusal = refusal(ofVersion: caller.version) {
+            hosts.noteRefusal(of: caller, now: NodeTime.current.now)
+            return refusal
+        }
         guard caller.identity.role != .client else { return admit(client: caller) }
         let name = "\(caller.identity.role.words) \(caller.identity.node)"
         if caller.identity == identity, caller.instance == dialer.credentials.instance {

@@ -96,6 +96,9 @@ import Testing
                         "log format \(Feature.newestFormat)")
             }
             #expect(try cell.martlet("status").output.contains("goal 3"))
+            try eventually("health names the mount, and no server, as left to upgrade") {
+                try cell.attempt(["health"]).output.contains(/older release client \d+ \(.*mnt\)/)
+            }
             try cell.martlet("maintenance", "start", "chunkserver-1", "--for", "1s")
             try shareFiles(withOlder: cell.mount, cell)
             if hasVolumes {

@@ -90,6 +90,7 @@ struct WayTests {
         #expect(text.contains("upgrade"))
         #expect(throws: TransportError.refused(.version, text)) { try client.connect(by: older) }
         #expect(new.isOpen)
+        #expect(node.journal.saw { _ in node.surroundings?.refused.map(\.version) == [5] })
     }
 
     @Test("A client that is held back for long is told that the server is busy")

@@ -14,7 +14,7 @@ func formatRows() throws {
         PermitSecret.fields.shape, CellDiagnostics.fields.shape, ClientReport.fields.shape,
         PathProbe.fields.shape, FaultNotice.fields.shape, RelayEnvelope.fields.shape,
         KeyListUpdate.fields.shape, KeyListRequest.fields.shape, KeySelection.fields.shape,
-        KeyUse.fields.shape, GrayFaults.fields.shape,
+        KeyUse.fields.shape, GrayFaults.fields.shape, HostFacts.fields.shape,
         LinkProbe.fields.shape, AuditRequest.fields.shape, AuditReply.fields.shape,
         RestoreLosses.fields.shape, SetSummary.fields.shape, SetFault.fields.shape,
         LearnerProgress.fields.shape, SlowMember.fields.shape,

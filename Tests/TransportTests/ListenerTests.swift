@@ -110,7 +110,7 @@ struct ListenerTests {
         caller.send(Frame(kind: .hello, head: [version, 0, 99]).bytes)
         let refusal = try #require(try caller.refusal())
         #expect(refusal.reason == .version)
-        #expect(refusal.text.hasPrefix("protocol version \(version) is not supported"))
+        #expect(refusal.text.hasPrefix("this release is too old"))
         #expect(refusal.text.hasSuffix("upgrade martlet on the host that connects"))
     }
 

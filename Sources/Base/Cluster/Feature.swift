@@ -21,9 +21,11 @@ package enum Feature: Sendable {
     case leaderLease, keptPages, nameLeases, overlays, snapshotListings, footprints,
         checkpointRequests
     case concurrentConversions, successions, publications, keyOwners, fencedGrants
+    // Protocol 8, log format 5.
+    case hostFacts
 
     /// The log format that this release writes.
-    package static let newestFormat: UInt16 = 4
+    package static let newestFormat: UInt16 = 5
 
     @inline(__always) package var format: UInt16 {
         switch self {
@@ -41,6 +43,7 @@ package enum Feature: Sendable {
         case .checkpointRequests, .volumeKeys: 4
         case .leaderLease, .keptPages, .nameLeases, .overlays, .snapshotListings, .footprints: 4
         case .concurrentConversions, .successions, .publications, .keyOwners, .fencedGrants: 4
+        case .hostFacts: 5
         }
     }
 

@@ -18,6 +18,8 @@ package struct CellOverview {
     package var archive = ArchiveStatus()
     package var gray = GrayFaults()
     package var space = SpaceFacts()
+    /// Nil if the leader runs an older release.
+    package var hosts: HostFacts? = HostFacts()
     /// The network addresses that accept connections although their servers are down.
     package var listening: Set<String> = []
     /// Sorted by name.

@@ -7,13 +7,6 @@ import Transport
 import Wire
 
 extension CellOverview {
-    var grayFindings: [HealthFinding] {
-        let codes: [HealthFinding.Code] = [
-            .serverFlapping, .linkBroken, .diskSlow, .clientCannotReach,
-        ]
-        return codes.filter { !grayFaults($0).isEmpty }.map(HealthFinding.diagnosed)
-    }
-
     func grayFaults(_ code: HealthFinding.Code) -> [HealthFault] {
         switch code {
         case .linkBroken:

@@ -39,7 +39,7 @@ struct HealthFault {
 extension CellOverview {
     /// The instances of a diagnostic finding; empty for other codes.
     func faults(_ code: HealthFinding.Code) -> [HealthFault] {
-        diagnosedFaults(code) + grayFaults(code) + space.faults(code)
+        diagnosedFaults(code) + grayFaults(code) + hostFaults(code) + space.faults(code)
     }
 
     private func diagnosedFaults(_ code: HealthFinding.Code) -> [HealthFault] {

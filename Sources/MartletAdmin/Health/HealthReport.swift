@@ -42,6 +42,7 @@ package struct HealthReport: PlainReport {
     private var redundancy: RedundancyReport?
     private var muted: [String] = []
     private var notes: [String] = []
+    private var olderReleases: [JSON] = []
 
     /// Without `withPaths`, damaged files are named by inode, which avoids a walk of the tree.
     package init(_ admin: Admin, withPaths: Bool) throws(MartletError) {
@@ -49,6 +50,8 @@ package struct HealthReport: PlainReport {
         overview.archive = try admin.archiveStatus() ?? ArchiveStatus()
         if case .grayFaults(let gray) = try admin.reply(to: .grayFaults) { overview.gray = gray }
         if case .space(let space) = try admin.reply(to: .space) { overview.space = space }
+        overview.hosts =
+            if case .hosts(let hosts) = try admin.reply(to: .hosts) { hosts } else { nil }
         overview.listening = overview.findListeners()
         try self.init(
             overview, admin, try DamagedFile.all(overview, admin, withPaths: withPaths),
@@ -97,10 +100,11 @@ package struct HealthReport: PlainReport {
         level = isCritical ? .critical : lines.isEmpty ? .ok : .warning
         self.lines = lines
         muted = mutes.map(\.code)
+        olderReleases = overview.olderReleases
         redundancy = RedundancyReport(overview.status, overview.operations)
         notes = [
             overview.operations.pausedPlan, overview.maintenanceNote, restore.note,
-            overview.space.note,
+            overview.space.note, overview.upgradeNote,
         ].compactMap {
             $0
         }
@@ -152,6 +156,7 @@ package struct HealthReport: PlainReport {
         JSON([
             "schema": 1, "health": "\(level)".uppercased(), "exit": Int(level.rawValue),
             "redundancy": redundancy?.json, "findings": lines.map(\.json), "muted": muted,
+            "older_releases": olderReleases,
         ])
     }
 
@@ -213,7 +218,10 @@ extension CellOverview {
         if archive.isBehind, !facts.isLeaderNew {
             facts.diagnosed.append(.diagnosed(.archiveBehind))
         }
-        facts.diagnosed += grayFindings.filter { [known = facts.diagnosed] in !known.contains($0) }
+        let known = facts.diagnosed.map(\.code)
+        facts.diagnosed += HealthFinding.Code.allCases.filter {
+            !known.contains($0) && !(grayFaults($0) + hostFaults($0)).isEmpty
+        }.map(HealthFinding.diagnosed)
         facts.replaced = Set(replacedServers.map(\.id))
         facts.lost += replacedServers.flatMap(\.disks).map(\.disk)
         for server in down { facts.resting[server.id] = maintenanceLeft(of: server) }

@@ -136,6 +136,10 @@ struct HealthText {
         let disk = finding.disks.first.map { overview.name(of: $0) } ?? ""
         let set = finding.sets.first?.description ?? ""
         switch finding.code {
+        case .releaseRefused,
+            .serverDown where overview.areRefused(finding):
+            return "upgrade martlet on that host, and restart the process; until then, the cell "
+                + "refuses it"
         case .masterDown where overview.areRunning(finding),
             .serverDown where overview.areRunning(finding):
             return "the process is running: read its log, " + Self.linkAdvice

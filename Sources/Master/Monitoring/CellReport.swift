@@ -60,6 +60,7 @@ package struct CellReport {
         switch query {
         case .diagnostics: .diagnostics(diagnostics)
         case .grayFaults: .grayFaults(grayFaults)
+        case .hosts: .hosts(hosts)
         case .clients(let last):
             .clients(metadata.clients(after: last).map { detail(of: $0.session, $0.label) })
         case .expiredKeys: .expiredKeys(metadata.keys.expiredKeys.suffix(ClientKey.bound))
@@ -149,6 +150,30 @@ package struct CellReport {
             local.log.paths.isDeaf($0, now: context.now)
         }
         return GrayFaults(masters: deaf, disks: cluster.impairedDisks, clients: clients)
+    }
+
+    package var hosts: HostFacts {
+        var releases = local.resources.surroundings.refused.filter {
+            // The server may have been upgraded since.
+            $0.role != .chunkServer || context.versions[.server(ServerID(rawValue: $0.node))] == nil
+        }
+        func add(_ role: PeerRole, _ node: UInt64, _ version: UInt16?, label: String = "") {
+            guard let version, version < Hello.versions.upperBound else { return }
+            releases.append(OlderRelease(role: role, node: node, version: version, origin: label))
+        }
+        for master in local.masters.members.map(\.id) {
+            add(.master, UInt64(master.rawValue), context.versions[.master(master)])
+        }
+        var processes: Set<UInt64> = []
+        for server in servers.up where processes.insert(server.unit).inserted {
+            add(.chunkServer, server.rawValue, context.versions[.server(server)])
+        }
+        for session in metadata.sessions.views {
+            add(
+                .client, session.id.rawValue, leader.sessions.versions[session.id],
+                label: session.label)
+        }
+        return HostFacts(releases: releases)
     }
 
     private var diagnostics: CellDiagnostics {

@@ -9,9 +9,9 @@ import Wire
 struct SessionRegistry: Sendable {
     private static let tickInterval = Interval.seconds(1)
 
-    /// Each session's host and support for volumes, if it was opened or renewed under this leader.
+    /// Each session's host and protocol version, if it was opened or renewed under this leader.
     private(set) var hosts: [SessionID: String] = [:]
-    private(set) var supportsVolumes: [SessionID: Bool] = [:]
+    private(set) var versions: [SessionID: UInt16] = [:]
     /// Whether each session renews the label of a file when it opens the file for writing (V27).
     private(set) var renewsLabels: [SessionID: Bool] = [:]
     private(set) var reports = ClientReports()
@@ -27,13 +27,18 @@ struct SessionRegistry: Sendable {
         (lastTick, nextFullCheck) = (context.now, context.now)
     }
 
-    /// Records a session's host and its support for volumes. Logs an event for a join token.
+    /// Nil until the session has been opened or renewed under this leader.
+    func supportsVolumes(_ session: SessionID) -> Bool? {
+        versions[session].map { $0 >= Feature.volumes.version }
+    }
+
+    /// Records a session's host and protocol version. Logs an event for a join token.
     mutating func register(
         _ session: SessionID, at address: ReplyAddress, _ local: LocalMaster,
         _ context: inout MasterContext
     ) {
         guard context.metadata.sessions.contains(session) else { return }
-        supportsVolumes[session] = !context.isOlder(address.peer, than: .volumes)
+        versions[session] = context.versions[address.peer] ?? Hello.versions.upperBound
         renewsLabels[session] =
             renewsLabels[session] != false
             && !context.isOlder(address.peer, than: .concurrentConversions)
@@ -73,7 +78,7 @@ struct SessionRegistry: Sendable {
     mutating func end(_ session: SessionID) {
         reports.remove(session)
         renewsLabels[session] = nil
-        (hosts[session], supportsVolumes[session]) = (nil, nil)
+        (hosts[session], versions[session]) = (nil, nil)
     }
 
     /// Advances the log time while any deadline depends on it.
@@ -95,7 +100,7 @@ struct SessionRegistry: Sendable {
         let count = table.fenceVersion - exchange(&seenFences, with: table.fenceVersion)
         var candidates = Array(table.fences.suffix(Int(clamping: count)))
         if context.now >= nextFullCheck || count > table.fences.count {
-            candidates = tracked() + reports.sessions + supportsVolumes.keys.sorted()
+            candidates = tracked() + reports.sessions + versions.keys.sorted()
             nextFullCheck =
                 context.now + .milliseconds(10) * Int64(context.metadata.counts.sessions)
         }

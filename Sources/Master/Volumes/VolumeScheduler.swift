@@ -117,11 +117,11 @@ struct VolumeScheduler: Sendable {
                 return .refused(Refusal(.olderServer, UInt64(server.id.rawValue)))
             }
             let all = context.metadata.sessions.views.map(\.id)
-            if let older = all.first(where: { sessions.supportsVolumes[$0] == false }) {
+            if let older = all.first(where: { sessions.supportsVolumes($0) == false }) {
                 return .refused(Refusal(.olderClient, older.rawValue))
             }
             // A client's version is unknown until it renews its session with this leader.
-            return all.contains { sessions.supportsVolumes[$0] == nil } ? .retry : nil
+            return all.contains { sessions.supportsVolumes($0) == nil } ? .retry : nil
         case .remove(let volume):
             let table = context.metadata.tree.volumes
             let hadGoal = table[volume]?.goalBarrier ?? .none != .none

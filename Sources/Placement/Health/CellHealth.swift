@@ -160,6 +160,7 @@ package struct HealthFinding: Hashable, Sendable {
         case mastersNearlyFull = "MASTERS_NEARLY_FULL"
         case serverDown = "SERVER_DOWN"
         case serverRefused = "SERVER_REFUSED"
+        case releaseRefused = "RELEASE_REFUSED"
         case serverUnreachable = "SERVER_UNREACHABLE"
         case serverFlapping = "SERVER_FLAPPING"
         case linkBroken = "LINK_BROKEN"

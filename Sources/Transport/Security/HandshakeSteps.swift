@@ -202,11 +202,11 @@ struct ListenerHandshake {
         let version = try reader.read(UInt16.self)
         let versions = credentials.versions
         guard versions.contains(version) else {
-            let (oldest, newest) = (versions.lowerBound, versions.upperBound)
-            let older = version < oldest ? "host that connects" : "server"
+            // A refused caller offers ever lower versions, so its last one says nothing about it.
             let text =
-                "protocol version \(version) is not supported; this release supports "
-                + "\(oldest) to \(newest): upgrade martlet on the \(older)"
+                version < versions.lowerBound
+                ? "this release is too old for the cell: upgrade martlet on the host that connects"
+                : "protocol version \(version) is not supported: upgrade martlet on the server"
             return .refuse(Refused(reason: .version, text: text))
         }
         let hello = try Hello(frame)

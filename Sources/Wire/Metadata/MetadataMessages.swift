@@ -165,6 +165,7 @@ package struct MetadataRequest: Message {
         case .query(.cell(.grayFaults)): Feature.faultHistory.version
         case .query(.cell(.space)): Feature.spaceReserve.version
         case .query(.cell(.keys)), .query(.cell(.keyUse)): Feature.keyLists.version
+        case .query(.cell(.hosts)): Feature.hostFacts.version
         case .query(.abandoned): Feature.keptPages.version
         case .query(.cell), .query(.report): Feature.diagnostics.version
         case .query(.openForWriting), .query(.writing), .query(.flushed),

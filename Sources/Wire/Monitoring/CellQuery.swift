@@ -28,6 +28,8 @@ package enum CellQuery: Hashable, Coded {
     case keys(KeySelection)
     /// One page in the order of key numbers. Requires `Feature.keyLists`.
     case keyUse(after: UInt64?)
+    /// Requires `Feature.hostFacts`.
+    case hosts
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -44,6 +46,7 @@ package enum CellQuery: Hashable, Coded {
         case .space: writer.write(13 as UInt8)
         case .keys(let selection): writer.put(tag: 24, selection)
         case .keyUse(let last): writer.put(tag: 25, last)
+        case .hosts: writer.write(26 as UInt8)
         }
     }
 
@@ -62,6 +65,7 @@ package enum CellQuery: Hashable, Coded {
         case 13: self = .space
         case 24: self = try .keys(reader.get())
         case 25: self = try .keyUse(after: reader.get())
+        case 26: self = .hosts
         case let tag: throw .invalid(field: "cell query", value: UInt64(tag))
         }
     }
@@ -83,6 +87,7 @@ package enum CellReply: Hashable, Coded {
     case space(SpaceFacts)
     case keys([ClientKey])
     case keyUse([KeyUse])
+    case hosts(HostFacts)
 
     /// The maximum number of servers in one page of the status.
     package static let statusPage = 1_024
@@ -109,6 +114,7 @@ package enum CellReply: Hashable, Coded {
         case .space(let facts): writer.put(tag: 13, facts)
         case .keys(let keys): writer.put(tag: 24, keys)
         case .keyUse(let rows): writer.put(tag: 25, rows)
+        case .hosts(let facts): writer.put(tag: 26, facts)
         case .faults(let faults, let next): writer.put(tag: 8, faults, next)
         }
     }
@@ -128,6 +134,7 @@ package enum CellReply: Hashable, Coded {
         case 13: self = try .space(reader.get())
         case 24: self = try .keys(reader.get(atMost: ClientKey.bound))
         case 25: self = try .keyUse(reader.get(atMost: KeyUse.page))
+        case 26: self = try .hosts(reader.get())
         case let tag: throw .invalid(field: "cell reply", value: UInt64(tag))
         }
     }
