@@ -21,7 +21,7 @@ package struct ThreadError: Error, Hashable, Sendable, CustomStringConvertible {
     package func exitProcess() -> Never {
         let line = "martlet: \(self)\n"
         _ = write(STDERR_FILENO, line, line.utf8.count)
-        _exit(1)
+        endProcess(1)
     }
 }
 

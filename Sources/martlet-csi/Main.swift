@@ -5,6 +5,7 @@ import ArgumentParser
 import CSIDriver
 import Glibc
 import MartletKit
+import Platform
 import Transport
 
 @main struct MartletCSI: ParsableCommand {
@@ -65,8 +66,7 @@ struct ProcessOptions: ParsableArguments {
         try start()
         Termination.wait()
         withExtendedLifetime(door, stop)
-        // Exit handlers would free the state of libcrypto while other threads use it.
-        _exit(0)
+        endProcess(0)
     }
 }
 

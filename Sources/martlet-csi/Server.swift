@@ -6,6 +6,7 @@ import GRPCNIOTransportHTTP2Posix
 import GRPCProtobuf
 import Glibc
 import Logging
+import Platform
 import SwiftProtobuf
 
 /// All methods are unary. The router answers any other method with UNIMPLEMENTED.
@@ -61,7 +62,7 @@ struct Server: Sendable {
                 log.info("stopped before serving \(path)")
             } catch {
                 log.critical("cannot serve \(path): \(error)")
-                _exit(1)
+                endProcess(1)
             }
         }
         log.info("serving \(path)")

@@ -46,6 +46,37 @@ import Testing
         }
     }
 
+    @Test("A server whose log is blocked keeps serving, and counts the lines that it drops")
+    func blockedLog() throws {
+        try with { cell, key in
+            let log = cell.folder + "/log"
+            #expect(mkfifo(log, 0o600) == 0)
+            let pipe = open(log, O_RDWR | O_NONBLOCK | O_CLOEXEC)
+            defer { close(pipe) }
+            while write(pipe, "\n", 1) == 1 {}
+            let running = try cell.start(master(cell, key, ["--log", log]))
+            try cell.martlet("mkdir", "/d", "--cell", "127.0.0.1:27471", "--key", key)
+            // Each signal logs a line.
+            try eventually("lines are dropped") {
+                for _ in 0..<2_000 {
+                    running.signal(SIGUSR1)
+                    sched_yield()
+                }
+                return try run(["curl", "-s", "http://127.0.0.1:27471/metrics"]).output
+                    .contains(/\nmartlet_log_dropped_lines_total [1-9]/)
+            }
+            var (text, buffer) = ("", [UInt8](repeating: 0, count: 1 << 16))
+            try eventually("the log says so") {
+                let count = max(0, read(pipe, &buffer, buffer.count))
+                text = text.suffix(100) + String(decoding: buffer[..<count], as: UTF8.self)
+                return text.contains("lines were dropped")
+            }
+            while write(pipe, "\n", 1) == 1 {}
+            running.signal(SIGTERM)
+            #expect(try running.wait(limit: 20).status == 0)
+        }
+    }
+
     @Test("--must-exist: no server starts where a disk is not mounted, and nothing is made there")
     func mustExist() throws {
         try with { cell, key in

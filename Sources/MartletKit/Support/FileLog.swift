@@ -1,9 +1,9 @@
-// The log of a process: lines to standard error, or to a file that is rotated by size, or by
-// somebody else who then says so (`reopenLog`).
+// The log of a process: standard error, or a file that is rotated by size or reopened on request.
 //
 // Invariants:
-//  1. One write(2) a line, so that lines of several threads do not mix.
-//  2. With a file, standard error goes there too: what the runtime says when it traps is kept.
+//  1. Only the log's own thread writes or reopens it, so a blocked log stops no other thread.
+//  2. Each line is one write(2), so the lines of several processes do not mix.
+//  3. With a file, standard error goes there too. That keeps the runtime's message of a crash.
 
 import Base
 import Glibc
@@ -11,43 +11,49 @@ import Logging
 import Platform
 import Synchronization
 
-/// Where lines go.
-private final class LogFile: Sendable {
+private let wantsReopening = Atomic(false)
+
+private struct LogFile {
     /// Beyond this the file is renamed to `.1`, and `.1` to `.2`, and so on.
     private static let bound = 16 << 20
     private static let kept = 4
 
     private let path: String?
-    /// Of the file, as far as this process wrote it.
-    private let size: Mutex<Int>
+    /// The size of the file, as far as this process has written it.
+    private var size: Int
+    /// The number of dropped lines that the log has mentioned.
+    private var mentioned: UInt64 = 0
 
-    init(path: String?) {
-        self.path = path
-        size = Mutex(0)
-        reopen()
-    }
+    init(path: String?) { (self.path, size) = (path, path.map(Self.direct) ?? 0) }
 
-    func write(_ line: String) {
-        let bytes = Array(line.utf8)
-        size.withLock { size in
-            _ = bytes.withUnsafeBytes { Glibc.write(2, $0.baseAddress, $0.count) }
-            size += bytes.count
-            guard let path, size > Self.bound else { return }
-            // It may have been cut since.
-            size = Self.realSize
-            guard size > Self.bound else { return }
-            for number in (1..<Self.kept).reversed() {
-                rename("\(path).\(number)", "\(path).\(number + 1)")
-            }
-            rename(path, "\(path).1")
+    /// Returns the number of lines that could not be written.
+    mutating func write(_ lines: [String], dropped: UInt64) -> Int {
+        if wantsReopening.exchange(false, ordering: .relaxed), let path {
             size = Self.direct(to: path)
         }
+        let failed = lines.count { !$0.isEmpty && !write($0) }
+        let notice =
+            "\(dropped - mentioned) lines were dropped, because the log was blocked or full"
+        if dropped > mentioned, write("\(logTime()) warning log: \(notice)\n") {
+            mentioned = dropped
+        }
+        return failed
     }
 
-    /// Goes on in the file that has its name now.
-    func reopen() {
-        guard let path else { return }
-        size.withLock { $0 = Self.direct(to: path) }
+    private mutating func write(_ line: String) -> Bool {
+        let count = line.utf8.count
+        guard Glibc.write(2, line, count) == count else { return false }
+        size += count
+        guard let path, size > Self.bound else { return true }
+        // Another program may have truncated the file.
+        size = Self.realSize
+        guard size > Self.bound else { return true }
+        for number in (1..<Self.kept).reversed() {
+            rename("\(path).\(number)", "\(path).\(number + 1)")
+        }
+        rename(path, "\(path).1")
+        size = Self.direct(to: path)
+        return true
     }
 
     /// Makes standard error a file; how long that is. Where it can't be opened all stays as it is.
@@ -65,10 +71,14 @@ private final class LogFile: Sendable {
     }
 }
 
+private func logTime() -> String {
+    Timestamp(nanoseconds: WallClock.now().nanoseconds / 1_000_000 * 1_000_000).rfc3339
+}
+
 /// Formats lines.
 private struct LineHandler: LogHandler {
     let label: String
-    let file: LogFile
+    let writer: LineWriter<String>
     var metadata: Logger.Metadata = [:]
     var logLevel: Logger.Level
 
@@ -78,26 +88,28 @@ private struct LineHandler: LogHandler {
     }
 
     func log(event: LogEvent) {
-        let milliseconds = WallClock.now().nanoseconds / 1_000_000
-        let time = Timestamp(nanoseconds: milliseconds * 1_000_000).rfc3339
-        var line = "\(time) \(event.level) \(label): \(event.message)"
+        var line = "\(logTime()) \(event.level) \(label): \(event.message)"
         let all = metadata.merging(event.metadata ?? [:]) { _, new in new }
         for (key, value) in all.sorted(by: { $0.key < $1.key }) { line += " \(key)=\(value)" }
-        file.write(line + "\n")
+        writer.add(line + "\n")
     }
 }
 
-private let current = Mutex<LogFile?>(nil)
-
-/// The log's file was renamed or removed: it is made anew. From any thread; nothing happens where
-/// lines go to standard error.
-package func reopenLog() { current.withLock { $0 }?.reopen() }
+/// Creates the log's file again, after it was renamed or removed. Has no effect on standard error.
+package func reopenLog() {
+    wantsReopening.store(true, ordering: .relaxed)
+    ProcessLog.writer?.add("")
+}
 
 /// Sends all loggers of the process to a file, or to standard error.
 package func startLogging(to path: String?) {
     let name = getenv("MARTLET_LOG_LEVEL").map { String(cString: $0) } ?? "info"
     let level = Logger.Level(rawValue: name) ?? .info
-    let file = LogFile(path: path)
-    current.withLock { $0 = file }
-    LoggingSystem.bootstrap { LineHandler(label: $0, file: file, logLevel: level) }
+    let file = Monitor(LogFile(path: path))
+    let writer = LineWriter<String>("log", backlog: 8_192) { lines, dropped in
+        file.withLock { $0.write(lines, dropped: dropped) }
+    }
+    ProcessLog.writer = writer
+    atexit { ProcessLog.writer?.drain() }
+    LoggingSystem.bootstrap { LineHandler(label: $0, writer: writer, logLevel: level) }
 }

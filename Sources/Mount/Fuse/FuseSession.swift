@@ -50,7 +50,9 @@ package struct MountSettings: Sendable {
         defer { started.signal() }
         if let parent = links.parent, links.requester == nil {
             NamedThread.detach("parent") {
-                while !started.wait(atMost: .poll) { if parent.socket.isClosedByPeer { _exit(1) } }
+                while !started.wait(atMost: .poll) {
+                    if parent.socket.isClosedByPeer { endProcess(1) }
+                }
             }
         }
         return try MountSignals.whileTerminable(body)
@@ -233,7 +235,7 @@ package final class FuseSession: Sendable {
                 }
             } catch {
                 // `kill -9` of the keeper ends an unmount that waits for the cell.
-                guard descriptors.isConnected else { _exit(1) }
+                guard descriptors.isConnected else { endProcess(1) }
                 post(.parentEnded)
             }
         }
@@ -298,7 +300,7 @@ package final class FuseSession: Sendable {
         handover.perform(until: end) {
             log.info("suspended", metadata: ["path": "\(settings.point.path)"])
             links.parent?.report(.suspended)
-            _exit(0)
+            endProcess(0)
         }
     }
 

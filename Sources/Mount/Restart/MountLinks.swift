@@ -108,6 +108,7 @@ package struct MountLinks: Sendable {
 
     /// Replaces the program of this process. Returns only after a failure.
     func execute(_ program: String, _ arguments: [String]) -> SystemCallError {
+        ProcessLog.writer?.drain()
         for (_, number) in descriptors { _ = fcntl(number, F_SETFD, 0) }
         defer { for (_, number) in descriptors { _ = fcntl(number, F_SETFD, FD_CLOEXEC) } }
         return withWords(arguments) { words in

@@ -18,34 +18,23 @@ final class AccessLog: Sendable {
         var error: S3Error.Code?
         var (received, sent) = (0 as UInt64, 0 as UInt64)
     }
-    private struct State {
-        var lines: [JSON] = []
-        var isWriting = false
-        var dropped: UInt64 = 0
-    }
-    private static let backlog = 16_384
-
-    private let state = Monitor(State())
+    private let writer: LineWriter<JSON>
 
     /// `-` is standard output. A file that is renamed or removed is created again.
     init(path: String) throws(MartletError) {
         let first = path == "-" ? STDOUT_FILENO : try Self.open(path)
-        NamedThread.detach("access-log") { [state] in
-            var (file, isFailing) = (first, false)
-            while true {
-                let lines = state.wait { state -> [JSON]? in
-                    state.isWriting = !state.lines.isEmpty
-                    return state.isWriting ? exchange(&state.lines, with: []) : nil
-                }
+        let output = Monitor((file: first, isFailing: false))
+        writer = LineWriter("access-log", backlog: 16_384, pause: .milliseconds(20)) { lines, _ in
+            output.withLock { output in
                 do throws(MartletError) {
-                    if path != "-" { try Self.reopen(&file, ifMovedFrom: path) }
-                    try Self.write(lines.flatMap { ($0.encoded() + "\n").utf8 }, to: file)
-                    isFailing = false
+                    if path != "-" { try Self.reopen(&output.file, ifMovedFrom: path) }
+                    try Self.write(lines.flatMap { ($0.encoded() + "\n").utf8 }, to: output.file)
+                    output.isFailing = false
+                    return 0
                 } catch {
-                    state.withLock { $0.dropped += UInt64(lines.count) }
-                    if !exchange(&isFailing, with: true) { gatewayLog.error("\(error)") }
+                    if !exchange(&output.isFailing, with: true) { gatewayLog.error("\(error)") }
+                    return lines.count
                 }
-                BootClock.sleep(.milliseconds(20))
             }
         }
     }
@@ -76,7 +65,7 @@ final class AccessLog: Sendable {
     }
 
     /// The lines that could not be written, or did not fit into the backlog.
-    var dropped: UInt64 { state.withLock { $0.dropped } }
+    var dropped: UInt64 { writer.dropped }
 
     func add(_ entry: Entry, of exchange: Exchange, from remote: String, took time: Interval) {
         func text(_ value: String?) -> JSON { value.map(JSON.string) ?? .null }
@@ -94,18 +83,8 @@ final class AccessLog: Sendable {
             ("error", text(entry.error?.rawValue)), ("received_bytes", .unsigned(entry.received)),
             ("sent_bytes", .unsigned(entry.sent)), ("seconds", .double(time.seconds)),
         ])
-        state.change { state in
-            if state.lines.count < Self.backlog {
-                state.lines.append(line)
-            } else {
-                state.dropped += 1
-            }
-            return state.isWriting ? 0 : 1
-        }
+        writer.add(line)
     }
 
-    /// Waits a bounded time for the lines that are not written yet.
-    func drain() {
-        _ = state.wait(atMost: .seconds(2)) { $0.lines.isEmpty && !$0.isWriting ? () : nil }
-    }
+    func drain() { writer.drain() }
 }

@@ -6,7 +6,7 @@ import Platform
 package import Wire
 
 extension Measure {
-    /// CPU time, memory and the start of this process.
+    /// The CPU time, memory, start and dropped log lines of this process.
     package static var ofProcess: [Measure] {
         var usage = rusage()
         getrusage(__rusage_who_t(RUSAGE_SELF.rawValue), &usage)
@@ -16,7 +16,7 @@ extension Measure {
         }
         return [
             Measure(.processTime, times.reduce(0, +)), Measure(.memory, residentBytes),
-            Measure(.startTime, start),
+            Measure(.startTime, start), Measure(.droppedLines, ProcessLog.writer?.dropped ?? 0),
         ]
     }
 

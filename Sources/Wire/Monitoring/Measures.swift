@@ -90,7 +90,8 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
     // Of single clients: not for Prometheus, which would remember each for ever
     case clientRequests = "martlet_client_requests_total"
     case clientBytes = "martlet_client_bytes_total"
-    // Every process, by the names that all programs have
+    // Every process
+    case droppedLines = "martlet_log_dropped_lines_total"
     case processTime = "process_cpu_seconds_total"
     case memory = "process_resident_memory_bytes"
     case startTime = "process_start_time_seconds"
@@ -183,6 +184,7 @@ package enum MeasureName: String, Hashable, Sendable, CaseIterable {
         case .s3Unlogged: "Requests that are missing from the access log."
         case .clientRequests: "Requests of a client."
         case .clientBytes: "Bytes that a client wrote or read."
+        case .droppedLines: "Log lines that were dropped, because the log was blocked or full."
         case .processTime: "CPU time of the process."
         case .memory: "Memory of the process."
         case .startTime: "Start time of the process in seconds since 1970."

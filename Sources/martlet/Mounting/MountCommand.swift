@@ -89,7 +89,7 @@ struct MountCommand: ParsableCommand {
                 target: target, keyPath: address.keyPath, path: source.path, options: settings,
                 settings: process, logPath: settings.log ?? log,
                 limit: Interval(nanoseconds: Int64(waitTime(settings) * 1e9)))
-            _exit(try server.run())
+            martlet.exit(try server.run())
         } catch {
             guard
                 let failure = error as? MartletError

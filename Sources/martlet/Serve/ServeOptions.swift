@@ -182,7 +182,7 @@ let staysDown: Int32 = 10
 func halt(_ logger: Logger) -> @Sendable (String) -> Void {
     { reason in
         logger.critical("halted: \(reason)")
-        _exit(
+        exit(
             reason.hasSuffix(MasterServer.mustStayDown) ? staysDown : ExitStatus.failed.rawValue)
     }
 }

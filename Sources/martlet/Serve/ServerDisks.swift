@@ -151,7 +151,7 @@ final class DiskLoops: Sendable {
         }
         if isLast {
             logger.critical("all disks have failed: exiting")
-            _exit(isRemoved ? staysDown : ExitStatus.failed.rawValue)
+            exit(isRemoved ? staysDown : ExitStatus.failed.rawValue)
         }
         if let server { NamedThread.detach("disk-stop") { server.stop() } }
     }

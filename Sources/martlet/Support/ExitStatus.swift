@@ -3,6 +3,7 @@
 import Glibc
 import MartletKit
 import Mount
+import Platform
 
 /// The exit codes of all commands but mount(8)'s.
 typealias ExitStatus = MartletError.Kind
@@ -51,6 +52,5 @@ extension MartletError {
     }
 }
 
-/// Ends the process without its exit handlers. Shadows `Glibc.exit`, in which libcrypto frees its
-/// state while other threads may still use it. The program buffers no output.
-func exit(_ status: Int32) -> Never { _exit(status) }
+/// Shadows `Glibc.exit`, which would run exit handlers. The program buffers no output.
+func exit(_ status: Int32) -> Never { endProcess(status) }

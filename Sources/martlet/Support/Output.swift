@@ -9,6 +9,7 @@
 import Base
 import Glibc
 import MartletKit
+import Platform
 import Synchronization
 
 enum StandardOutput {
@@ -57,8 +58,9 @@ func print(_ text: String) {
     }
 }
 
-/// Writes a line to standard error.
+/// Writes a line to standard error, after the log lines that precede it.
 func write(error text: String) {
+    ProcessLog.writer?.drain()
     let line = Array((text.printable + "\n").utf8)
     _ = line.withUnsafeBytes { Glibc.write(2, $0.baseAddress, $0.count) }
 }
