@@ -82,11 +82,28 @@ struct CellStarter {
                     + common(member) + capacity + disks)
         }
         guard hasLostMasters else { return }
+        awaitListeners()
         throw MartletError(
             .partlyDone,
             "no master has its disk, so only the chunk servers were started. Run martlet meta "
                 + "recover FILE and martlet meta load FILE, both with --cell \(folder.path), then "
                 + "martlet up and martlet meta adopt")
+    }
+
+    /// Waits until each running chunk server listens for its disks, or has had the time for that.
+    private func awaitListeners() {
+        let end = min(end, BootClock.now() + .seconds(10))
+        for member in description.chunkServers {
+            guard let first = member.port else { continue }
+            let (daemon, ports) = (
+                Daemon(folder: folder, name: member.name), first..<first + description.disks
+            )
+            while daemon.process != nil, BootClock.now() < end,
+                !ports.allSatisfy(FreePorts.isListening)
+            {
+                usleep(5_000)
+            }
+        }
     }
 
     /// Starts a master, unless it runs.

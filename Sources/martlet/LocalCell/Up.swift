@@ -71,7 +71,7 @@ struct Up: ParsableCommand {
         let given = Sizing(
             masters: masters, chunkServers: chunkservers, disks: disks, goal: goal,
             segmentSize: try segmentSizeBytes(), capacity: try capacityBytes(),
-            mount: mount.map { LocalFile.absolute($0) },
+            mount: try mount.map(Self.mountPath),
             mountOptions: mountOptions.flatMap(\.words), s3Port: s3)
         try given.check()
         _ = try setSize.map(MasterServe.setSizeBytes)
@@ -142,6 +142,17 @@ struct Up: ParsableCommand {
         if let setSize { options += ["--set-size", setSize] }
         if wallError { options.append("--wall-error") }
         return options
+    }
+
+    /// Sends no request to a mount at the path, which may wait for the servers that `up` starts.
+    private static func mountPath(_ given: String) throws(MartletError) -> String {
+        let point = MountPoint(given)
+        if point.isMartlet { return point.path }
+        let path = LocalFile.absolute(given)
+        if LocalFile.exists(path), !LocalFile.isDirectory(path) {
+            throw MartletError(.usage, "--mount \(path) is not a directory")
+        }
+        return path
     }
 
     private func segmentSizeBytes() throws(MartletError) -> Int? {
@@ -216,9 +227,6 @@ struct Sizing {
                 error:
                     "martlet: \(chunkServers) chunk servers can hold only \(chunkServers) "
                     + "of \(goal) replicas: add more with `martlet up --chunkservers \(goal)`")
-        }
-        if let mount, LocalFile.exists(mount), !LocalFile.isDirectory(mount) {
-            throw MartletError(.usage, "--mount \(mount) is not a directory")
         }
     }
 
