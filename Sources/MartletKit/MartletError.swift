@@ -41,6 +41,8 @@ public struct MartletError: Error, CustomStringConvertible, Sendable {
     public private(set) var errno: Int32?
     /// Why the masters refused a change, if they did.
     package var refusal: Refusal.Cause?
+    /// The steps that restore the quorum, if the masters could tell why they have no leader.
+    package var quorumRemedy: String?
     private var isAfterClose = false
 
     public var description: String { message }

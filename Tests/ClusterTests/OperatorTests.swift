@@ -82,6 +82,18 @@ import Testing
             #expect(failed.status == 6 && failed.errors.contains("1 of 3 masters answer"))
             let lines = failed.errors.split(separator: "\n").filter { $0.hasPrefix("  master ") }
             #expect(lines.count == 3 && lines.count { $0.hasSuffix(": up") } == 1)
+
+            // Both return without their disks, and then with them.
+            let disks = others.map { "\(cell.path)/\($0)/disk" }
+            for disk in disks { #expect(rename(disk, disk + ".away") == 0) }
+            _ = try cell.attempt(["up", cell.path, "--deadline", "0.1"])
+            try eventually("health tells lost disks from an election") {
+                let text = try cell.attempt(["health", "--deadline", "1"]).output
+                return text.ranges(of: "up, but without its disk").count == 2
+                    && text.contains("meta recover") && !text.contains("electing")
+            }
+            try cell.kill(others[0], others[1])
+            for disk in disks { try run(["sh", "-c", #"rm -r "$0"; mv "$0.away" "$0""#, disk]) }
             try cell.up()
             try eventually("all is well again") { try health(cell).status == 0 }
 

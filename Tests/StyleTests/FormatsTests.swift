@@ -15,6 +15,7 @@ func formatRows() throws {
         PathProbe.fields.shape, FaultNotice.fields.shape, RelayEnvelope.fields.shape,
         KeyListUpdate.fields.shape, KeyListRequest.fields.shape, KeySelection.fields.shape,
         KeyUse.fields.shape, GrayFaults.fields.shape, HostFacts.fields.shape,
+        MasterVote.fields.shape,
         LinkProbe.fields.shape, AuditRequest.fields.shape, AuditReply.fields.shape,
         RestoreLosses.fields.shape, SetSummary.fields.shape, SetFault.fields.shape,
         LearnerProgress.fields.shape, SlowMember.fields.shape,

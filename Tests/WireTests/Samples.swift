@@ -285,7 +285,7 @@ extension Samples {
             .content(name(), after: number()), .facts, .events(after: number()),
             .keys, .permits(list { $0.chunk() }),
             .cell(.diagnostics), .cell(.clients(after: name())), .cell(.expiredKeys),
-            .cell(.grayFaults), .cell(.space), .cell(.hosts),
+            .cell(.grayFaults), .cell(.space), .cell(.hosts), .cell(.master),
             .cell(.restoreLosses(after: number())), .cell(.summary), .cell(.faults(after: name())),
             .cell(.sets(.named(list { $0.name() }), after: name())),
             .cell(.sets(.disk(name()), after: name())), .cell(.sets(.irregular, after: name())),
@@ -415,13 +415,18 @@ extension Samples {
                 .permitted(list { $0.permit() }, .outcome(.done)),
             ]
     }
+    private mutating func votingView() -> MastersView {
+        var view = MastersView(id: name(), membership: .none, leader: name(), end: name())
+        view.supplement = listed(MasterVote.self)
+        return view
+    }
     private mutating func version6Replies() -> [MetadataReply] {
         [
             .cell(.restoreLosses(listed(RestoreLosses.self))),
             .cell(.summary(listed(SetSummary.self))),
             .cell(.sets(list { $0.listed(SetStatus.self) }, next: flag() ? name() : nil)),
             .cell(.grayFaults(listed(GrayFaults.self))), .cell(.space(SpaceFacts())),
-            .cell(.hosts(listed(HostFacts.self))),
+            .cell(.hosts(listed(HostFacts.self))), .cell(.master(votingView())),
             .cell(.faults(list { $0.listed(SetFault.self) }, next: flag() ? name() : nil)),
             .cell(.diagnostics(listed(CellDiagnostics.self))),
             .cell(.clients(list { $0.listed(ClientDetail.self) })),

@@ -79,6 +79,12 @@ package struct Membership: Hashable, Coded {
         members.contains { $0.id == id && $0.isVoter && ($0.disk == .none || $0.disk == disk) }
     }
 
+    /// Whether a restore from a dump lies between this configuration and a later one. Only a
+    /// restore skips numbers.
+    package func predatesRestore(of later: UInt32) -> Bool {
+        self != .none && Int(later) - Int(number) > Int(Limits.loadedConfigurations) / 2
+    }
+
     // MARK: Changes
 
     /// With a learner, in the same configuration. Refused where an id, an address or a change

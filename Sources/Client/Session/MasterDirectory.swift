@@ -82,16 +82,18 @@ extension MasterTarget {
             let connection = try dialer.connect(
                 to: address, expects: { target.isMeant(by: $0) })
             defer { connection.close() }
-            let request = MetadataRequest(session: .none, query: .masters)
+            let hasVote = connection.version >= Feature.hostFacts.version
+            let request = MetadataRequest(
+                session: .none, query: hasVote ? .cell(.master) : .masters)
             let frame = try connection.call(request.frame(), timeout: Limits.requestTimeout)
             reply = try? MetadataReply(frame)
         } catch {
             if case .refused(let reason, let text) = error { throw .refused(reason, text) }
             throw .unreachable("\(error)")
         }
-        guard case .masters(let view)? = reply else {
-            throw .unreachable("\(address.network) does not answer as a master")
+        switch reply {
+        case .masters(let view), .cell(.master(let view)): return view
+        default: throw .unreachable("\(address.network) does not answer as a master")
         }
-        return view
     }
 }

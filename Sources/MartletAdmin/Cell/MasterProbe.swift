@@ -20,9 +20,9 @@ struct MasterProbe {
             let id = view?.id ?? master.id
             return (id.map { "master \($0)" } ?? "a master") + " at \(master.address.network)"
         }
-        var state: String {
+        func state(_ diagnosis: QuorumDiagnosis) -> String {
             switch result {
-            case .success: "up"
+            case .success(let view): diagnosis.state(of: view)
             case .failure(.unreachable(let reason)), .failure(.session(let reason)):
                 "no answer: \(reason)"
             case .failure(.refused(_, let reason)): "refuses the connection: \(reason)"
@@ -70,12 +70,7 @@ struct MasterProbe {
     }
 
     var up: [MastersView] { answers.compactMap(\.view) }
-    /// Whether every master that answers has an empty log, so the cell has not started yet.
-    private var isNew: Bool { !up.isEmpty && up.allSatisfy { $0.end == .none } }
-    private var voters: Int {
-        up.max { $0.membership.number < $1.membership.number }?.membership.voters.count
-            ?? answers.count
-    }
+    fileprivate var diagnosis: QuorumDiagnosis { QuorumDiagnosis(up, asked: answers.count) }
 
     /// A master that does not answer here, although another one follows it.
     fileprivate var unreachableLeader: Answer? {
@@ -93,16 +88,8 @@ struct MasterProbe {
         }
     }
 
-    /// The number of masters that answer and the number needed.
-    var summary: String {
-        let count = "\(up.count) of \(answers.count) masters answer"
-        if isNew { return count + "; a new cell starts when all of them are up" }
-        let needed = voters / 2 + 1
-        return count + ", \(needed) are needed"
-            + (up.count >= needed ? ": they are electing a leader" : "")
-    }
     /// A line for each master.
-    var lines: [String] { answers.map { "  \($0.name): \($0.state)" } }
+    var lines: [String] { answers.map { "  \($0.name): \($0.state(diagnosis))" } }
 }
 
 extension MartletError {
@@ -115,12 +102,14 @@ extension MartletError {
             let cause = "this host cannot reach the leader at \(leader.master.address.network)"
             let remedy = "repair the link, or run martlet master transfer on another host"
             message = (["\(cause): \(remedy)"] + masters.lines).joined(separator: "\n")
+            quorumRemedy = remedy
             return
         }
         if case .unreachable(let reason) = error, !masters.up.isEmpty {
             message = "the cell has no leader: \(reason)"
         }
-        message = ([message, masters.summary] + masters.lines).joined(separator: "\n")
+        message = ([message, masters.diagnosis.summary] + masters.lines).joined(separator: "\n")
+        quorumRemedy = masters.diagnosis.remedy
         if masters.hasSilentListener {
             message +=
                 "\na silent master accepts TCP connections: it hangs, or large packets are "

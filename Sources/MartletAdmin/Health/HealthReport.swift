@@ -127,8 +127,7 @@ package struct HealthReport: PlainReport {
         lines = [
             Line(
                 code: .noQuorum, severity: .critical, cause: error.message,
-                next: "start the masters that do not answer: " + HealthText.startCommand("master")
-                    + "; if they are running, check the firewalls, routes and MTU",
+                next: error.quorumRemedy ?? QuorumDiagnosis([], asked: 1).remedy,
                 subjects: [])
         ]
     }

@@ -145,7 +145,8 @@ struct HealthText {
             return "the process is running: read its log, " + Self.linkAdvice
         case .noQuorum, .masterDown:
             return "start the master: " + Self.startCommand("master")
-                + "; if it is running, check its link to \(overview.leaderText)"
+                + "; if it exits again, its log has the remedy; if it is running, check its link "
+                + "to \(overview.leaderText)"
         case .masterDamaged:
             return
                 "the master should vote again within seconds; if it does not, run martlet master "

@@ -215,8 +215,10 @@ package struct MasterCore: NodeCore, Sendable {
                 context.reply(refusal.map(Outcome.refused) ?? .done, to: origin)
             case .diverged(let slot):
                 context.halt(
-                    "the log entry in slot \(slot) differs between masters; check whether "
-                        + "a master's directory was copied or restored")
+                    "the log entry in slot \(slot) differs between masters, so a directory was "
+                        + "copied or predates a restore. If the other masters have a leader, move "
+                        + "this one's directory away and start it on an empty one; "
+                        + MasterServer.mustStayDown)
             }
         }
     }

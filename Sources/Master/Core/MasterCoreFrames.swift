@@ -65,6 +65,8 @@ extension MasterCore {
         let (address, hasCellKey) = (request.address, request.address.key == 0)
         switch request.message.body {
         case .query(.masters): context.reply(.masters(local.view(now: context.now)), to: address)
+        case .query(.cell(.master)):
+            context.reply(.cell(.master(local.view(now: context.now))), to: address)
         case _ where !isLeading: redirect(address)
         case .query(.order(let change)) where hasCellKey:
             context.report("an operator asked to \(change)")

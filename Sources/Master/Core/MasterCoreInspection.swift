@@ -45,15 +45,16 @@ extension MasterCore {
     /// A master is ready if it can vote and has applied the chosen entries. Another master can then
     /// be stopped.
     package var readiness: Readiness {
-        guard let paxos, !local.checkpoints.pausesPaxos else {
+        guard let paxos, local.standing != .loading else {
             return .waiting(for: "the checkpoint and the log to be loaded")
         }
-        if paxos.hasRot { return .waiting(for: "the repair of this master's log") }
-        if paxos.isOldCopy {
+        switch local.standing {
+        case .damaged: return .waiting(for: "the repair of this master's log")
+        case .outdated:
             return .waiting(for: "martlet master replace: the directory is an outdated copy")
-        }
-        guard !paxos.isRemoved, paxos.membership[paxos.id]?.isVoter == true else {
+        case .removed, .joining:
             return .waiting(for: "a vote: this master is not a voter (martlet master list)")
+        case .voter, .newDisk, .loading: break
         }
         guard isLeading || local.log.hasCaughtUp(context.now) else {
             let known = paxos.peers(now: context.now).filter(\.isUp).map(\.chosen).max() ?? .none

@@ -26,11 +26,8 @@ struct KnownMasters: Hashable, Sendable {
         return next
     }
     /// Whether the ballot comes from masters that were restored from a dump while this one was not.
-    /// Only a restore skips configuration numbers.
     func missedRestore(before ballot: Ballot) -> Bool {
-        membership != .none
-            && Int(ballot.configuration) - Int(membership.number) > Int(Limits.loadedConfigurations)
-                / 2
+        membership.predatesRestore(of: ballot.configuration)
     }
     /// Applies a membership entry.
     mutating func follow(_ next: Membership, _ slot: Slot, _ hash: ShortHash) {

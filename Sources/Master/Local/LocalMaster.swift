@@ -27,10 +27,16 @@ struct LocalMaster: Sendable {
     /// The masters with their current addresses.
     var masters: Membership { roster.located(log) }
 
+    var standing: MasterStanding {
+        checkpoints.pausesPaxos ? .loading : log.paxos?.standing ?? .loading
+    }
+
     func view(now: Instant) -> MastersView {
-        MastersView(
+        var view = MastersView(
             id: configuration.id, membership: masters, leader: log.paxos?.leaderHint(now: now),
             end: log.paxos?.end ?? .none, free: resources.freeBytes)
+        view.supplement = MasterVote(standing: standing, disk: log.paxos?.disk ?? .none)
+        return view
     }
 
     /// The IP address of a client.

@@ -10,8 +10,6 @@ struct MasterRoster: Sendable {
     /// The minimum time without a leader that counts as an outage, rather than as an election.
     static let outageTime = Interval.seconds(3)
 
-    private enum Standing: Sendable { case member, replacedDisk, outdatedDisk, removed }
-
     /// The membership as of the last applied entry.
     private(set) var known: KnownMasters
     /// When this process last knew of a working leader.
@@ -20,7 +18,7 @@ struct MasterRoster: Sendable {
     private let configured: [MasterMember]
     /// The addresses that were last passed to the shell.
     private var announced = Membership.none
-    private var standing = Standing.member
+    private var standing = MasterStanding.voter
     /// When the cell lost its leader, and the last cause that this master logged.
     private var outage: (since: Instant, cause: String?)?
     private var nextCheck = Instant.zero
@@ -79,19 +77,16 @@ struct MasterRoster: Sendable {
         nextCheck = context.now + Limits.masterHeartbeat
         if located(log) != announced { announceAddresses(&log, &context) }
         guard let paxos = log.paxos else { return }
-        if standing == .member { watchLeader(paxos, &context) }
-        let next: Standing =
-            paxos.isRemoved
-            ? .removed
-            : paxos.isStranger ? .replacedDisk : paxos.isOldCopy ? .outdatedDisk : .member
+        if ![.newDisk, .outdated, .removed].contains(standing) { watchLeader(paxos, &context) }
+        let next = paxos.standing
         guard exchange(&standing, with: next) != next else { return }
         switch next {
-        case .member: break
-        case .replacedDisk:
+        case .voter, .loading, .joining, .damaged: break
+        case .newDisk:
             context.report(
                 "master \(context.id) has a new disk; it votes again once it has copied "
                     + "the log and the other masters have registered the disk", isAlarm: true)
-        case .outdatedDisk:
+        case .outdated:
             context.report(
                 "this master's directory is an outdated copy, such as a restored backup, "
                     + "so the master does not vote; replace it under a new id (martlet master "
@@ -122,7 +117,9 @@ struct MasterRoster: Sendable {
                 + "\(context.id)=HOST:PORT"
         }
         let (voters, quorum) = (announced.voters, announced.quorum)
-        let heard = paxos.peers(now: context.now).filter(\.isUp).map(\.id) + [context.id]
+        let peers = paxos.peers(now: context.now).filter(\.isUp)
+        let heard = peers.map(\.id) + [context.id]
+        let voteless = peers.filter { $0.isStranger || $0.hasRot }.map { "master \($0.id)" }
         let missing = voters.filter { !heard.contains($0.id) }
             .map { "master \($0.id) at \($0.address.network)" }.joined(separator: ", ")
         let needed =
@@ -131,5 +128,18 @@ struct MasterRoster: Sendable {
             : "no master leads: all \(voters.count) must be up for the cell's first "
                 + "election"
         return needed + (missing.isEmpty ? "; all are reachable" : "; unreachable: \(missing)")
+            + (voteless.isEmpty
+                ? ""
+                : "; empty or damaged: \(voteless.joined(separator: ", ")); see martlet health")
+    }
+}
+
+extension PaxosNode {
+    var standing: MasterStanding {
+        if isRemoved { return .removed }
+        if isStranger { return .newDisk }
+        if isOldCopy { return .outdated }
+        if hasRot { return .damaged }
+        return membership[id]?.isVoter == true ? .voter : .joining
     }
 }

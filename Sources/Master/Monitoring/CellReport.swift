@@ -61,6 +61,7 @@ package struct CellReport {
         case .diagnostics: .diagnostics(diagnostics)
         case .grayFaults: .grayFaults(grayFaults)
         case .hosts: .hosts(hosts)
+        case .master: .master(local.view(now: context.now))
         case .clients(let last):
             .clients(metadata.clients(after: last).map { detail(of: $0.session, $0.label) })
         case .expiredKeys: .expiredKeys(metadata.keys.expiredKeys.suffix(ClientKey.bound))

@@ -165,7 +165,7 @@ package struct MetadataRequest: Message {
         case .query(.cell(.grayFaults)): Feature.faultHistory.version
         case .query(.cell(.space)): Feature.spaceReserve.version
         case .query(.cell(.keys)), .query(.cell(.keyUse)): Feature.keyLists.version
-        case .query(.cell(.hosts)): Feature.hostFacts.version
+        case .query(.cell(.hosts)), .query(.cell(.master)): Feature.hostFacts.version
         case .query(.abandoned): Feature.keptPages.version
         case .query(.cell), .query(.report): Feature.diagnostics.version
         case .query(.openForWriting), .query(.writing), .query(.flushed),
@@ -257,27 +257,4 @@ package enum MetadataReply: Message {
     /// The reply to a request for a lock or a delegation, with the version of the fence list that
     /// the client's writes must name from now on (K9). It may contain `permitted`.
     indirect case fenced(UInt64, MetadataReply)
-}
-
-/// What one master knows of all of them.
-package struct MastersView: Hashable, Listed {
-    package var id: MasterID
-    package var membership: Membership
-    package var leader: MasterID?
-    /// The end of its log; 0: it has nothing yet.
-    package var end: Slot
-    /// Bytes that are free on the file system of its disk; the highest number: not known yet.
-    package var free: UInt64
-
-    package init(
-        id: MasterID, membership: Membership, leader: MasterID?, end: Slot, free: UInt64 = .max
-    ) {
-        self.id = id
-        self.membership = membership
-        self.leader = leader
-        self.end = end
-        self.free = free
-    }
-    package static let fields = Fields(
-        Self.init, Field(\.id), Field(\.membership), Field(\.leader), Field(\.end), Field(\.free))
 }

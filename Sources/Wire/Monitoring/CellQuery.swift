@@ -30,6 +30,8 @@ package enum CellQuery: Hashable, Coded {
     case keyUse(after: UInt64?)
     /// Requires `Feature.hostFacts`.
     case hosts
+    /// Every master answers this query, for any key. Requires `Feature.hostFacts`.
+    case master
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -47,6 +49,7 @@ package enum CellQuery: Hashable, Coded {
         case .keys(let selection): writer.put(tag: 24, selection)
         case .keyUse(let last): writer.put(tag: 25, last)
         case .hosts: writer.write(26 as UInt8)
+        case .master: writer.write(27 as UInt8)
         }
     }
 
@@ -66,6 +69,7 @@ package enum CellQuery: Hashable, Coded {
         case 24: self = try .keys(reader.get())
         case 25: self = try .keyUse(after: reader.get())
         case 26: self = .hosts
+        case 27: self = .master
         case let tag: throw .invalid(field: "cell query", value: UInt64(tag))
         }
     }
@@ -88,6 +92,7 @@ package enum CellReply: Hashable, Coded {
     case keys([ClientKey])
     case keyUse([KeyUse])
     case hosts(HostFacts)
+    indirect case master(MastersView)
 
     /// The maximum number of servers in one page of the status.
     package static let statusPage = 1_024
@@ -115,6 +120,7 @@ package enum CellReply: Hashable, Coded {
         case .keys(let keys): writer.put(tag: 24, keys)
         case .keyUse(let rows): writer.put(tag: 25, rows)
         case .hosts(let facts): writer.put(tag: 26, facts)
+        case .master(let view): writer.put(tag: 27, WithSupplement(view))
         case .faults(let faults, let next): writer.put(tag: 8, faults, next)
         }
     }
@@ -135,6 +141,7 @@ package enum CellReply: Hashable, Coded {
         case 24: self = try .keys(reader.get(atMost: ClientKey.bound))
         case 25: self = try .keyUse(reader.get(atMost: KeyUse.page))
         case 26: self = try .hosts(reader.get())
+        case 27: self = try .master(WithSupplement<MastersView>(from: &reader).value)
         case let tag: throw .invalid(field: "cell reply", value: UInt64(tag))
         }
     }
