@@ -538,6 +538,7 @@ package struct PaxosNode: Hashable, Sendable {
         {
             acceptor.learn(heartbeat.chosen)
         }
+        leader?.heard(from, on: heartbeat.disk, acceptor, &effects)
         updateLease(heartbeat, from: from, now: now, &effects)
     }
 }

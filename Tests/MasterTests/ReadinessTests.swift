@@ -34,14 +34,13 @@ extension MasterGroup {
 
     @Test("A master on an empty disk is ready only when another master can be stopped")
     func newDisk() throws {
-        let group = MasterGroup(masters: 3, servers: 3)
+        let group = MasterGroup(masters: 3)
+        // Without chunk servers and sessions, the leader proposes nothing after this.
         group.run(milliseconds: 3_000)
         let leader = try #require(group.leader)
         let follower = (leader + 1) % 3
         group.crash(follower)
         group.replaceDisk(follower)
-        // The leader notices the empty log when it sends the next entry.
-        _ = try #require(group.openSession(2))
         #expect(group.run { $0.readiness(of: follower) == .ready })
         let paxos = try #require(group.cores[follower]?.paxos)
         #expect(paxos.membership[paxos.id]?.disk == paxos.disk)

@@ -392,6 +392,17 @@ struct Leader: Hashable {
         ask(id, acceptor, &effects)
     }
 
+    /// Asks a follower that has returned on another disk for its promise. In an idle cell, no entry
+    /// would reveal that it has lost its log.
+    func heard(
+        _ id: MasterID, on disk: DiskID, _ acceptor: Acceptor, _ effects: inout [PaxosEffect]
+    ) {
+        guard let follower = followers.first(where: { $0.id == id }), follower.state == .streaming,
+            follower.disk != .none, follower.disk != disk
+        else { return }
+        ask(id, acceptor, &effects)
+    }
+
     // MARK: Deciding
 
     /// Entries that are durable on a majority in this ballot are chosen (M5).
