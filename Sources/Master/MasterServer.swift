@@ -12,19 +12,15 @@ package final class MasterServer: Sendable {
 
     /// Opens the master's directory, listens and joins the cell. Blocks until the core's first
     /// step. `halted` receives the reason for a fatal error once; the process should then exit.
-    /// Tests use `wallError` to offset the wall clock.
     package static func start(
         _ server: ServerConfiguration, _ master: MasterConfiguration, logger: Logger,
-        wallError: (@Sendable () -> Interval)? = nil,
         halted: @escaping @Sendable (String) -> Void
     ) throws(NodeError) -> MasterServer {
         let loop = try NodeLoop.start(server, logger: logger, halted: halted) { _ in
             var core = MasterCore(master)
             return HostedCore(
-                step: { events, time in
-                    let wall = time.wall + (wallError?() ?? .zero)
-                    return core.turn(events, NodeTime(now: time.now, wall: wall))
-                }, validKeys: { core.validKeys }, hasVolumes: { core.hasVolumes },
+                step: { core.turn($0, $1) }, validKeys: { core.validKeys },
+                hasVolumes: { core.hasVolumes },
                 readiness: { core.readiness })
         }
         return MasterServer(loop)

@@ -1,4 +1,4 @@
-// What a master's shell observes about other processes, for `martlet health`.
+// What a server's shell observes about its host and other processes, for `martlet health`.
 
 import Base
 import Transport
@@ -8,7 +8,13 @@ struct HostWatch {
     /// A refused process retries more often than this.
     private static let memory = Interval.seconds(15)
     private static let refusalLimit = 256
+    private static let reportInterval = Interval.seconds(5)
+    /// A receiver that was paused reads a report that is up to one interval old.
+    private static let clockTolerance = reportInterval * 2
 
+    /// The peers whose last report shows a fault.
+    private(set) var faults: [PeerIdentity: HostFault] = [:]
+    private var nextReport = Instant.zero
     private var refusals: [(release: OlderRelease, at: Instant)] = []
 
     /// The processes that were recently refused for their release.
@@ -25,6 +31,28 @@ struct HostWatch {
         } else if refusals.count < Self.refusalLimit {
             refusals.append((release, now))
         }
+    }
+
+    mutating func isReportDue(now: Instant) -> Bool {
+        guard now >= nextReport else { return false }
+        nextReport = now + Self.reportInterval
+        return true
+    }
+
+    /// Compares a report with the `wall` clock of this host.
+    mutating func receive(_ report: HostReport, from peer: PeerIdentity, wall: Timestamp) {
+        // Whole seconds cannot overflow, whatever the peer sends.
+        let ahead = report.wall.nanoseconds / 1_000_000_000 - wall.nanoseconds / 1_000_000_000
+        let skew = abs(ahead) > Self.clockTolerance.wholeSeconds ? ahead : 0
+        guard skew != 0 || report.lacksInodes || !report.unusedDisks.isEmpty else {
+            return forget(peer)
+        }
+        faults[peer] = HostFault(role: peer.role, node: peer.node, report: report, skew: skew)
+    }
+
+    mutating func forget(_ peer: PeerIdentity) {
+        // A removal would copy the table, which the core shares.
+        if faults[peer] != nil { faults[peer] = nil }
     }
 
     mutating func expire(now: Instant) { refusals.removeAll { now - $0.at >= Self.memory } }

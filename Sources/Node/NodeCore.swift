@@ -45,6 +45,8 @@ package struct NodeSurroundings: Hashable, Sendable {
     package var clientHosts: [ConnectionID: String] = [:]
     /// The processes that this server has recently refused for their release.
     package var refused: [OlderRelease] = []
+    /// The faults of this master's host, and of the hosts of connected servers.
+    package var hostFaults: [PeerIdentity: HostFault] = [:]
 
     /// Surroundings without keys or clients.
     package init(space: DiskSpace, connections: ConnectionCounts) {

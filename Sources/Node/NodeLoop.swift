@@ -79,6 +79,8 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     private let disk: PosixDisk
     private let logger: Logger
     private let halted: @Sendable (String) -> Void
+    private let unusedDisks: @Sendable () -> [String]
+    private let wallError: (@Sendable () -> Interval)?
     private let mailbox: Mailbox
     /// Virtual machines under one `--host` may use the same number for different file systems.
     private let fileSystemSalt: UInt64
@@ -169,6 +171,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
         self.mailbox = mailbox
         self.logger = logger
         self.halted = halted
+        (unusedDisks, wallError) = (configuration.unusedDisks, configuration.wallError)
         admission = Admission(masters: configuration.masters.map(\.id))
         identity = configuration.identity
         fileSystemSalt =
@@ -216,7 +219,7 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
     package func stop() {
         let listener = listener
         let closing = eventLoop.submit {
-            if !self.isStopped, let last = self.core?.step([.stop], .current) {
+            if !self.isStopped, let last = self.core?.step([.stop], self.currentTime) {
                 for case .disk(let effect) in last.effects { self.disk.perform(effect) }
             }
             self.isStopped = true
@@ -235,6 +238,12 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
 
 // Turns.
 extension NodeLoop {
+    private var currentTime: NodeTime {
+        var time = NodeTime.current
+        if let wallError { time.wall = time.wall + wallError() }
+        return time
+    }
+
     private func add(_ event: NodeEvent) {
         inbox.append(event)
         scheduleTurn()
@@ -251,11 +260,12 @@ extension NodeLoop {
         guard !isStopped, let core, polls.admitTurn() else { return }
         let received = inbox.count
         mailbox.move(to: &inbox)
-        let time = NodeTime.current
+        let time = currentTime
         for index in received..<inbox.count {
             if case .disk(let operation, _) = inbox[index] { meter.ended(operation, at: time.now) }
         }
         lookAround(time.now)
+        guard !isStopped else { return }
         if hasNewSurroundings {
             hasNewSurroundings = false
             // The event must precede the frames of new clients, but follow `start`.
@@ -283,6 +293,7 @@ extension NodeLoop {
     private func lookAround(_ now: Instant) {
         guard now >= nextLook else { return }
         nextLook = now + .seconds(1)
+        if let reason = disk.disappearance { return carryOut(.halt(reason), now) }
         refusalLogQuota = min(refusalLogQuota + 1, Self.refusalLogBurst)
         let (counts, space) = (counters.statistics, disk.space)
         let previous = surroundings
@@ -294,8 +305,9 @@ extension NodeLoop {
         surroundings.memoryPercent = UInt8(
             clamping: Measure.residentBytes * 100 / max(1, Hardware.memory))
         surroundings.keys = dialer.credentials.keys.fingerprints
+        if hosts.isReportDue(now: now) { reportHost() }
         hosts.expire(now: now)
-        surroundings.refused = hosts.refused
+        (surroundings.refused, surroundings.hostFaults) = (hosts.refused, hosts.faults)
         if surroundings != previous { hasNewSurroundings = true }
         if surroundings.keys != previous.keys {
             for link in links where !link.closeIfKeyRetired() { reportKeys(on: link) }
@@ -392,6 +404,34 @@ extension NodeLoop {
         guard identity.role == .master else { return }
         surroundings.clientHosts[connection] = host
         hasNewSurroundings = true
+    }
+}
+
+// Host reports.
+extension NodeLoop {
+    /// Reports to each connected master, or only on a new `link`.
+    private func reportHost(on link: Link? = nil) {
+        let wall = currentTime.wall
+        let report = HostReport(
+            wall: wall, lacksInodes: disk.space.lacksInodes, unusedDisks: unusedDisks())
+        hosts.receive(report, from: identity, wall: wall)
+        let links =
+            link.map { [$0] } ?? routes.values.compactMap { $0.links.first(where: \.isOpen) }
+        for link in links {
+            guard let peer = link.peer, peer.identity.role == .master,
+                peer.version >= Feature.hostFacts.version
+            else { continue }
+            PeerRoute.give(report.frame(), to: link)?.flush()
+        }
+    }
+
+    private func receiveHostReport(_ frame: Frame, on link: Link) {
+        guard let peer = link.peer else { return }
+        do throws(DecodeError) {
+            hosts.receive(try HostReport(frame), from: peer.identity, wall: currentTime.wall)
+        } catch {
+            link.refuse(Refused(reason: .badFrame, text: "\(error)"))
+        }
     }
 }
 
@@ -602,6 +642,7 @@ extension NodeLoop {
             }
         }
         reportKeys(on: link)
+        if identity.role == .master { reportHost(on: link) }
         closeIfOlder(link)
     }
 
@@ -619,6 +660,7 @@ extension NodeLoop {
             add(.frame(from: .client(connection), frame))
         case .node(let route, _) where frame.kind == .keyReport:
             receiveKeyReport(frame, from: route.peer, on: link)
+        case .node where frame.kind == .hostReport: receiveHostReport(frame, on: link)
         case .node(let route, _):
             link.delayAcknowledgements()
             add(.frame(from: route.peer, frame))
@@ -659,6 +701,7 @@ extension NodeLoop {
             }
             if route.closed(link, lane: lane) {
                 setRotating(route.peer, false)
+                if let peer = link.peer { hosts.forget(peer.identity) }
                 add(.disconnected(route.peer))
             }
         case nil:

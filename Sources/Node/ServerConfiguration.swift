@@ -26,6 +26,10 @@ package struct ServerConfiguration: Sendable {
     package var pages: WebPages?
     /// The physical machine, for replica placement; nil: the kernel's boot id identifies it.
     package var host: String?
+    /// Why the process does not use some of its disks.
+    package var unusedDisks: @Sendable () -> [String] = { [] }
+    /// Offsets the wall clock, for tests.
+    package var wallError: (@Sendable () -> Interval)?
 
     /// The address that other processes are given for this server.
     func advertisedAddress(of listener: Listener) -> PeerAddress {

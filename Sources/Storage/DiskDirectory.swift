@@ -29,6 +29,14 @@ enum DiskAccess {
     }
 }
 
+/// The file system of a disk. All values are 0 if the system does not tell.
+package struct FileSystemSpace: Sendable {
+    package var fileSystem: UInt64 = 0
+    /// The bytes that new files can take: none without a free inode.
+    package var free: UInt64 = 0
+    package var lacksInodes = false
+}
+
 /// An open folder. Paths and the lock; it holds no other state.
 struct DiskDirectory {
     let path: String
@@ -114,14 +122,29 @@ struct DiskDirectory {
         return (Int(status.st_size), UInt64(status.st_blocks) * 512)
     }
 
-    /// Its file system, and the bytes that are free there now; 0 and 0 if it can't be asked.
-    var space: (fileSystem: UInt64, free: UInt64) {
+    var space: FileSystemSpace {
         var status = stat()
         var system = statvfs()
         guard fstat(directory.number, &status) == 0, fstatvfs(directory.number, &system) == 0 else {
-            return (0, 0)
+            return FileSystemSpace()
         }
-        return (UInt64(status.st_dev), UInt64(system.f_bavail) * UInt64(system.f_frsize))
+        // A file system without a limit on inodes reports a total of 0.
+        let lacksInodes = system.f_files > 0 && system.f_favail == 0
+        return FileSystemSpace(
+            fileSystem: UInt64(status.st_dev),
+            free: lacksInodes ? 0 : UInt64(system.f_bavail) * UInt64(system.f_frsize),
+            lacksInodes: lacksInodes)
+    }
+
+    /// Whether the path no longer leads to the open segments directory. A restart would then not
+    /// find what is written here. The lookup needs no I/O, because open directories stay cached.
+    var hasVanished: Bool {
+        var (open, named) = (stat(), stat())
+        guard stat(path + "/segments", &named) == 0 else {
+            return errno == ENOENT || errno == ENOTDIR
+        }
+        return fstat(segments.number, &open) == 0
+            && (open.st_dev, open.st_ino) != (named.st_dev, named.st_ino)
     }
 
     private static func failed(_ call: String, _ path: String) -> StorageError {
@@ -143,8 +166,10 @@ struct DiskDirectory {
             throw .inUse(path: path, process: Int32(digits) ?? 0)
         }
         let text = Array(String(getpid()).utf8)
+        // The process id only improves an error message, so a full disk starts without it.
         guard ftruncate(lock.number, 0) == 0,
-            pwrite(lock.number, text, text.count, 0) == text.count
+            pwrite(lock.number, text, text.count, 0) == text.count || errno == ENOSPC
+                || errno == EDQUOT
         else { throw failed("write", path) }
         return lock
     }

@@ -111,8 +111,13 @@ package final class PosixDisk: Sendable {
         }
     }
 
-    /// The file system that its folder is on, and the bytes that are free there now; 0: unknown.
-    package var space: (fileSystem: UInt64, free: UInt64) { folder.space }
+    package var space: FileSystemSpace { folder.space }
+
+    /// Why the disk must stop, if its directory was removed, moved or unmounted.
+    package var disappearance: String? {
+        guard folder.hasVanished else { return nil }
+        return "\(folder.path) was removed, moved or unmounted while it was in use"
+    }
 
     var hasFailed: Bool { files.withLock { $0.failure != nil } }
 

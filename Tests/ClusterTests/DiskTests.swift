@@ -25,18 +25,11 @@ import Testing
             // No set has two copies on one server.
             try cell.awaitCleanCheck()
 
-            // The next segment can't be made there.
+            // The server notices this without a write.
             let disk = cell.path + "/chunkserver-1/disk-2"
             #expect(rename(disk + "/segments", disk + "/gone") == 0)
             let pid = try cell.pid("chunkserver-1")
             let start = Cell.startTime(pid)
-            try writeFile(cell.folder + "/more", noise(32 << 20, seed: 52))
-            // Placement decides what goes there and when: until its segments are full.
-            var files = 0
-            while try state("chunkserver-1/2", cell).contains(" up "), files < 12 {
-                try cell.martlet("put", cell.folder + "/more", "/more-\(files)")
-                files += 1
-            }
             try eventually("health names the disk") {
                 let outcome = try cell.attempt(["health", "--json"])
                 return outcome.status == 1 && outcome.output.contains("DISK_FAILED")
@@ -45,11 +38,8 @@ import Testing
             #expect(Cell.startTime(pid) == start, "the process goes on")
             #expect(try state("chunkserver-1/1", cell).contains(" up "))
             #expect(try !state("chunkserver-1/2", cell).contains(" up "))
-            for (put, name) in [("first", "first")] + (0..<files).map({ ("more", "more-\($0)") }) {
-                try cell.martlet("get", "/" + name, "\(cell.folder)/got-\(name)")
-                let got = "\(cell.folder)/got-\(name)"
-                #expect(firstDifference("\(cell.folder)/\(put)", got) == nil)
-            }
+            try cell.martlet("get", "/first", cell.folder + "/got")
+            #expect(firstDifference(cell.folder + "/first", cell.folder + "/got") == nil)
 
             // Put right, it is there again with the next start.
             #expect(rename(disk + "/gone", disk + "/segments") == 0)
@@ -64,7 +54,7 @@ import Testing
     }
 
     @Test("NAME is all disks of a server, NAME/2 one; up keeps the number of disks")
-    func names() throws {
+    func diskNames() throws {
         try Cell.with(["--disks", "2", "--chunkservers", "2"], mounted: false) { cell in
             try eventually("all four disks are up") {
                 try cell.martlet("chunkserver", "list", "--json").output
@@ -97,7 +87,6 @@ import Testing
             try run(["cp", "-a", own + "/disk", cell.folder + "/copy"])
             let cases: [([String], String)] = [
                 (["--disk", other], "of chunk server"),
-                (["--disk", own + "/disk", "--disk", other], "of chunk server"),
                 (["--disk", cell.path + "/master-1/disk"], "of master 1"),
                 (["--disk", own + "/disk", "--disk", cell.folder + "/copy"], "the same disk"),
             ]
@@ -116,6 +105,83 @@ import Testing
             try cell.up()
             try cell.martlet("get", "/data", cell.folder + "/got")
             #expect(firstDifference(cell.folder + "/data", cell.folder + "/got") == nil)
+        }
+    }
+
+    @Test("A foreign disk stops no other disk, and the disks restore a lost identity")
+    func selfDescription() throws {
+        try Cell.with(["--disks", "2", "--masters", "1", "--chunkservers", "1"], mounted: false) {
+            cell in
+            try eventually("both disks are up") {
+                try state("chunkserver-1/2", cell).contains(" up ")
+            }
+            try writeFile(cell.folder + "/data", noise(1 << 20, seed: 54))
+            try cell.martlet("put", cell.folder + "/data", "/data")
+            let own = cell.path + "/chunkserver-1"
+            let identity = readText(own + "/server-id")
+            try cell.kill("chunkserver-1")
+            unlink(own + "/server-id")
+            try run(["mv", own + "/disk-2", own + "/away"])
+            try run(["cp", "-a", cell.path + "/master-1/disk", own + "/disk-2"])
+            let foreign = readBytes(own + "/disk-2/superblock")
+            _ = try cell.attempt(["up", cell.path, "--deadline", "0.1"])
+            try eventually("health names the directory and the cause") {
+                try cell.attempt(["health"]).output.contains(
+                    /DISK_UNUSED: .*disk-2 is a disk of master 1/)
+            }
+            #expect(try state("chunkserver-1/1", cell).contains(" up "))
+            #expect(readText(own + "/server-id") == identity)
+            #expect(readBytes(own + "/disk-2/superblock") == foreign)
+
+            // Only the second disk is left to name the server.
+            try cell.kill("chunkserver-1")
+            try run([
+                "sh", "-c", #"cd "$0"; rm -r server-id disk-2; mv away disk-2; mv disk away"#, own,
+            ])
+            _ = try cell.attempt(["up", cell.path, "--deadline", "0.1"])
+            try eventually("the identity is back") { readText(own + "/server-id") == identity }
+            try cell.kill("chunkserver-1")
+            try run(["sh", "-c", #"cd "$0"; rm -rf disk; mv away disk"#, own])
+            try cell.up()
+            try cell.martlet("get", "/data", cell.folder + "/got")
+            #expect(firstDifference(cell.folder + "/data", cell.folder + "/got") == nil)
+        }
+    }
+
+    @Test(
+        "A bare mount point is not filled, an empty disk is, and health names missing inodes",
+        .enabled(if: geteuid() == 0, "needs root"))
+    func mountPoints() throws {
+        try Cell.with(mounted: false) { cell in
+            let members = ["master-1", "chunkserver-1"]
+            let disks = members.map { "\(cell.path)/\($0)/disk" }
+            try cell.makeSmall(members, mebibytes: 1_024)
+            for disk in disks { try run(["umount", "--lazy", disk]) }
+            for member in members {
+                try eventually("\(member) exits") { Cell.startTime(try cell.pid(member)).isEmpty }
+                #expect(readText("\(cell.path)/\(member)/log").contains("moved or unmounted"))
+            }
+            let refused = try cell.attempt(["up", cell.path, "--deadline", "1"])
+            for member in members {
+                try eventually("\(member) is refused: \(refused.errors)") {
+                    try readText("\(cell.path)/\(member)/log").contains(
+                        "no file system is mounted on")
+                        && Cell.startTime(cell.pid(member)).isEmpty
+                }
+            }
+            #expect(disks.allSatisfy { names(in: $0).isEmpty })
+
+            for disk in disks {
+                try run(["mount", "-t", "tmpfs", "-o", "size=1g,nr_inodes=100", "tmpfs", disk])
+            }
+            try cell.up()
+            try eventually("the empty disks are in use") {
+                disks.allSatisfy { !names(in: $0 + "/segments").isEmpty }
+            }
+            try eventually("health names the file system without inodes") {
+                for name in 0..<100 { try? writeFile("\(disks[1])/filler-\(name)", []) }
+                return try cell.attempt(["health"]).output.contains("NO_INODES: chunkserver-1")
+            }
         }
     }
 }

@@ -250,6 +250,10 @@ import Testing
                     try scenario.workload.progress(syncs: 10, limit: 30)
                     try scenario.expectStalls(write: 1, read: 1)
                 }
+                try eventually("health names the clock") {
+                    try cell.attempt(["health"]).output
+                        .contains("CLOCK_SKEW: master \(master.suffix(1)), the leader")
+                }
                 unlink(clock)
             }
             #expect(latest[1] / 1_000_000_000 > Int64(start) + 3_000, "no clock was wrong")

@@ -19,7 +19,7 @@ import Wire
         let mixed = try report(
             HostFacts(releases: [
                 OlderRelease(role: .master, node: 2, version: 7),
-                OlderRelease(role: .chunkServer, node: 3, version: 6),
+                OlderRelease(role: .chunkServer, node: 203, version: 6),
                 OlderRelease(role: .client, node: 8, version: 7, origin: "mount a:/mnt"),
             ]))
         #expect(mixed.level == .ok)
@@ -31,12 +31,36 @@ import Wire
 
     @Test("The remedy for a refused release is an upgrade, and not a repair of the network")
     func refused() throws {
-        let releases = [(PeerRole.chunkServer, 4), (.client, 0)].map { (role, node: UInt64) in
+        let releases = [(PeerRole.chunkServer, 204), (.client, 0)].map { (role, node: UInt64) in
             OlderRelease(role: role, node: node, version: 5, origin: "10.0.0.4", isRefused: true)
         }
         let text = try report(HostFacts(releases: releases), down: [4]).text
         #expect(text.hasPrefix("MARTLET WARNING: SERVER_DOWN, RELEASE_REFUSED\n"))
         #expect(text.contains("server-4 has protocol 5") && text.contains("a client on 10.0.0.4"))
         #expect(text.contains("upgrade martlet") && !text.contains("MTU"))
+    }
+
+    private func fault(
+        _ server: UInt64, skew: Int64 = 0, lacksInodes: Bool = false, unused: [String] = []
+    ) -> HostFault {
+        let report = HostReport(wall: .zero, lacksInodes: lacksInodes, unusedDisks: unused)
+        return HostFault(role: .chunkServer, node: 200 + server, report: report, skew: skew)
+    }
+
+    @Test("The wrong clock is the one that differs from most others")
+    func clocks() throws {
+        let one = try report(HostFacts(faults: [fault(2, skew: -7_200)])).text
+        #expect(one.contains("CLOCK_SKEW: server-2 has a clock that is 2 h behind the leader's"))
+        let most = try report(HostFacts(faults: (1...3).map { fault($0, skew: -7_200) })).text
+        #expect(
+            most.contains("master 1, the leader, has a clock that is 2 h ahead of most servers"))
+    }
+
+    @Test("Missing inodes and unused disks are named, and a path cannot forge a line")
+    func disks() throws {
+        let faults = [fault(1, lacksInodes: true), fault(2, unused: ["/a\nMARTLET OK"])]
+        let text = try report(HostFacts(faults: faults)).text
+        #expect(text.hasPrefix("MARTLET WARNING: DISK_UNUSED, NO_INODES\n"))
+        #expect(text.contains("server-1 cannot create files") && !text.contains("\nMARTLET OK"))
     }
 }

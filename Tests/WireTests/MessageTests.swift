@@ -122,6 +122,7 @@ extension Samples {
             Sample(MetadataRequest(session: .none, query: .cell(.keyUse(after: 7)))),
             Sample(MetadataReply.cell(.keys([listed(ClientKey.self)]))),
             Sample(MetadataReply.cell(.keyUse([listed(KeyUse.self)]))),
+            Sample(listed(HostReport.self)),
             Sample(KeyReport(fingerprints: [number(), number()])),
         ]
     }

@@ -181,8 +181,8 @@ struct HealthText {
             return "replace \(disk): martlet chunkserver list shows the progress of the drain"
         case .diskFailed:
             let handle = server(finding.servers.first).map(overview.handle) ?? ""
-            return "replace the disk with an empty one and start the server again; martlet "
-                + "explain \(handle)"
+            return "mount or repair the disk, or else put an empty one in its place and keep the "
+                + "old one; then restart the server; martlet explain \(handle)"
         case .diskNearlyFull:
             return "add a chunk server, then run martlet rebalance plan"
         case .setUnderReplicated, .copyIncomplete, .copyingBlocked:
@@ -205,6 +205,9 @@ struct HealthText {
             return Self.linkAdvice
                 + "; if others wait for a blocked client, martlet client evict drops its writes"
         case .linkBroken: return Self.linkAdvice
+        case .diskUnused: return "correct that, or omit the --disk; then restart the server"
+        case .noInodes: return "remove other programs' files from that file system (df -i)"
+        case .clockSkew: return "correct that clock, and enable NTP (timedatectl set-ntp true)"
         case .serverFlapping:
             return
                 "check that host's cable, switch port and MTU; restarting the server ends its pause"

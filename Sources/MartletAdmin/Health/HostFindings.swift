@@ -17,8 +17,52 @@ extension CellOverview {
                     text: "\(name(of: release)) has protocol \(release.version), but a cell with "
                         + "volumes needs \(Feature.volumes.version) or later")
             }
+        case .diskUnused:
+            faultsByProcess.flatMap { host in
+                host.report.unusedDisks.map {
+                    fault(of: host, "does not use a disk: " + printable($0))
+                }
+            }
+        case .noInodes:
+            (hosts?.faults ?? []).filter(\.report.lacksInodes).map {
+                fault(of: $0, "cannot create files, because its file system has no free inode")
+            }
+        case .clockSkew: clockFaults
         default: []
         }
+    }
+
+    private var faultsByProcess: [HostFault] {
+        var seen: Set<UInt64> = []
+        return (hosts?.faults ?? []).filter {
+            $0.role == .master || seen.insert(ServerID(rawValue: $0.node).unit).inserted
+        }
+    }
+
+    /// Blames the leader if most other servers disagree with it.
+    private var clockFaults: [HealthFault] {
+        func text(_ skew: Int64, _ others: String) -> String {
+            "has a clock that is \(Amounts.duration(skew.magnitude)) "
+                + (skew > 0 ? "ahead of " : "behind ") + others
+        }
+        let skewed = faultsByProcess.filter { $0.skew != 0 }
+        let others =
+            status.masters.count(where: \.isUp) - 1
+            + Set(servers.filter(\.isUp).map(\.id.unit)).count
+        guard skewed.count * 2 > min(others, HostFacts.faultLimit), skewed.count > 1,
+            let leader = status.masters.first(where: \.isLeader)
+        else { return skewed.map { fault(of: $0, text($0.skew, "the leader's")) } }
+        let median = skewed.map(\.skew).sorted()[skewed.count / 2]
+        return [
+            HealthFault(
+                subjects: ["master \(leader.id)"],
+                text: "master \(leader.id), the leader, " + text(-median, "most servers"))
+        ]
+    }
+
+    private func fault(of host: HostFault, _ text: String) -> HealthFault {
+        let name = name(of: host.role, host.node)
+        return HealthFault(subjects: [name], text: "\(name) \(text)")
     }
 
     /// Whether all servers of a finding are down because the cell refuses their release.

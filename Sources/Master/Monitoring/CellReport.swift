@@ -174,7 +174,18 @@ package struct CellReport {
                 .client, session.id.rawValue, leader.sessions.versions[session.id],
                 label: session.label)
         }
-        return HostFacts(releases: releases)
+        return HostFacts(releases: releases, faults: hostFaults)
+    }
+
+    /// The disks of a process share a clock and a list of unused disks, so one stands for all.
+    private var hostFaults: [HostFault] {
+        var processes: Set<UInt64> = []
+        return local.resources.surroundings.hostFaults.values
+            .sorted { ($0.role.rawValue, $0.node) < ($1.role.rawValue, $1.node) }
+            .filter {
+                $0.role == .master || processes.insert(ServerID(rawValue: $0.node).unit).inserted
+                    || $0.report.lacksInodes
+            }
     }
 
     private var diagnostics: CellDiagnostics {

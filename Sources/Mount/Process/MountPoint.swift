@@ -102,7 +102,7 @@ package struct MountEntry: Hashable, Sendable {
     }
 
     /// The kernel escapes white space and backslashes in paths as three octal digits.
-    private static func unescape(_ text: Substring) -> String {
+    package static func unescape(_ text: Substring) -> String {
         var bytes: [UInt8] = []
         var rest = Array(text.utf8)[...]
         while let byte = rest.popFirst() {

@@ -186,7 +186,9 @@ extension LogFailure: CustomStringConvertible {
         case .otherCell(let cell): "it belongs to cell \(cell); check the directory and the key"
         case .otherOwner(.master(let id)): "it belongs to master \(id); check the directory"
         case .otherOwner(.server(let id)): "it belongs to chunk server \(id); check the directory"
-        case .superblockLost: "its superblock is missing or damaged; use an empty directory"
+        case .superblockLost:
+            "its superblock is missing or damaged; move the directory away, and keep it until "
+                + "martlet health reports OK"
         case .disk(let file, .noSpace): "disk full in \(file.path); free some space"
         case .disk(let file, .system(let number)):
             "disk error in \(file.path) (errno \(number)); see the kernel log"

@@ -48,6 +48,7 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case keyReport = 84
     case volumeNotice = 85
     case volumeReceipt = 86
+    case hostReport = 87
     case auditRequest = 88
     case auditReply = 89
     case archiveWrite = 92

@@ -34,17 +34,60 @@ package struct OlderRelease: Hashable, Listed {
         Field("refused", \.isRefused, .flag))
 }
 
+/// What a server tells the masters about its host, every few seconds.
+package struct HostReport: Message, Listed {
+    package static let kind = FrameKind.hostReport
+    private static let diskLimit = 4
+
+    package var wall: Timestamp
+    package var lacksInodes: Bool
+    /// Why the process does not use some of the disks on its command line.
+    package var unusedDisks: [String]
+
+    package init(wall: Timestamp, lacksInodes: Bool, unusedDisks: [String]) {
+        (self.wall, self.lacksInodes) = (wall, lacksInodes)
+        self.unusedDisks = unusedDisks.prefix(Self.diskLimit).map(shortened)
+    }
+    package static let fields = Fields(
+        "host report", Self.init(wall:lacksInodes:unusedDisks:),
+        Field("wall clock", \.wall, .other("time")), Field("no free inode", \.lacksInodes, .flag),
+        Field(
+            "why disks are not used", \.unusedDisks,
+            .list(.text(atMost: textLimit), atMost: diskLimit)))
+}
+
+/// The last report of a master or a disk whose host has a fault.
+package struct HostFault: Hashable, Listed {
+    package var role: PeerRole
+    package var node: UInt64
+    package var report: HostReport
+    /// The seconds by which its clock is ahead of the leader's; 0 within the tolerance.
+    package var skew: Int64
+
+    package init(role: PeerRole, node: UInt64, report: HostReport, skew: Int64) {
+        (self.role, self.node, self.report, self.skew) = (role, node, report, skew)
+    }
+    package static let fields = Fields(
+        "host fault", Self.init(role:node:report:skew:), Field("role", \.role, .code),
+        Field("node", \.node, .integer), Field("host report", \.report, .row),
+        Field("seconds ahead of the leader, signed", \.skew, .integer))
+}
+
 /// The reply to `CellQuery.hosts`. The initializer truncates the lists, so that they fit a frame.
 package struct HostFacts: Hashable, Listed {
     private static let releaseLimit = 1_024
+    package static let faultLimit = 128
 
     /// Refused processes come first.
     package var releases: [OlderRelease]
+    package var faults: [HostFault]
 
-    package init(releases: [OlderRelease] = []) {
+    package init(releases: [OlderRelease] = [], faults: [HostFault] = []) {
         self.releases = Array(releases.prefix(Self.releaseLimit))
+        self.faults = Array(faults.prefix(Self.faultLimit))
     }
     package static let fields = Fields(
-        "host facts", { Self(releases: $0) },
-        Field("older releases", \.releases, .list(.row, atMost: releaseLimit)))
+        "host facts", Self.init(releases:faults:),
+        Field("older releases", \.releases, .list(.row, atMost: releaseLimit)),
+        Field("faults", \.faults, .list(.row, atMost: faultLimit)))
 }

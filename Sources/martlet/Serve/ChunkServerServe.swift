@@ -93,32 +93,20 @@ struct ChunkServerServe: ParsableCommand {
         let (keys, cell) = try server.prepare(mark: ServerDisks.identityFile)
         let name = name ?? address ?? server.listen
         let logger = Logger(label: name)
-        let paths = disk.isEmpty ? [server.dir + "/disk"] : disk
+        let disks = try findDisks(in: cell, called: name, logger)
         var random = SystemRandomNumberGenerator()
-        let known = try ServerDisks.identity(in: server.dir)
-        let first = known ?? ServerID(rawValue: random.next())
-        let disks = try ServerDisks.assign(paths, of: first, in: cell, called: name)
-        let absent = server.mustExist ? disks.filter(\.isNew).map(\.path) : []
-        guard absent.count < disks.count else {
-            throw MartletError(
-                .notFound, "\(absent.joined(separator: ", ")): empty; is the disk mounted?")
-        }
-        if known == nil { try ServerDisks.keep(first, in: server.dir) }
         let memory = indexMemory.flatMap { Amounts.bytes($0) }
         let index =
             memory.map { IndexConfiguration(memory: $0) }
-            ?? IndexConfiguration(sharedBy: disks.count)
+            ?? IndexConfiguration(sharedBy: paths.count)
         let targets = masters.map { MasterTarget(id: $0.id, address: $0.address) }
         let target = CellTarget(cell: cell, keys: keys, masters: targets)
         let worker = WorkerThread(target: target, name: name, logger: logger)
-        let running = DiskLoops(count: disks.count - absent.count, worker: worker, logger: logger)
+        let running = DiskLoops(
+            count: disks.usable.count, refusals: disks.refusals.map(\.message), worker: worker,
+            logger: logger)
         let readiness = ReadinessCheck(of: running, in: target)
-        for (position, disk) in disks.enumerated() {
-            guard !absent.contains(disk.path) else {
-                // As one that failed: the others go on.
-                logger.critical("\(disk.path) is empty and was skipped: is its disk mounted?")
-                continue
-            }
+        for disk in disks.usable {
             let identity = PeerIdentity(cell: cell, role: .chunkServer, node: disk.id.rawValue)
             var options = ChunkServer.Options(
                 name: disk.name, rack: rack, newDisk: DiskID(rawValue: random.next()),
@@ -127,14 +115,36 @@ struct ChunkServerServe: ParsableCommand {
                     period: .seconds(Int64(scrubDays) * 86_400),
                     bytesPerSecond: UInt64(Amounts.bytes(scrubRate) ?? 1)),
                 index: index)
-            options.laterDisks = UInt8(disks.count - 1 - position)
+            options.laterDisks = UInt8(paths.count - 1 - disk.position)
             var configuration = server.configuration(
-                identity, keys, masters, disk: disk.path, position: position, told: address)
+                identity, keys, masters, disk: disk.path, position: disk.position, told: address)
             configuration.host = host
+            configuration.unusedDisks = { running.unusedDisks }
             configuration.pages = { $0.path == "/ready" ? readiness.answer($1) : $1(.notFound) }
             try running.start(configuration, options, Logger(label: disk.name))
         }
         waitForEndingSignal(logger)
         running.stop()
+    }
+
+    private var paths: [String] { disk.isEmpty ? [server.dir + "/disk"] : disk }
+
+    /// Fails only if no disk can be used.
+    private func findDisks(in cell: CellID, called name: String, _ logger: Logger)
+        throws(MartletError) -> ServerDisks
+    {
+        let (known, mounts) = (try ServerDisks.identity(in: server.dir), server.mounts)
+        let disks = ServerDisks(paths, of: known, in: cell, called: name) { path in
+            server.mustExist
+                ? MartletError(.notFound, "\(path) is empty: is its disk mounted?")
+                : mounts.refusal(toFill: path)
+        }
+        if disks.usable.isEmpty, let first = disks.refusals.first {
+            throw MartletError(first.status, disks.refusals.map(\.message).joined(separator: "\n"))
+        }
+        for refusal in disks.refusals { logger.critical("a disk is not used: \(refusal)") }
+        if known == nil { try disks.keepIdentity(in: server.dir) }
+        mounts.remember(paths, logger)
+        return disks
     }
 }

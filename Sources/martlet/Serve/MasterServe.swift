@@ -74,6 +74,11 @@ struct MasterServe: ParsableCommand {
         let disk = server.dir + "/disk"
         let (keys, cell) = try server.prepare(mark: "disk/superblock")
         try DiskFolder.check(disk, isOf: .master(id), in: cell)
+        if !LocalFile.exists(disk + "/superblock"),
+            let refusal = server.mounts.refusal(toFill: disk)
+        {
+            throw refusal
+        }
         let logger = Logger(label: "master-\(id)")
         noteDoubts(own, logger)
         let owner = owner.split(separator: ":", omittingEmptySubsequences: false).map { UInt32($0) }
@@ -82,11 +87,13 @@ struct MasterServe: ParsableCommand {
         }
         var random = SystemRandomNumberGenerator()
         try LocalFile.makeDirectories(disk)
+        server.mounts.remember([disk], logger)
         var configuration = server.configuration(
             PeerIdentity(cell: cell, role: .master, node: UInt64(self.id)), keys, masters,
             disk: disk)
         let pages = WebPages(masters: masters.map(\.address.network), cell: cell, keys: keys)
         configuration.pages = { pages.answer($0, $1) }
+        if wallError { configuration.wallError = Self.readWallError(server.dir) }
         var master = MasterConfiguration(
             cell: cell, id: id, masters: masters, isJoining: join, goal: goal ?? 3,
             disk: DiskID(rawValue: random.next()), seed: random.next(),
@@ -102,7 +109,7 @@ struct MasterServe: ParsableCommand {
         do throws(NodeError) {
             let running = try MasterServer.start(
                 configuration, master, logger: logger,
-                wallError: wallError ? Self.readWallError(server.dir) : nil, halted: halt(logger))
+                halted: halt(logger))
             logger.info("serving", metadata: ["address": "\(running.address.network)"])
             waitForEndingSignal(logger)
             running.stop()

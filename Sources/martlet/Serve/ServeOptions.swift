@@ -96,6 +96,8 @@ struct ServeOptions: ParsableArguments {
     /// Nil: as fits the disk.
     var segmentBytes: Int? { segmentSize.flatMap { Amounts.segment($0) } }
 
+    var mounts: ExpectedMounts { ExpectedMounts(ofServerIn: dir) }
+
     /// Takes the signals, starts the log and makes the folder. Comes first. `mark`: a file that is
     /// in the folder of every server that ran once.
     func prepare(mark: String) throws(MartletError) -> (keys: KeyRing, cell: CellID) {
@@ -110,6 +112,9 @@ struct ServeOptions: ParsableArguments {
                 .notFound,
                 "\(dir) contains no server data (\(mark) is missing): is its disk mounted? "
                     + "Omit --must-exist to initialize a new server")
+        }
+        if !LocalFile.exists("\(dir)/\(mark)"), let refusal = mounts.refusal(toFill: dir) {
+            throw refusal
         }
         blockAwaitedSignals()
         try LocalFile.makeDirectories(dir)

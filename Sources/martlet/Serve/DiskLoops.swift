@@ -1,0 +1,105 @@
+// The event loops of a chunk server's disks.
+//
+// Invariant: a disk that fails stops its own loop, and the process ends with the last one (S4).
+
+import Base
+import ChunkServer
+import Logging
+import MartletKit
+import Node
+import Platform
+import Synchronization
+
+final class DiskLoops: Sendable {
+    fileprivate enum State {
+        case starting
+        case serving(ChunkServer)
+        case failed
+    }
+    private let states: Mutex<[State]>
+    /// Why disks on the command line were not started.
+    private let refusals: Mutex<[String]>
+    private let count: Int
+    private let worker: WorkerThread
+    private let logger: Logger
+
+    init(count: Int, refusals: [String], worker: WorkerThread, logger: Logger) {
+        self.refusals = Mutex(refusals)
+        self.worker = worker
+        states = Mutex([])
+        self.count = count
+        self.logger = logger
+    }
+
+    /// Starts the next disk. One that can't be opened leaves the others alone; an address that
+    /// can't be listened on is the operator's to change.
+    func start(
+        _ configuration: ServerConfiguration, _ options: ChunkServer.Options, _ logger: Logger
+    ) throws(MartletError) {
+        let index = states.withLock { states in
+            states.append(.starting)
+            return states.count - 1
+        }
+        // What fails here fails again, with its reason, where the loop opens the folder.
+        try? LocalFile.makeDirectories(configuration.folder)
+        do throws(NodeError) {
+            let server = try ChunkServer(
+                configuration, options, logger: logger, volumesEnabled: worker.start
+            ) { reason in
+                logger.critical("halted: \(reason)")
+                self.end(index, isRemoved: reason == ChunkServer.removed)
+            }
+            logger.info("serving", metadata: ["address": "\(server.address.network)"])
+            let hasFailed = states.withLock { states in
+                if case .failed = states[index] { return true }
+                states[index] = .serving(server)
+                return false
+            }
+            if hasFailed { server.stop() }
+        } catch {
+            logger.critical("\(configuration.folder): \(error)")
+            guard case .storage = error, count > 1 else {
+                throw MartletError(.failed, "chunk server \(options.name): \(error)")
+            }
+            refusals.withLock { $0.append("\(error)") }
+            end(index)
+        }
+    }
+
+    var unusedDisks: [String] { refusals.withLock { $0 } }
+
+    /// The loop of a disk halted, maybe on itself: it is stopped from another thread.
+    private func end(_ index: Int, isRemoved: Bool = false) {
+        let (server, isLast) = states.withLock { states -> (ChunkServer?, Bool) in
+            var server: ChunkServer?
+            if case .serving(let running) = states[index] { server = running }
+            states[index] = .failed
+            return (server, states.count == count && states.allSatisfy(\.isFailed))
+        }
+        if isLast {
+            logger.critical("all disks have failed: exiting")
+            exit(isRemoved ? staysDown : ExitStatus.failed.rawValue)
+        }
+        if let server { NamedThread.detach("disk-stop") { server.stop() } }
+    }
+
+    /// The disks that have not failed, and whether every disk has been started.
+    var running: (servers: [ChunkServer], isComplete: Bool) {
+        states.withLock { states in
+            let servers: [ChunkServer] = states.compactMap { state in
+                if case .serving(let server) = state { server } else { nil }
+            }
+            return (servers, servers.count + states.count(where: \.isFailed) == count)
+        }
+    }
+
+    /// Ends them all.
+    func stop() {
+        worker.stop()
+        for server in running.servers { server.stop() }
+    }
+}
+
+extension DiskLoops.State {
+    fileprivate var isFailed: Bool { if case .failed = self { true } else { false } }
+}
