@@ -28,9 +28,9 @@ package final class ToolProgress: Sendable {
         if state.isInterrupted { throw MartletError(.interrupted, "interrupted") }
     }
 
-    func begin(_ phase: String) { current.withLock { ($0.phase, $0.objects) = (phase, 0) } }
+    package func begin(_ phase: String) { current.withLock { ($0.phase, $0.objects) = (phase, 0) } }
 
-    func add(objects: Int = 0, bytes: Int = 0) {
+    package func add(objects: Int = 0, bytes: Int = 0) {
         current.withLock {
             $0.objects += objects
             $0.bytes += UInt64(bytes)
@@ -60,7 +60,7 @@ private final class FirstFailure: Sendable {
 
 /// Maps items on several threads, so that the masters commit many requests together. After an
 /// error, no further item starts.
-@discardableResult func concurrently<Item: Sendable, Value: Sendable>(
+@discardableResult package func concurrently<Item: Sendable, Value: Sendable>(
     _ items: [Item], threads: Int = 16, _ body: @escaping @Sendable (Item) throws -> Value
 ) throws -> [Value] {
     guard items.count > 1 else { return try items.map(body) }
@@ -79,7 +79,7 @@ private final class FirstFailure: Sendable {
 }
 
 extension Array {
-    func batches(of size: Int) -> [[Element]] {
+    package func batches(of size: Int) -> [[Element]] {
         stride(from: 0, to: count, by: size).map { Array(self[$0..<Swift.min($0 + size, count)]) }
     }
 

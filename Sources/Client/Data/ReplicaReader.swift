@@ -30,6 +30,8 @@ package struct BlockCopies: Hashable, Sendable {
     package var offset: UInt64
     package var set: SetID
     package var copies: [Copy]
+    /// The bytes of the block, if any replica returned them.
+    package var length = 0
 
     /// Whether all replicas are intact and identical (C18).
     package var areAlike: Bool {
@@ -283,7 +285,10 @@ final class ReplicaReader: Sendable {
             guard case .at(let place) = try files.source(of: block, in: node, deadline) else {
                 return nil
             }
-            if attempt > 0 || routes.view(of: place.set) == nil {
+            // Backups refuse a request without a current record number (C13).
+            if attempt > 0 || !routeState(of: place.set, node).1
+                || routes.view(of: place.set) == nil
+            {
                 try routes.refresh([place.set], deadline)
             }
             guard let view = routes.view(of: place.set) else { continue }
@@ -291,6 +296,7 @@ final class ReplicaReader: Sendable {
                 offset: UInt64(block.rawValue) * UInt64(Limits.block), set: place.set, copies: [])
             for location in view.locations {
                 let answer = try ask(location, view, place, block, node, deadline)
+                if case .content(let bytes) = answer { found.length = bytes.count }
                 let content: CopyContent =
                     switch answer {
                     case .content(let bytes): .sound(Checksum(of: bytes))

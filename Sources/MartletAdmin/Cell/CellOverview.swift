@@ -7,7 +7,7 @@ import Supervisor
 package import Wire
 
 /// The leader's view of a cell. Its parts come from consecutive queries.
-package struct CellOverview {
+package struct CellOverview: Sendable {
     let status: CellStatus
     let summary: SetSummary
     let operations: CellOperations

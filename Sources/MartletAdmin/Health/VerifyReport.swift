@@ -3,6 +3,7 @@
 import Base
 import Client
 package import MartletKit
+package import VolumeTools
 import Wire
 
 package struct VerifyReport: Report {
@@ -16,78 +17,123 @@ package struct VerifyReport: Report {
         var what: String
     }
 
-    private let admin: Admin
-    private let overview: CellOverview
-    private var files: UInt64 = 0
-    private var blocks: UInt64 = 0
-    private var copies: UInt64 = 0
-    /// The problems of each file that has any.
-    private var problems: [[Problem]] = []
-    private var lost: [InodeID: RestoreLoss] = [:]
-    /// Files with several links are read once.
-    private var seen: Set<InodeID> = []
+    private typealias File = (attributes: Attributes, path: String)
+
+    /// The result of some files.
+    private struct Tally {
+        var files: UInt64 = 0
+        var blocks: UInt64 = 0
+        var copies: UInt64 = 0
+        /// The problems of each file that has any.
+        var problems: [[Problem]] = []
+    }
+
+    /// The files that one thread opens together. One query for a set then serves all of them.
+    private static let batch = 16
+    private static let threads = 16
+
+    private var total = Tally()
+    private var problems: [[Problem]] { total.problems }
 
     package var isClean: Bool { problems.isEmpty }
 
-    package init(_ paths: [RemotePath], _ admin: Admin) throws(MartletError) {
-        self.admin = admin
-        overview = try admin.overview(with: [])
+    package init(_ paths: [RemotePath], _ admin: Admin, _ progress: ToolProgress) throws {
+        let overview = try admin.overview(with: [])
         let restore = try RestoreDamage(admin, all: true)
-        for loss in restore.lost { lost[loss.inode] = loss }
+        let lost = Dictionary(restore.lost.map { ($0.inode, $0) }) { $1 }
         if let progress = restore.progress { Warnings.report(progress) }
-        for path in paths {
-            let found = try admin.resolve(path, followLast: path.meansDirectory)
-            try verify(found, path.text)
+        progress.begin("verifying")
+        try Self.forEachGroup(in: paths, admin) { files in
+            // Large files get a thread each.
+            let large = files.filter { $0.attributes.size > Limits.block }
+            let small = files.filter { $0.attributes.size <= Limits.block }
+            let batches = large.map { [$0] } + small.batches(of: Self.batch)
+            let tallies = try concurrently(batches, threads: Self.threads) {
+                try Self.verify($0, admin, overview, lost, progress)
+            }
+            for tally in tallies {
+                total.files += tally.files
+                total.blocks += tally.blocks
+                total.copies += tally.copies
+                total.problems += tally.problems
+            }
         }
     }
 
-    private mutating func verify(
-        _ root: Attributes, _ rootPath: String
-    ) throws(MartletError) {
-        var directories: [(InodeID, String)] = []
-        var files: [(Attributes, String)] = []
+    /// Passes the files below the paths to `body`, in groups of bounded size.
+    private static func forEachGroup(
+        in paths: [RemotePath], _ admin: Admin, _ body: ([File]) throws -> Void
+    ) throws {
+        var (directories, files): ([File], [File]) = ([], [])
+        // Files with several links are read once.
+        var seen: Set<InodeID> = []
         func add(_ attributes: Attributes, _ path: String) {
-            if attributes.kind == .directory { directories.append((attributes.inode, path)) }
-            if attributes.kind == .file { files.append((attributes, path)) }
-        }
-        add(root, rootPath)
-        while true {
-            while let (file, path) = files.popLast() {
-                guard file.links <= 1 || seen.insert(file.inode).inserted else { continue }
-                try verify(file: file, path)
+            if attributes.kind == .directory { directories.append((attributes, path)) }
+            if attributes.kind == .file,
+                attributes.links <= 1 || seen.insert(attributes.inode).inserted
+            {
+                files.append((attributes, path))
             }
-            guard let (next, path) = directories.popLast() else { return }
+        }
+        for path in paths {
+            add(try admin.resolve(path, followLast: path.meansDirectory), path.text)
+        }
+        while let (directory, path) = directories.popLast() {
             let prefix = path.hasSuffix("/") ? path : path + "/"
             try attempt(path) { () throws(FileError) in
-                try admin.fileSystem.forEachEntry(of: next) { entry in
+                try admin.fileSystem.forEachEntry(of: directory.inode) { entry in
                     guard let attributes = entry.attributes else { return }
                     add(attributes, prefix + entry.name.name)
                 }
             }
-        }
-    }
-
-    private mutating func verify(
-        file: Attributes, _ path: String
-    ) throws(MartletError) {
-        files += 1
-        if let loss = lost[file.inode] {
-            // Its missing chunks may read as holes, on which all replicas agree.
-            let problem = Problem(
-                path: path, offset: loss.offset, set: loss.set, disk: "", what: loss.problem)
-            return problems.append([problem])
-        }
-        var found: [Problem] = []
-        try attempt(path) { () throws(FileError) in
-            let open = try admin.fileSystem.open(file.inode, options: OpenOptions(read: true)).0
-            defer { admin.fileSystem.release(open) }
-            try admin.fileSystem.admin.verify(open) { block in
-                blocks += 1
-                copies += UInt64(block.copies.count)
-                if !block.areAlike { found += Self.problems(block, path, overview) }
+            guard files.count >= batch * threads * 4 else { continue }
+            for group in exchange(&files, with: []).batches(of: batch * threads * 16) {
+                try body(group)
             }
         }
-        if !found.isEmpty { problems.append(found) }
+        try body(files)
+    }
+
+    private static func verify(
+        _ files: [File], _ admin: Admin, _ overview: CellOverview, _ lost: [InodeID: RestoreLoss],
+        _ progress: ToolProgress
+    ) throws(MartletError) -> Tally {
+        var tally = Tally(files: UInt64(files.count))
+        var opened: [(file: OpenFile, path: String)] = []
+        defer { for (file, _) in opened { admin.fileSystem.release(file) } }
+        for (file, path) in files {
+            if let loss = lost[file.inode] {
+                // Its missing chunks may read as holes, on which all replicas agree.
+                let problem = Problem(
+                    path: path, offset: loss.offset, set: loss.set, disk: "", what: loss.problem)
+                tally.problems.append([problem])
+                continue
+            }
+            do throws(FileError) {
+                let options = OpenOptions(read: true)
+                opened.append((try admin.fileSystem.open(file.inode, options: options).0, path))
+            } catch {
+                // The file may have been removed since it was listed.
+                guard error == .stale else { throw MartletError(file: error, path) }
+                tally.files -= 1
+            }
+        }
+        let cancellation = Cancellation { progress.state.isInterrupted }
+        for (file, path) in opened {
+            try progress.check()
+            var found: [Problem] = []
+            try attempt(path) { () throws(FileError) in
+                try admin.fileSystem.admin.verify(file, cancellation) { block in
+                    tally.blocks += 1
+                    tally.copies += UInt64(block.copies.count)
+                    progress.add(bytes: block.length)
+                    if !block.areAlike { found += problems(block, path, overview) }
+                }
+            }
+            if !found.isEmpty { tally.problems.append(found) }
+            progress.add(objects: 1)
+        }
+        return tally
     }
 
     /// The problems of the replicas of one block.
@@ -113,7 +159,7 @@ package struct VerifyReport: Report {
 
     package func text(_ show: NameStyle) -> String {
         let summary =
-            "\(files) files, \(blocks) blocks, \(copies) replicas read: "
+            "\(total.files) files, \(total.blocks) blocks, \(total.copies) replicas read: "
             + (isClean ? "all intact and identical" : "problems in \(problems.count) files")
         return (problems.map { Self.line($0, show) } + [summary]).joined(separator: "\n")
     }
@@ -140,7 +186,8 @@ package struct VerifyReport: Report {
             ])
         }
         return JSON([
-            "schema": 1, "files": files, "blocks": blocks, "copies": copies, "problems": list,
+            "schema": 1, "files": total.files, "blocks": total.blocks, "copies": total.copies,
+            "problems": list,
         ])
     }
 }

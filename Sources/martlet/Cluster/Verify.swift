@@ -18,9 +18,11 @@ struct Verify: ParsableCommand {
 
     mutating func run() throws {
         let paths = try paths.map { try RemotePath($0) }
-        let admin = try cell.admin("verify")
-        defer { admin.close() }
-        let report = try VerifyReport(paths, admin)
+        let report = try withProgress { progress in
+            let admin = try cell.admin("verify")
+            defer { admin.close() }
+            return try VerifyReport(paths, admin, progress)
+        }
         print(report, asJSON: json)
         if !report.isClean {
             throw MartletError(
