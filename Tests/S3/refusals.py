@@ -119,7 +119,9 @@ def limits(stage):
     bucket, s3 = stage.bucket(), stage.s3
     path, upload = bucket / "a", s3.create_upload(bucket / "a")
     with bucket.unchanged():
-        assert s3("PUT", path, b"x", headers={"x-filler": "f" * 17_000}).status in (400, 431)
+        # The gateway finds the fault in its first read, while the rest is still arriving.
+        for size in 17_000, 4 * MIB:
+            assert s3("PUT", path, b"x", headers={"x-filler": "f" * size}).status in (400, 431)
         refused(s3("PUT", path, headers={"x-amz-meta-a": "m" * 2048}), 400, "MetadataTooLarge")
         refused(s3.send(s3.signed("PUT", path, (5 << 30) + 1)), 400, "EntityTooLarge")
         request = s3.signed("PUT", path)

@@ -114,6 +114,8 @@ final class S3Connection: ChannelDuplexHandler, @unchecked Sendable {
     }
 
     func errorCaught(context: ChannelHandlerContext, error: any Error) {
+        // The rest of an invalid request is discarded, so that the client can read the response.
+        if case ByteToMessageDecoderError.dataReceivedInErrorState = error { return }
         guard let error = error as? HTTPParserError, !isLingering else {
             return context.close(promise: nil)
         }
