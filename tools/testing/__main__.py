@@ -34,6 +34,7 @@ def make_parser(table: list[Stage]) -> argparse.ArgumentParser:
     add(
         "--stage",
         nargs="+",
+        action="extend",
         metavar="NAME[:JOBS]",
         help="continue these stages, or repeat those that have passed; "
         "JOBS is a regular expression that selects jobs, which then always run",
