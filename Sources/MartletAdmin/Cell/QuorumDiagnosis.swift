@@ -23,15 +23,16 @@ package struct QuorumDiagnosis {
     private var missedRestore: [MastersView] {
         views.filter { $0.membership.predatesRestore(of: membership.number) }
     }
-    /// The voters that answer, but whose disks can no longer vote.
+    /// The voters that answer from a new, damaged or outdated disk, and therefore cannot vote.
     private var lost: [MastersView] {
         views.filter { view in
             membership[view.id]?.isVoter == true
                 && [.newDisk, .damaged, .outdated].contains(standing(of: view))
         }
     }
-    private var answering: Int {
-        views.count { membership[$0.id]?.isVoter ?? (membership == .none) }
+    /// Whether the voters that answer from their own disks form a quorum.
+    private var canElect: Bool {
+        views.count { membership[$0.id]?.isVoter ?? (membership == .none) } - lost.count >= needed
     }
 
     private func standing(of view: MastersView) -> MasterStanding {
@@ -61,9 +62,7 @@ package struct QuorumDiagnosis {
         if !missedRestore.isEmpty { return count + ", but only some were restored from a dump" }
         let loss =
             lost.isEmpty ? "" : "; the disk of \(Self.names(lost)) is lost (see martlet health)"
-        let isElection = answering - lost.count >= needed
-        return count + ", \(needed) are needed"
-            + (isElection ? ": they are electing a leader" : loss)
+        return count + ", \(needed) are needed" + (canElect ? ": they are electing a leader" : loss)
     }
 
     package var remedy: String {
@@ -79,7 +78,7 @@ package struct QuorumDiagnosis {
             return "stop \(Self.names(missedRestore)), move the directory away, and run martlet "
                 + "meta load there with the same dump as on the other masters"
         }
-        if answering - lost.count >= needed {
+        if canElect {
             return "wait a few seconds, or until the metadata is loaded; if no master leads then, "
                 + network + " between the masters"
         }
