@@ -136,8 +136,8 @@ struct DiskDirectory {
             lacksInodes: lacksInodes)
     }
 
-    /// Whether the path no longer leads to the open segments directory. A restart would then not
-    /// find what is written here. The lookup needs no I/O, because open directories stay cached.
+    /// Whether the open segments directory is missing from its path. A restart would then not find
+    /// what is written here. The lookup needs no I/O, because open directories stay cached.
     var hasVanished: Bool {
         var (open, named) = (stat(), stat())
         guard stat(path + "/segments", &named) == 0 else {

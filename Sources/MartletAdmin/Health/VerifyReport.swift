@@ -19,7 +19,7 @@ package struct VerifyReport: Report {
 
     private typealias File = (attributes: Attributes, path: String)
 
-    /// The result of some files.
+    /// The counts and problems of a group of files.
     private struct Tally {
         var files: UInt64 = 0
         var blocks: UInt64 = 0

@@ -31,8 +31,8 @@ final class DiskLoops: Sendable {
         self.logger = logger
     }
 
-    /// Starts the next disk. One that can't be opened leaves the others alone; an address that
-    /// can't be listened on is the operator's to change.
+    /// Starts the next disk. A disk that cannot be opened does not affect the others. Throws if the
+    /// address cannot be bound, or if the only disk cannot be opened.
     func start(
         _ configuration: ServerConfiguration, _ options: ChunkServer.Options, _ logger: Logger
     ) throws(MartletError) {
@@ -40,7 +40,7 @@ final class DiskLoops: Sendable {
             states.append(.starting)
             return states.count - 1
         }
-        // What fails here fails again, with its reason, where the loop opens the folder.
+        // The loop reports a failure here when it opens the directory.
         try? LocalFile.makeDirectories(configuration.folder)
         do throws(NodeError) {
             let server = try ChunkServer(
@@ -68,7 +68,7 @@ final class DiskLoops: Sendable {
 
     var unusedDisks: [String] { refusals.withLock { $0 } }
 
-    /// The loop of a disk halted, maybe on itself: it is stopped from another thread.
+    /// Marks a disk as failed. Another thread stops its loop, because that loop may be the caller.
     private func end(_ index: Int, isRemoved: Bool = false) {
         let (server, isLast) = states.withLock { states -> (ChunkServer?, Bool) in
             var server: ChunkServer?
@@ -93,7 +93,7 @@ final class DiskLoops: Sendable {
         }
     }
 
-    /// Ends them all.
+    /// Stops the worker and all disks.
     func stop() {
         worker.stop()
         for server in running.servers { server.stop() }

@@ -11,7 +11,7 @@ import Store
 struct ServerDisks {
     struct Disk {
         let path: String
-        /// Its place among the --disk options, which determines its port.
+        /// The disk's position among the --disk options, which determines its port.
         let position: Int
         let id: ServerID
         let name: String
