@@ -3,6 +3,7 @@
 
 import Base
 import Master
+import Node
 import Testing
 import Wire
 
@@ -81,6 +82,27 @@ extension MasterGroup {
         #expect(group.server(1)?.lost.contains(old) == false)
         let now = try #require(group.map.first { $0.id == set.id })
         #expect(now.isServing && now.configuration.members.contains(old))
+    }
+
+    @Test("Servers that return at once with empty disks do not evict the only real replica")
+    func quickReplacement() throws {
+        let group = MasterGroup.withServers(3)
+        let sets = group.map.map(\.id)
+        try #require(!sets.isEmpty)
+        for index in 0..<3 { group.servers[index].nextReport = 0 }
+        group.run(milliseconds: 5)
+        for index in 0..<3 {
+            group.servers[index].isUp = false
+            group.deliver(.disconnected(.server(group.servers[index].id)), to: 0)
+        }
+        group.run(milliseconds: 300)
+        for index in 1..<3 {
+            group.servers[index].replaceDisk()
+            (group.servers[index].isUp, group.servers[index].nextReport) = (true, 0)
+        }
+        group.run(milliseconds: 1_500)
+        let kept = group.map.filter { $0.configuration.members.contains(group.servers[0].disk) }
+        #expect(Set(kept.map(\.id)).isSuperset(of: sets))
     }
 
     @Test("A disk that was forgotten and comes back is a new one, with former copies")

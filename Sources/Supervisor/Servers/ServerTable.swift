@@ -125,6 +125,15 @@ struct ServerState: Sendable {
     }
     func isHeard(_ now: Instant) -> Bool { heard.map { now - $0 < Limits.serverSilence } ?? false }
 
+    /// Backdates the reports, so that each disk is down until it reports again. The server may
+    /// return with another disk.
+    mutating func disconnect(at now: Instant) {
+        guard let last = heard else { return }
+        let shift = (now - last) + Limits.serverSilence * -1
+        heard = last + shift
+        for index in reports.indices { reports[index].at = reports[index].at + shift }
+    }
+
     mutating func forget(_ disk: DiskID) {
         disks.removeAll { $0.disk == disk }
         reports.removeAll { $0.disk == disk }
@@ -187,8 +196,7 @@ struct ServerTable: Sendable {
     /// Marks a disconnected server as down until it reports again, so that no new file is placed on
     /// a server that was just killed.
     mutating func lose(_ server: ServerID, at now: Instant) {
-        let silent = Instant(nanoseconds: now.nanoseconds - Limits.serverSilence.nanoseconds)
-        update(server) { $0.heard = $0.heard.map { _ in silent } }
+        update(server) { $0.disconnect(at: now) }
     }
 
     /// Whether a disk can be used now; nil if its server has not been heard yet.
