@@ -325,7 +325,9 @@ extension NodeLoop {
         case .measured(let measures): meter.hear(measures, counters.statistics)
         case .address(let peer, let address):
             if peer != Self.peer(identity) { route(peer).move(to: address) }
-        case .halt(let reason):
+        case .halt(let symptom):
+            // A write can fail before `lookAround` has noticed that the directory is gone.
+            let reason = disk.disappearance ?? symptom
             logger.critical("stopping: \(reason)")
             isStopped = true
             halted(reason)

@@ -171,12 +171,27 @@ struct NodeLoopTests {
         #expect(throws: TransportError.timedOut) {
             try connection.call(stop, timeout: .milliseconds(300))
         }
-        #expect(node.halted.withLock { $0 } == "as told")
+        #expect(node.awaitHalt() == "as told")
         let steps = node.journal.stepCount
         #expect(throws: TransportError.timedOut) {
             try connection.call(stop, timeout: .milliseconds(100))
         }
         #expect(node.journal.stepCount == steps)
+    }
+
+    @Test("A halt names a missing directory as its cause, whatever the core has noticed first")
+    func haltWithoutDirectory() throws {
+        let node = try ToyNode(master(1))
+        defer { node.stop() }
+        let dialer = dialer()
+        defer { dialer.shutDown() }
+        let connection = try dialer.connect(to: node.address)
+        try #require(rmdir(node.folder + "/segments") == 0)
+        #expect(throws: TransportError.timedOut) {
+            try connection.call(
+                Frame(kind: .metadataRequest, head: [3]), timeout: .milliseconds(100))
+        }
+        #expect(node.awaitHalt()?.contains("moved or unmounted") == true)
     }
 
     @Test("A folder or an address that is taken stops the start, with nothing left behind")

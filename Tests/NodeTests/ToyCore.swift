@@ -107,7 +107,7 @@ let key = CellKey(bytes: [UInt8](repeating: 7, count: 32)).unsafelyUnwrapped
 /// A node with a toy core, and its folder, until `stop`.
 final class ToyNode: Sendable {
     let journal = Journal()
-    let halted = Mutex<String?>(nil)
+    private let halted = Mutex<String?>(nil)
     let keys = KeyRing(key)
     let validKeys = Mutex<[UInt64]>([])
     let hasVolumes = Mutex(false)
@@ -141,6 +141,11 @@ final class ToyNode: Sendable {
     var counters: TransportCounters { loop.withLock { $0?.counters }.unsafelyUnwrapped }
     var surroundings: NodeSurroundings? {
         journal.all.compactMap { if case .surroundings(let seen) = $0 { seen } else { nil } }.last
+    }
+    /// The reason of the halt; nil if the node still runs after 15 s.
+    func awaitHalt() -> String? {
+        for _ in 0..<15_000 where halted.withLock({ $0 == nil }) { usleep(1_000) }
+        return halted.withLock { $0 }
     }
     func stop() {
         loop.withLock { $0 }?.stop()

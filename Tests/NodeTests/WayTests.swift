@@ -66,8 +66,7 @@ struct WayTests {
         defer { client.shutDown() }
         let frame = Frame(kind: .metadataRequest, head: [2, 1, 7])
         _ = try client.connect(to: node.address).call(frame, timeout: .seconds(10))
-        for _ in 0..<5_000 where node.halted.withLock({ $0 == nil }) { usleep(1_000) }
-        #expect(node.halted.withLock { $0 }?.contains("check --key") == true)
+        #expect(node.awaitHalt()?.contains("check --key") == true)
     }
 
     @Test("Once the cell has volumes, an older client is disconnected and refused")
