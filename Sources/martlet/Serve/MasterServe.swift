@@ -74,11 +74,6 @@ struct MasterServe: ParsableCommand {
         let disk = server.dir + "/disk"
         let (keys, cell) = try server.prepare(mark: "disk/superblock")
         try DiskFolder.check(disk, isOf: .master(id), in: cell)
-        if !LocalFile.exists(disk + "/superblock"),
-            let refusal = server.mounts.refusal(toFill: disk)
-        {
-            throw refusal
-        }
         let logger = Logger(label: "master-\(id)")
         noteDoubts(own, logger)
         let owner = owner.split(separator: ":", omittingEmptySubsequences: false).map { UInt32($0) }

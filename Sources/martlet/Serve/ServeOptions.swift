@@ -107,14 +107,15 @@ struct ServeOptions: ParsableArguments {
                 "no cell key: use --key FILE or set MARTLET_KEY (`martlet init` creates one)"
             )
         }
-        if mustExist, !LocalFile.exists("\(dir)/\(mark)") {
-            throw MartletError(
-                .notFound,
-                "\(dir) contains no server data (\(mark) is missing): is its disk mounted? "
-                    + "Omit --must-exist to initialize a new server")
-        }
-        if !LocalFile.exists("\(dir)/\(mark)"), let refusal = mounts.refusal(toFill: dir) {
-            throw refusal
+        let marked = "\(dir)/\(mark)"
+        if !LocalFile.exists(marked) {
+            guard !mustExist else {
+                throw MartletError(
+                    .notFound,
+                    "\(dir) contains no server data (\(mark) is missing): is its disk mounted? "
+                        + "Omit --must-exist to initialize a new server")
+            }
+            if let refusal = mounts.refusal(toFill: marked.directoryPart) { throw refusal }
         }
         blockAwaitedSignals()
         try LocalFile.makeDirectories(dir)
