@@ -48,7 +48,7 @@ import Wire
     func lostDisks(standing: MasterStanding) {
         let empty = view(2, isEmpty: true)
         let cell = diagnose(view(1), empty, view(3, standing))
-        #expect(cell.summary.contains("the disk of master 2 and master 3 is lost"))
+        #expect(cell.summary.contains("without a valid disk: master 2 and master 3"))
         #expect(cell.state(of: empty).contains("without its disk"))
         #expect(cell.remedy.hasPrefix("mount or reinstall") && cell.remedy.contains("meta recover"))
     }

@@ -61,7 +61,7 @@ package struct QuorumDiagnosis {
         if isNew { return count + "; a new cell starts when all of them are up" }
         if !missedRestore.isEmpty { return count + ", but only some were restored from a dump" }
         let loss =
-            lost.isEmpty ? "" : "; the disk of \(Self.names(lost)) is lost (see martlet health)"
+            lost.isEmpty ? "" : "; without a valid disk: \(Self.names(lost)) (see martlet health)"
         return count + ", \(needed) are needed" + (canElect ? ": they are electing a leader" : loss)
     }
 
