@@ -75,13 +75,11 @@ import Testing
         _ address: String, _ path: String, key: String = ""
     ) throws -> String {
         let port = try #require(address.split(separator: ":").last)
-        let path = path.replacing("%", with: "%%")
-        let script = """
-            exec 3<>/dev/tcp/127.0.0.1/\(port)
-            printf 'GET \(path) HTTP/1.0\r\nauthorization: Bearer \(key)\r\n\r\n' >&3
-            cat <&3
-            """
-        return try run(["bash", "-c", script]).output
+        let request = "GET \(path) HTTP/1.0\r\nauthorization: Bearer \(key)\r\n\r\n"
+        let script = #"exec 3<>"/dev/tcp/127.0.0.1/$0"; printf %s "$1" >&3; cat <&3"#
+        let answer = try run(["bash", "-ec", script, String(port), request]).output
+        guard answer.hasPrefix("HTTP/1.") else { throw TestFailure(Running.lastReport) }
+        return answer
     }
 
     @Test("/ready succeeds when a restarted server has rejoined, and says what it waits for")
@@ -162,7 +160,8 @@ import Testing
                 #expect(try page(address, "/" + file).contains(" 200 "))
             }
             for wrong in ["", String(key.dropLast()), String(key.reversed())] {
-                #expect(try page(address, "/api/status", key: wrong).contains(" 401 "))
+                let answer = try page(address, "/api/status", key: wrong)
+                #expect(answer.contains(" 401 "), "the token '\(wrong)'")
             }
             #expect(try page(address, "/api/status", key: key).contains("\"schema\": 1"))
             let tenants = try page(address, "/api/tenants?key,requests,", key: key)
