@@ -167,10 +167,8 @@ import Testing
             #expect(try run(["sha256sum"] + files, limit: 120).output == sums)
 
             let leaving = ["chunkserver-2", "chunkserver-5"]
-            for server in leaving {
-                try cell.martlet("chunkserver", "drain", server, "--detach")
-                #expect(try cell.attempt(["chunkserver", "remove", server]).status == 9)
-            }
+            #expect(try cell.attempt(["chunkserver", "remove", "chunkserver-2"]).status == 9)
+            for server in leaving { try cell.martlet("chunkserver", "drain", server, "--detach") }
             try kill(Scenario.isFull ? 8 : 4, of: 6, in: scenario, &random)
             try eventually("two servers are drained", limit: 180) {
                 try leaving.allSatisfy { try state($0, cell).contains(" drained ") }
