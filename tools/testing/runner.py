@@ -16,7 +16,10 @@ CONTAIN = str(Path(__file__).with_name("contain.sh"))
 ISOLATE = (CONTAIN, "--namespaces")
 # A job also ends if the runner is killed. `timeout` passes the signal on to the job's whole process
 # group, and bounds a job that hangs.
-SUPERVISE = ("setpriv", "--pdeathsig", "TERM", "timeout", "--verbose", "--kill-after=2m", "2h")
+SUPERVISE = ("setpriv", "--pdeathsig", "TERM", "timeout", "--verbose", "--kill-after=2m")
+LIMIT = "2h"
+# With --all on two cores, a job at a low priority can wait over 90 minutes for the others.
+LOW_PRIORITY_LIMIT = "8h"
 SILENCE_SECONDS = 120
 SHOWN_LINES = 150
 
@@ -109,7 +112,8 @@ class Runner:
 
     def _spawn(self, task: Task) -> subprocess.Popen[bytes]:
         nice = task.job.load.nice
-        command = [*SUPERVISE, *(("chrt", "--idle", "0") if nice else ())]
+        command = list(SUPERVISE)
+        command += (LOW_PRIORITY_LIMIT, "chrt", "--idle", "0") if nice else (LIMIT,)
         command += ISOLATE if task.job.starts_cells and can_isolate() else (CONTAIN,)
         self._log(task).parent.mkdir(parents=True, exist_ok=True)
         with self._log(task).open("wb") as log:
