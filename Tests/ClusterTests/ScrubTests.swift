@@ -124,7 +124,9 @@ extension Cell {
             let path = cell.mount + "/data"
             try writeFile(path, data)
             let servers = (1...3).map { "chunkserver-\($0)" }
-            try cell.kill(servers[0], servers[1], servers[2])
+            // The survivor dies last, because the sets may evict the server that dies first.
+            try cell.kill(servers[1], servers[2])
+            try cell.kill(servers[0])
             for server in servers.dropFirst() {
                 try run(["rm", "-rf", "\(cell.path)/\(server)/disk"])
             }
