@@ -13,10 +13,10 @@ package struct Rebalancing {
     /// Moves that were redirected, unnecessary or abandoned, as of the last `progress`.
     package private(set) var skipped = 0
 
-    /// Starts a plan. `name` identifies it in errors; a rate of 0 is unlimited. If the plan
-    /// leaves an imbalance, the leader extends it until the cell is balanced.
+    /// Starts a plan. `name` identifies it in errors; a rate of 0 is unlimited. The leader extends
+    /// a plan that `continues` until the cell is balanced, whatever the plan has predicted.
     package init(
-        starting plan: PlanFile, called name: String, bytesPerSecond: UInt64,
+        starting plan: PlanFile, called name: String, continues: Bool, bytesPerSecond: UInt64,
         _ overview: CellOverview, _ admin: Admin
     ) throws(MartletError) {
         guard overview.status.cell == plan.cell else {
@@ -30,10 +30,9 @@ package struct Rebalancing {
         let first = Rebalance(id: id, bytesPerSecond: bytesPerSecond, moves: moves)
         let threshold = UInt32(PlanFile.usualThreshold * 10_000)
         let continuing = Operation.startBalancing(first, threshold: threshold)
-        let needsMore = plan.leavesImbalance
         let isSupported = overview.facts.format >= continuing.format
-        try admin.perform(needsMore && isSupported ? continuing : .startRebalance(first), name)
-        if needsMore, !isSupported {
+        try admin.perform(continues && isSupported ? continuing : .startRebalance(first), name)
+        if plan.leavesImbalance, !isSupported {
             Warnings.report(
                 "a master runs an older release, so only the first \(moves.count) moves are made: "
                     + "run martlet rebalance apply again afterwards")

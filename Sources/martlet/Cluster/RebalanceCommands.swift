@@ -98,7 +98,8 @@ struct RebalanceApply: ParsableCommand {
         if file == nil { print(plan.table(overview, bytesPerSecond: rate ?? 0)) }
         guard !plan.isEmpty else { return }
         var run = try Rebalancing(
-            starting: plan, called: file ?? "the plan", bytesPerSecond: rate ?? 0, overview, admin)
+            starting: plan, called: file ?? "the plan", continues: file == nil,
+            bytesPerSecond: rate ?? 0, overview, admin)
         let command = "martlet rebalance status"
         guard !wait.detach else { return print("started: \(command) shows the progress") }
         try Waiting.until(wait, "rebalance apply", shownBy: command) { () throws(MartletError) in
