@@ -9,8 +9,11 @@ extension ReplicasScenario {
     /// See the head of this file.
     func checkSpace() {
         guard world.failure == nil else { return }
+        // A scrub logs its progress. Without an operator to pause it, tiny segments come and go.
+        if world.clients > clients.count {
+            (operators.first ?? callOperator()).order(.scrub(nil, isPaused: true))
+        }
         world.run(until: world.now + .seconds(60))
-        // A scrub keeps logging its progress, so tiny segments still come and go.
         for node in living {
             world.expect("space", within: .seconds(30)) {
                 guard let store = (node.core as? ChunkServerCore)?.store, store.isReady,
