@@ -25,6 +25,8 @@ package final class ChunkServer: Sendable {
         package var index: IndexConfiguration
         /// The number of further disks of this process, which listen on the following ports.
         package var laterDisks: UInt8 = 0
+        /// What the server knew of the masters' log before it started.
+        package var witness = LogWitness()
 
         package init(
             name: String, rack: String, newDisk: DiskID, segmentSize: Int?,
@@ -47,7 +49,10 @@ package final class ChunkServer: Sendable {
         package fileprivate(set) var changes: UInt64 = 0
         package fileprivate(set) var recoveredEpochs: [SetID: Epoch] = [:]
     }
-    private final class SharedStanding: Sendable { let value = Mutex(Standing()) }
+    private final class SharedStanding: Sendable {
+        let value = Mutex(Standing())
+        let witness = Mutex(LogWitness())
+    }
 
     package let id: ServerID
     private let loop: NodeLoop
@@ -74,7 +79,8 @@ package final class ChunkServer: Sendable {
                 index: options.index)
             configuration.laterDisks = options.laterDisks
             var core = ChunkServerCore(configuration)
-            var standing = Standing()
+            core.witness = options.witness
+            var (standing, witness) = (Standing(), LogWitness())
             return HostedCore(
                 step: { events, time in
                     let turn = core.turn(events, time)
@@ -83,6 +89,10 @@ package final class ChunkServer: Sendable {
                             contact: core.contact, changes: standing.changes + 1,
                             recoveredEpochs: core.recoveredEpochs)
                         shared.value.withLock { [standing] in $0 = standing }
+                    }
+                    if core.witness != witness {
+                        witness = core.witness
+                        shared.witness.withLock { [witness] in $0 = witness }
                     }
                     return turn
                 }, validKeys: { core.clients.permits.validKeys },
@@ -94,6 +104,7 @@ package final class ChunkServer: Sendable {
     }
 
     package var standing: Standing { shared.value.withLock { $0 } }
+    package var witness: LogWitness { shared.witness.withLock { $0 } }
 
     /// Where it listens, the real port included.
     package var address: PeerAddress { loop.address }

@@ -71,7 +71,13 @@ package enum DiskContact: Sendable {
 
 /// The parts of one disk. Each part owns its state, and the core passes results between them.
 package struct ChunkServerCore: NodeCore {
-    enum Phase: Hashable, Sendable { case recovering, serving, failed }
+    enum Phase: Hashable, Sendable {
+        case recovering, serving, failed
+        /// The disk takes part in no set, and only answers the reads that a backup may (C31).
+        case readOnly
+
+        var isReadable: Bool { self == .serving || self == .readOnly }
+    }
 
     /// The most sets that one kind of background work visits in a turn.
     static var setsPerTurn: Int { 256 }
@@ -92,6 +98,7 @@ package struct ChunkServerCore: NodeCore {
     var fences = Fences()
     var scrub = ReplicaScrub()
     var reporter: Reporter
+    var witness = LogWitness()
     var pending = PendingOperations()
     var clients = ClientTable()
     var load = DiskLoad()
@@ -133,11 +140,14 @@ package struct ChunkServerCore: NodeCore {
             foldBlocks()
         }
         if phase != .failed { apply(store.flush(now: now)) }
-        if phase == .serving { reportIfDue() }
+        // A read-only disk keeps its incarnation, so its report numbers must not begin again.
+        if phase == .readOnly { reporter.start(after: UInt64(clamping: time.wall.nanoseconds)) }
+        if phase.isReadable { reportIfDue() }
         return exchange(&effects, with: [])
     }
 
     package var wakeTime: Instant {
+        if phase == .readOnly { return reporter.wakeTime }
         var first = store.wakeTime
         guard phase == .serving else { return first }
         first = min(first, reporter.wakeTime, store.scrubTime(now))
@@ -151,7 +161,7 @@ package struct ChunkServerCore: NodeCore {
     /// The getter is mutating because a nonmutating one would copy the whole core in every turn.
     package var contact: DiskContact {
         @inline(never) mutating get {
-            phase != .serving ? .recovering : reporter.hasLeader ? .reporting : .searching
+            !phase.isReadable ? .recovering : reporter.hasLeader ? .reporting : .searching
         }
     }
 
@@ -189,7 +199,7 @@ package struct ChunkServerCore: NodeCore {
             takeCopy(frame, Asker(connection: connection, request: frame.request))
         case (.replication, .server(let server)) where phase == .serving:
             takeReplication(frame, from: server)
-        case (.orders, .master(let master)) where phase == .serving:
+        case (.orders, .master(let master)) where phase.isReadable:
             takeOrders(frame, from: master)
         case (.pathProbe, .client):
             let echo = PathProbe(.echo, server: configuration.server)
@@ -200,6 +210,11 @@ package struct ChunkServerCore: NodeCore {
         case (.archiveWrite, .master(let master)): takeArchiveWrite(frame, from: master)
         case (.archiveQuery, .client(let connection)):
             takeArchiveQuery(frame, Asker(connection: connection, request: frame.request))
+        case (.logMark, .master(let master)):
+            guard let mark = try? LogMark(frame) else {
+                return alarm("invalid log mark from master \(master)")
+            }
+            if let lost = witness.review(mark) { effects.append(.send(peer, lost.frame())) }
         case (.permits, .master):
             if let secret = try? PermitSecret(frame) { clients.permits.learn(secret, now: now) }
         case (.keyListUpdate, .master(let master)):

@@ -173,10 +173,10 @@ package struct Admin: SetSource, Sendable {
 
     /// Performs an operation on all of the servers, or on none.
     package func perform(
-        on servers: [ServerStatus], isForced: Bool = false, _ operation: (ServerID) -> Operation
+        on servers: [ServerStatus], _ operation: (ServerID) -> Operation
     ) throws(MartletError) {
         try perform(
-            .together(servers.map { operation($0.id) }, isForced: isForced), servers.names)
+            .together(servers.map { operation($0.id) }, isForced: false), servers.names)
     }
 }
 

@@ -260,10 +260,15 @@ extension MasterState {
     }
 
     /// At most `limit` unconfirmed deletions of the wanted sets whose primary is `disk`.
-    package func pendingDrops(ledBy disk: DiskID, limit: Int, where isWanted: (SetRecord) -> Bool)
-        -> [DropOrder]
-    {
-        orders(ledBy: disk, limit, isWanted) { tree.chunks.pendingDrops(in: $0, limit: $1) }
+    /// `last` returns the highest order number that a set may get.
+    package func pendingDrops(
+        ledBy disk: DiskID, limit: Int, through last: (SetID) -> UInt64 = { _ in .max },
+        where isWanted: (SetRecord) -> Bool
+    ) -> [DropOrder] {
+        orders(ledBy: disk, limit, isWanted) { set, limit in
+            let last = last(set)
+            return tree.chunks.pendingDrops(in: set, limit: limit).filter { $0.order <= last }
+        }
     }
     /// The same for truncations.
     package func pendingCuts(ledBy disk: DiskID, limit: Int, where isWanted: (SetRecord) -> Bool)

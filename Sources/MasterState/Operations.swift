@@ -31,6 +31,8 @@ extension MasterState {
                 events.note(.diskForgotten, disk.rawValue, server?.name ?? "")
             case .acceptLoss(let set, let epoch, let members, let primary):
                 return try acceptLoss(set, epoch, members, primary)
+            case .abandonSet(let set, let epoch, let chunks, let disk):
+                return try abandon(set, epoch, chunks: chunks, on: disk)
             case .together(let operations, _): try operateTogether(operations)
             case .emptyTrash: cluster.emptyTrash(&events)
             case .discard(let leftovers): try discard(leftovers)
@@ -122,8 +124,23 @@ extension MasterState {
         next.acceptsLoss = true
         let outcome = changeEpoch(next, members.compactMap { cluster.disk($0)?.incarnation })
         guard case .set = outcome else { throw Refusal(.changedSet, set.rawValue) }
+        if format >= Feature.lostSets.format { cluster.waiveNumber(of: set) }
         events.note(.lossAccepted, set.rawValue)
         return outcome
+    }
+
+    private mutating func abandon(_ set: SetID, _ epoch: Epoch, chunks: UInt32, on disk: DiskID)
+        throws(Refusal) -> Outcome
+    {
+        guard let old = cluster.set(set) else { throw Refusal(.unknownSet, set.rawValue) }
+        let isHeld = restore.isHeld(set)
+        guard old.configuration.epoch == epoch, old.chunks <= chunks, let disk = cluster.disk(disk),
+            !isHeld || restore.adoption == .withoutMissing
+        else { throw Refusal(.changedSet, set.rawValue) }
+        let next = isHeld ? restore.firstEpoch(of: set, above: epoch) : epoch.next
+        if isHeld { restore.noteAdopted(set, base: epoch) }
+        events.note(.lossAccepted, set.rawValue)
+        return .set(cluster.abandon(old, in: next, on: disk, at: time))
     }
 
     /// Starts an automatic plan if no plan is open. With nil, cancels the open automatic plan.

@@ -131,7 +131,8 @@ package final class NodeLoop: LinkOwner, @unchecked Sendable {
         let disk: PosixDisk
         do throws(StorageError) {
             disk = try PosixDisk(
-                folder: configuration.folder, capacity: configuration.capacity, logger: logger
+                folder: configuration.folder, capacity: configuration.capacity,
+                mayBeReadOnly: configuration.identity.role == .chunkServer, logger: logger
             ) { mailbox.add(.disk($0, $1)) }
         } catch {
             throw .storage(error)
@@ -260,7 +261,7 @@ extension NodeLoop {
         guard !isStopped, let core, polls.admitTurn() else { return }
         let received = inbox.count
         mailbox.move(to: &inbox)
-        let time = currentTime
+        let time = hosts.corrected(currentTime)
         for index in received..<inbox.count {
             if case .disk(let operation, _) = inbox[index] { meter.ended(operation, at: time.now) }
         }
@@ -327,7 +328,8 @@ extension NodeLoop {
             if peer != Self.peer(identity) { route(peer).move(to: address) }
         case .halt(let symptom):
             // A write can fail before `lookAround` has noticed that the directory is gone.
-            let reason = disk.disappearance ?? symptom
+            let cause = disk.disappearance ?? symptom
+            let reason = cause == symptom ? cause : "\(cause); \(symptom)"
             logger.critical("stopping: \(reason)")
             isStopped = true
             halted(reason)
@@ -430,7 +432,10 @@ extension NodeLoop {
     private func receiveHostReport(_ frame: Frame, on link: Link) {
         guard let peer = link.peer else { return }
         do throws(DecodeError) {
-            hosts.receive(try HostReport(frame), from: peer.identity, wall: currentTime.wall)
+            let (report, time) = (try HostReport(frame), currentTime)
+            hosts.receive(report, from: peer.identity, wall: time.wall)
+            guard peer.identity.role == .master else { return }
+            hosts.noteClock(report.wall, of: peer.identity, now: time.now)
         } catch {
             link.refuse(Refused(reason: .badFrame, text: "\(error)"))
         }
@@ -622,7 +627,11 @@ extension NodeLoop {
     package func linkOpened(_ link: Link) {
         guard let proven = link.peer else { return }
         let identity = proven.identity
-        if identity.role == .master { admission.isIn = true }
+        if identity.role == .master {
+            admission.isIn = true
+            // The report precedes all queued frames, so a candidate knows the clocks of its voters.
+            reportHost(on: link)
+        }
         if let peer = Self.peer(identity) { add(.connected(peer, version: proven.version)) }
         if case .node(let route, let lane)? = uses[link.tag] {
             route.opened(link, lane: lane)
@@ -644,7 +653,6 @@ extension NodeLoop {
             }
         }
         reportKeys(on: link)
-        if identity.role == .master { reportHost(on: link) }
         closeIfOlder(link)
     }
 

@@ -187,6 +187,8 @@ package struct SetReplica: Hashable, Sendable {
     package var isBackup: Bool {
         configuration?.primary != disk && configuration?.epoch == promised
     }
+    /// An operator has given up the set's data (C29).
+    package var isLost: Bool { configuration?.isLost == true }
     /// Records are damaged here; such a member is never made primary.
     package var hasRot: Bool { !repairs.isEmpty }
     /// Something it appended is not durable yet.
@@ -236,6 +238,11 @@ package struct SetReplica: Hashable, Sendable {
         let result = effects
         effects = []
         return result
+    }
+
+    /// For a replica on a read-only disk, which hears of commits only from readers (C31).
+    package mutating func assumeCommitted(through number: RecordNumber, in epoch: Epoch) {
+        if epoch == adopted, number <= prepared { committed = max(committed, number) }
     }
 
     /// The host tells where it put the next append of the effects, one call for each.

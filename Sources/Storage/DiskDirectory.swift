@@ -47,10 +47,19 @@ struct DiskDirectory {
     let access: DiskAccess
     /// Whether an `AsyncReader` may read the segments.
     private(set) var allowsAsyncReads = false
+    private var isReadOnly = false
 
-    /// Makes the folder where it is not there, and takes its lock.
-    init(_ path: String) throws(StorageError) {
+    /// Makes the folder where it is not there, and takes its lock. With `mayBeReadOnly`, a used
+    /// folder on a read-only file system opens too.
+    init(_ path: String, mayBeReadOnly: Bool = false) throws(StorageError) {
         self.path = path
+        if mayBeReadOnly, Glibc.access(path + "/superblock", W_OK) != 0, errno == EROFS {
+            lock = try Self.lock(path + "/lock", O_RDONLY)
+            directory = try OwnedDescriptor(path, O_RDONLY | O_DIRECTORY)
+            segments = try OwnedDescriptor(path + "/segments", O_RDONLY | O_DIRECTORY)
+            (access, isReadOnly) = (.cached, true)
+            return
+        }
         try Self.makeFolder(path)
         // The lock is never removed: without one, the folder's own name may not be durable yet.
         if Glibc.access(path + "/lock", F_OK) != 0 { try Self.syncFolder(path + "/..") }
@@ -106,7 +115,8 @@ struct DiskDirectory {
         let most = limit ?? .max
         return DiskInventory(
             files: files, capacity: min(most, free + used), limit: most,
-            kind: Hardware.kind(ofDevice: space.fileSystem), hostMemory: Hardware.memory)
+            kind: Hardware.kind(ofDevice: space.fileSystem), hostMemory: Hardware.memory,
+            isReadOnly: isReadOnly)
     }
 
     /// With more segments, reading all their inodes would take a hard disk too long.
@@ -156,8 +166,9 @@ struct DiskDirectory {
     private static func syncFolder(_ path: String) throws(StorageError) {
         try OwnedDescriptor(path, O_RDONLY | O_DIRECTORY).sync(path)
     }
-    private static func takeLock(_ path: String) throws(StorageError) -> OwnedDescriptor {
-        let lock = try OwnedDescriptor(path, O_RDWR | O_CREAT)
+    private static func lock(_ path: String, _ flags: Int32) throws(StorageError) -> OwnedDescriptor
+    {
+        let lock = try OwnedDescriptor(path, flags)
         guard flock(lock.number, LOCK_EX | LOCK_NB) == 0 else {
             guard errno == EWOULDBLOCK else { throw failed("flock", path) }
             var text = [UInt8](repeating: 0, count: 32)
@@ -165,6 +176,10 @@ struct DiskDirectory {
             let digits = String(decoding: text.prefix(max(0, count)), as: UTF8.self)
             throw .inUse(path: path, process: Int32(digits) ?? 0)
         }
+        return lock
+    }
+    private static func takeLock(_ path: String) throws(StorageError) -> OwnedDescriptor {
+        let lock = try Self.lock(path, O_RDWR | O_CREAT)
         let text = Array(String(getpid()).utf8)
         // The process id only improves an error message, so a full disk starts without it.
         guard ftruncate(lock.number, 0) == 0,

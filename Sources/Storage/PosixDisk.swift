@@ -80,10 +80,11 @@ package final class PosixDisk: Sendable {
     /// bytes. `completion` is called on the disk's threads, once for each operation.
     /// `openFiles` bounds the cache of open files, as does the descriptor limit of the process.
     package init(
-        folder path: String, capacity: UInt64? = nil, openFiles: Int = 1_024, logger: Logger,
+        folder path: String, capacity: UInt64? = nil, openFiles: Int = 1_024,
+        mayBeReadOnly: Bool = false, logger: Logger,
         clock: (@Sendable () -> Instant)? = nil, completion: @escaping Completion
     ) throws(StorageError) {
-        folder = try DiskDirectory(path)
+        folder = try DiskDirectory(path, mayBeReadOnly: mayBeReadOnly)
         inventory = try folder.inventory(limit: capacity)
         cache = FileCache(folder, limit: openFiles)
         let stalls = Monitor(StallDetector())

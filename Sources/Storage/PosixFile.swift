@@ -34,6 +34,11 @@ final class PosixFile: @unchecked Sendable {
             plain = try OwnedDescriptor(path, flags)
             isNew = false
         } catch {
+            // A file on a read-only file system can still be read. A write then fails.
+            if !create, case .system(_, _, EROFS) = error {
+                (plain, isNew) = (try OwnedDescriptor(path, flags & ~O_RDWR), false)
+                return
+            }
             guard create, case .system(_, _, ENOENT) = error else { throw error }
             plain = try OwnedDescriptor(path, flags | O_CREAT | O_EXCL)
             isNew = true

@@ -38,6 +38,7 @@ package struct LiveCluster: Sendable {
     /// The sets that need a review, and the servers that need orders.
     var reviews = ReviewQueue()
     var orders = OrderQueue()
+    var deletions = DeletionGate()
     var notices = PermitNotices()
     /// The conditions as of the last round.
     var conditions = CellConditions()
@@ -94,19 +95,30 @@ package struct LiveCluster: Sendable {
 
     package var openSets: [SetID] { Array(sets.open) }
     package var hasWaitingSets: Bool { sets.counts.waiting > 0 }
+    /// Whether deletions are waiting for the archive (A3).
+    package var awaitsArchive: Bool { deletions.isWaiting }
     /// Whether a disk stores a set that the log does not know.
     package var hasUnknownSets: Bool { !sets.unknown.isEmpty }
 
     package func configuration(ofServing set: SetID) -> SetConfiguration? {
-        sets[set].flatMap { $0.isServing ? $0.configuration : nil }
+        sets[set].flatMap { $0.isServing && !$0.configuration.isLost ? $0.configuration : nil }
     }
 
     /// Whether the set has irreparable damage, or has not served for `outage`.
     package func mayBeLost(_ set: SetID, after outage: Interval, now: Instant) -> Bool {
         guard let state = sets[set] else { return false }
-        return state.configuration.acceptsLoss
+        return state.configuration.acceptsLoss || state.configuration.isLost
             || state.condition.isDamaged && state.configuration.members.count == 1
             || state.idleSince.map { now - $0 >= outage } ?? false
+    }
+
+    /// The last deletion order that a set may get. A full disk does not wait for the archive (A3).
+    func lastDeletion(in set: SetID, _ context: MasterContext) -> UInt64 {
+        let needsSpace = sets[set]?.configuration.members.contains { disk in
+            views.cell.obstacle(disk) == .isFull
+                || context.disk(disk).map(servers.refusesData) == true
+        }
+        return needsSpace == true ? .max : deletions.cleared
     }
 
     /// The highest record number that a member has reported.

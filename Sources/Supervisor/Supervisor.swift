@@ -67,9 +67,9 @@ package struct Supervisor: Sendable {
     package mutating func receive(
         _ report: ServerReport, in frame: Frame, _ context: inout MasterContext
     ) {
-        guard !cluster.servers.rejectIfLate(report, number: frame.request, now: context.now) else {
-            return
-        }
+        guard !cluster.servers.rejectIfLate(report, number: frame.request, now: context.now),
+            !cluster.servers.rejectIfCopy(report, context)
+        else { return }
         if context.isSmallCell || !cluster.servers.isUp(report.server) { rounds.request() }
         reports.receive(report, in: frame, &cluster, &slowDisks, &context)
     }
@@ -137,7 +137,7 @@ package struct Supervisor: Sendable {
                     + "identifiers", isAlarm: true)
         // Completing one of these commands does not trigger a round, even after a failure.
         case .seed, .event, .volumeStep, .archive, .schedule, .exemption: return
-        case .createSet, .operate, .skipRestore, .tick, .checkpoint, .fence: break
+        case .createSet, .operate, .skipRestore, .tick, .checkpoint, .fence, .eviction: break
         }
         rounds.request()
     }
@@ -237,6 +237,7 @@ package struct Supervisor: Sendable {
         masters: @autoclosure () -> Membership, secret: PermitSecret, _ context: inout MasterContext
     ) {
         guard cluster.orders.hasWork else { return }
+        cluster.deletions.advance(context.metadata)
         OrderWriter(masters: masters(), secret: secret, moves: repairer.queue.moves, context)
             .sendDue(&cluster, &context)
     }
@@ -408,7 +409,12 @@ extension Operation {
         switch self {
         case .emptyTrash: true
         case .together(let operations, _):
-            operations.contains { if case .acceptLoss = $0 { true } else { $0.changesAnySet } }
+            operations.contains {
+                switch $0 {
+                case .acceptLoss, .abandonSet: true
+                default: $0.changesAnySet
+                }
+            }
         default: false
         }
     }

@@ -45,6 +45,11 @@ package struct VolumeService: Sendable {
         }
     }
 
+    /// The log format of the cell.
+    func format(_ what: String) throws(MartletError) -> UInt16 {
+        try attempt(what) { () throws(FileError) in try fileSystem.admin.facts().format }
+    }
+
     /// Sends `older` to a leader that does not know `query`.
     private func ask(_ query: VolumeQuery, or older: VolumeQuery, _ what: String)
         throws(MartletError) -> VolumeReply
@@ -211,10 +216,7 @@ package struct VolumeService: Sendable {
         origin: VolumeSnapshot.Origin = .init(.manual), identity: UInt64 = Host.random()
     ) throws(MartletError) -> VolumeSnapshot {
         let what = "snapshot '\(name)' of \(volume.path.name)"
-        let format = try attempt(what) { () throws(FileError) in
-            try fileSystem.admin.facts().format
-        }
-        guard format >= Feature.deletedOrigins.format else {
+        guard try format(what) >= Feature.deletedOrigins.format else {
             if origin.time != nil {
                 Warnings.report("\(what) loses its time and kind: upgrade the masters of its cell")
             }

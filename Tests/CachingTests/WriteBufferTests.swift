@@ -309,3 +309,28 @@ private struct Model {
         #expect(model.buffer.settlement()?.end == 3)
     }
 }
+
+@Test(
+    "A lost append takes the later appends with it, and a lost overwrite takes nothing",
+    arguments: [0, 3])
+func gapsAfterLoss(knownBlocks: Int) {
+    var model = Model()
+    let blocks = (0..<4).map { FileBlock(rawValue: $0) }
+    let size = UInt64(knownBlocks * Limits.block)
+    for block in blocks {
+        _ = model.buffer.claim(block, now: .zero, modified: Timestamp(nanoseconds: 1))
+        model.launch(block, [Run(start: 0, bytes: Array(repeating: 1, count: Limits.block))])
+    }
+    for (index, outcome) in [
+        (2, ExtentOutcome.done), (1, .failed(.noSpace)), (3, .done), (0, .done),
+    ] {
+        model.buffer.answer(blocks[index], outcome)
+        model.buffer.closeGaps(beyond: size)
+    }
+    let end = UInt64((knownBlocks == 0 ? 1 : 4) * Limits.block)
+    let settlement = model.buffer.settlement(of: size)
+    #expect(settlement?.end == end && model.buffer.end == end)
+    #expect(model.buffer.lost == (knownBlocks == 0 ? 3 : 1) * Limits.block)
+    if let settlement { model.buffer.settle(settlement) }
+    #expect(model.buffer.isClean && model.buffer.bytes == 0)
+}

@@ -5,31 +5,31 @@ import Glibc
 import Testing
 
 extension Cell {
-    fileprivate func metric(_ name: String) throws -> Int? {
+    func metric(_ name: String) throws -> Int? {
         let text = try run(["curl", "-s", "http://\(address(of: try leader()) ?? "")/metrics"])
             .output
         return text.split(separator: "\n").first { $0.hasPrefix("martlet_\(name) ") }?
             .split(separator: " ").last.flatMap { Int($0) }
     }
 
-    fileprivate func awaitArchive() throws {
+    func awaitArchive() throws {
         try eventually("the archive has every change", limit: 60) {
             try metric("archive_lag_seconds") == 0
         }
     }
 
-    fileprivate func killMasters() throws {
+    func killMasters() throws {
         for master in members where master.hasPrefix("master-") { try kill(master) }
     }
 
-    fileprivate func expectExit(_ status: Int32, _ words: [String], saying text: String) throws {
+    func expectExit(_ status: Int32, _ words: [String], saying text: String) throws {
         let outcome = try attempt(words)
         let all = outcome.output + outcome.errors
         #expect(
             outcome.status == status && all.contains(text), "\(words): \(outcome.status) \(all)")
     }
 
-    fileprivate func awaitHealth() throws {
+    func awaitHealth() throws {
         try eventually("the cell is healthy") { try attempt(["health"]).status == 0 }
     }
 }
@@ -88,6 +88,7 @@ extension Cell {
             let dump = cell.folder + "/dump"
             try cell.expectExit(0, ["meta", "discard"], saying: "nothing to discard")
             try cell.martlet("meta", "dump", dump)
+            try cell.martlet("put", dump, "/in-a-known-set")
             try cell.martlet("volume", "create", "/v", "--goal", "2", "--yes")
             try cell.martlet("put", dump, "/v/late")
             // A checkpoint of the masters makes the leader archive at once.

@@ -77,17 +77,16 @@ import Testing
         }
     }
 
-    @Test("A disk of another server, and a copy of a disk, are refused and left as they are")
+    @Test("A disk of a master, and a copy of a disk, are refused and left as they are")
     func strangers() throws {
         try Cell.with(mounted: false) { cell in
             try writeFile(cell.folder + "/data", noise(1 << 20, seed: 53))
             try cell.martlet("put", cell.folder + "/data", "/data")
             try cell.martlet("down", cell.path)
-            let (own, other) = (cell.path + "/chunkserver-1", cell.path + "/chunkserver-2/disk")
+            let (own, other) = (cell.path + "/chunkserver-1", cell.path + "/master-1/disk")
             try run(["cp", "-a", own + "/disk", cell.folder + "/copy"])
             let cases: [([String], String)] = [
-                (["--disk", other], "of chunk server"),
-                (["--disk", cell.path + "/master-1/disk"], "of master 1"),
+                (["--disk", other], "of master 1"),
                 (["--disk", own + "/disk", "--disk", cell.folder + "/copy"], "the same disk"),
             ]
             let folders = [own + "/disk", other, cell.folder + "/copy"]
@@ -127,7 +126,7 @@ import Testing
             _ = try cell.attempt(["up", cell.path, "--deadline", "0.1"])
             try eventually("health names the directory and the cause") {
                 try cell.attempt(["health"]).output.contains(
-                    /DISK_UNUSED: .*disk-2 is a disk of master 1/)
+                    /DISK_UNUSED: .*disk-2 is the disk of master 1/)
             }
             #expect(try state("chunkserver-1/1", cell).contains(" up "))
             #expect(readText(own + "/server-id") == identity)

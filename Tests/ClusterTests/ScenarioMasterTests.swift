@@ -195,6 +195,7 @@ import Testing
             #expect(readBytes(file) == content)
             #expect(names(in: cell.mount) == ["file"])
             #expect(try change(1) == ENOSPC)
+            try cell.expectExit(2, ["health"], saying: "MASTERS_FULL")
             for master in masters { try cell.fillDisk(of: master, false) }
             try eventually("changes go on") { try change(1) == 0 }
             #expect(try change(200) == 0)
@@ -256,7 +257,8 @@ import Testing
                 }
                 unlink(clock)
             }
-            #expect(latest[1] / 1_000_000_000 > Int64(start) + 3_000, "no clock was wrong")
+            #expect(
+                latest[1] / 1_000_000_000 < Int64(start) + 3_000, "one clock has shifted the cell")
         }
     }
 

@@ -1,9 +1,9 @@
-// Runs the commands of docs/TUTORIAL.md, and compares their output with the page.
+// Runs the commands of the manual's worked examples, and compares their output with the pages.
 
 import Glibc
 import Testing
 
-@Suite struct TutorialTests {
+@Suite(.serialized) struct TutorialTests {
     /// A command in a `console` block, with the output that the page shows for it.
     private struct Step {
         let command: String
@@ -20,10 +20,10 @@ import Testing
         }
     }
 
-    private func readSteps() throws -> [Step] {
+    private func readSteps(_ name: String) throws -> [Step] {
         var steps: [Step] = []
         var isInConsole = false
-        let page = readText(sources + "/docs/TUTORIAL.md")
+        let page = readText(sources + "/docs/\(name).md")
         for line in page.split(separator: "\n", omittingEmptySubsequences: false) {
             if line.hasPrefix("```") {
                 isInConsole = line == "```console"
@@ -37,12 +37,15 @@ import Testing
         return steps
     }
 
-    @Test("Every command of the tutorial prints what the page shows")
-    func commandsMatchPage() throws {
-        let steps = try readSteps()
+    @Test(
+        "Every command of an example prints what the page shows",
+        arguments: ["TUTORIAL", "FAILOVER"])
+    func commandsMatchPage(name: String) throws {
+        let steps = try readSteps(name)
         try #require(steps.count > 20)
         let cell = try Cell()
         defer { cell.remove() }
+        defer { _ = try? cell.attempt(["down", cell.folder + "/backup"]) }
         try run(["ln", "-sr", Cell.program, cell.folder + "/martlet"])
         // Each step has its own shell, which repeats the earlier exports.
         var setup = "exec 2>&1; cd \"$0\" || exit; export PATH=$0:$PATH LC_ALL=C\n"

@@ -192,7 +192,7 @@ extension Cell {
                     until [[ $(m health) == *MIRROR_STALE* ]]; do sleep 0.1; done
                     m volume promote /v; echo own > mnt/v/own
                     """)
-                try cell.expect("m snapshot create /v three; m \(replicate)", 9, "promoted")
+                try cell.expect("m snapshot create /v three; m \(replicate)", 9, "is writable")
                 #expect(try held() == "two")
                 try cell.shell("m \(replicate) --force; cat far/v/.snapshots/before-*/own")
                 try cell.expectEqual("mnt/v/.snapshots/three", "far/v")

@@ -50,7 +50,7 @@ func lostFiles() throws {
     let restore = RestoreDamage(files: [SampleCell.lostFile])
     let report = try HealthReport(SampleCell().overview, OlderLeader(), restore: restore)
     #expect(report.level == .critical && metric("DATA_LOST", report) == 2)
-    #expect(report.text.contains("1 file of the restored dump lost data: /lost"))
+    #expect(report.text.contains("1 file lost data: /lost"))
 }
 
 @Test("An unreachable cell has no quorum; any other failure is unknown")

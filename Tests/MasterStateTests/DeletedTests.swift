@@ -313,3 +313,23 @@ private struct DeletedCell {
         #expect(JobLeader.allJobs(in: own.tree) == [.flatten(file, index: 0)])
     }
 }
+
+@Test(
+    "A shorter retention spares the kept files for ten minutes, unless it is 0", arguments: [7, 0])
+func shortenedRetention(seconds: UInt32) {
+    var volume = DeletedCell()
+    let id = volume.tree.volume(of: volume.inode("v"))
+    func kept(after seconds: Int64) -> UInt64 {
+        volume.cell.now = volume.cell.now + .seconds(seconds)
+        volume.settle()
+        return volume.tree.deleted.usage(in: id).files
+    }
+    volume.make("v/thesis", size: 10)
+    volume.remove("v/thesis")
+    #expect(kept(after: 3_600) == 1)
+    var settings = VolumeSettings()
+    settings.keepDeletedSeconds = seconds
+    volume.cell.succeeds(.volume(.configure(id, settings)))
+    #expect(kept(after: 599) == (seconds == 0 ? 0 : 1))
+    #expect(kept(after: 2) == 0)
+}

@@ -105,6 +105,20 @@ extension MasterGroup {
         #expect(Set(kept.map(\.id)).isSuperset(of: sets))
     }
 
+    @Test("A member is not evicted in favour of members that fail a moment later")
+    func staggeredFailure() throws {
+        let group = MasterGroup.withServers(3)
+        for index in 0..<3 {
+            group.servers[index].isUp = false
+            group.deliver(.disconnected(.server(group.servers[index].id)), to: 0)
+            group.run(milliseconds: index == 0 ? Int(Limits.eviction.nanoseconds / 1_500_000) : 1)
+        }
+        let before = group.map.map(\.configuration.members)
+        group.run(milliseconds: 3_000)
+        #expect(
+            group.map.map(\.configuration.members) == before && before.contains { $0.count == 3 })
+    }
+
     @Test("A disk that was forgotten and comes back is a new one, with former copies")
     func back() throws {
         let group = MasterGroup.withServers(4)

@@ -52,6 +52,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case restarts
     /// Recovery of the metadata from the chunk servers. The seed selects one of five stories.
     case archive
+    /// Moved, cloned, rolled-back and lost disks. The seed selects a story.
+    case accidents
     /// Publications, conditional removals and clones beside mounts. The seed selects a story.
     case publications
     /// The object store of two S3 gateways beside a mount. The seed selects a story.
@@ -127,6 +129,7 @@ package func simulate(
         case .overlays: OverlaysScenario(seed: seed, random: &random)
         case .tenants: TenantsScenario(seed: seed, random: &random)
         case .restarts: RestartsScenario(seed: seed, random: &random)
+        case .accidents: AccidentsScenario(seed: seed, random: &random)
         case .archive: ArchiveScenario(seed: seed, random: &random)
         case .publications: PublicationsScenario(seed: seed, random: &random)
         case .objects: ObjectsScenario(seed: seed, random: &random)

@@ -270,6 +270,12 @@ private func expectNoFailure(
         try await expectNoFailure("archive", from: 0, count: 10, probes: ["checked-after-deletion"])
     }
 
+    @Test("Moved, cloned, rolled-back and lost disks serve nothing stale (C29, C30, A3, S8)")
+    func accidents() async throws {
+        try await expectNoFailure(
+            "accidents", from: 0, count: 1_000, batch: 20, probes: ["rollback-accepted"])
+    }
+
     @Test("A publication is atomic, has one winner, and leaks nothing (K37 to K39, V34)")
     func publications() async throws {
         try await expectNoFailure(

@@ -124,6 +124,13 @@ extension Samples {
             Sample(MetadataReply.cell(.keyUse([listed(KeyUse.self)]))),
             Sample(listed(HostReport.self)),
             Sample(KeyReport(fingerprints: [number(), number()])),
+            Sample(
+                LogMark(
+                    archive: ArchiveID(restores: 1, started: Timestamp(nanoseconds: 2)),
+                    elected: .init(slot: name(), time: .zero),
+                    applied: .init(slot: name(), time: .zero))),
+            Sample(ArchiveQuery.chunks(from: number())),
+            Sample(ArchiveReply.chunks([LayoutChunk(chunk: chunk(), set: name())], next: 7)),
         ]
     }
 }

@@ -45,7 +45,15 @@ struct VectorCoding {
     /// It detects two fields that are swapped in both the encoder and the decoder.
     static func valueDigest(_ value: Any) -> String {
         func leaves(_ value: Any) -> [String] {
-            let children = Mirror(reflecting: value).children
+            var value = value
+            // The vectors have random values in the bit that became `isLost`. No release set it.
+            if var set = value as? SetConfiguration, set.isLost {
+                set.minMembers |= 8
+                value = set
+            }
+            let children = Mirror(reflecting: value).children.filter {
+                !(value is SetConfiguration && $0.label == "isLost")
+            }
             guard children.isEmpty else { return children.flatMap { leaves($0.value) } }
             return value is any BinaryInteger || value is Bool || value is String
                 ? ["\(value)"] : []

@@ -22,7 +22,7 @@ package enum Feature: Sendable {
         checkpointRequests
     case concurrentConversions, successions, publications, keyOwners, fencedGrants
     // Protocol 8, log format 5.
-    case hostFacts
+    case hostFacts, logMarks, lostSets, orphanedChunks, keptIdentities, volumeNotes
 
     /// The log format that this release writes.
     package static let newestFormat: UInt16 = 5
@@ -43,7 +43,7 @@ package enum Feature: Sendable {
         case .checkpointRequests, .volumeKeys: 4
         case .leaderLease, .keptPages, .nameLeases, .overlays, .snapshotListings, .footprints: 4
         case .concurrentConversions, .successions, .publications, .keyOwners, .fencedGrants: 4
-        case .hostFacts: 5
+        case .hostFacts, .logMarks, .lostSets, .orphanedChunks, .keptIdentities, .volumeNotes: 5
         }
     }
 

@@ -59,6 +59,9 @@ package enum Operation: Hashable, Coded {
     case startBalancing(Rebalance, threshold: UInt32)
     /// Deletes what a metadata restore has left on the chunk servers (A6).
     case discard(Leftovers)
+    /// Gives up all replicas of a set, which resumes empty on the disk (C29). Refused if the set
+    /// has left this epoch, or has more chunks than the operator saw.
+    case abandonSet(SetID, Epoch, chunks: UInt32, on: DiskID)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -78,6 +81,8 @@ package enum Operation: Hashable, Coded {
         case .startBalancing(let rebalance, let threshold):
             writer.put(tag: 22, rebalance, threshold)
         case .discard(let leftovers): writer.put(tag: 23, leftovers)
+        case .abandonSet(let set, let epoch, let chunks, let disk):
+            writer.put(tag: 24, set, epoch, chunks, disk)
         case .configure(let settings): writer.put(tag: 13, settings)
         case .rest(let server, let seconds): writer.put(tag: 14, server, seconds)
         case .mute(let code, let seconds): writer.put(tag: 15, code, seconds)
@@ -127,6 +132,9 @@ package enum Operation: Hashable, Coded {
                 reader.readString(bound: ClientKey.nameLength), seconds: reader.get())
         case 22: self = try .startBalancing(reader.get(), threshold: reader.get())
         case 23: self = try .discard(reader.get())
+        case 24:
+            self = try .abandonSet(
+                reader.get(), reader.get(), chunks: reader.get(), on: reader.get())
         case let tag: throw .invalid(field: "operation", value: UInt64(tag))
         }
     }
@@ -140,6 +148,9 @@ extension Operation {
         case .allow(let key) where key.owner != nil: Feature.keyOwners.format
         case .allow(let key) where key.managesVolumes: Feature.volumeKeys.format
         case .allow, .revoke: Feature.clientKeys.format
+        case .abandonSet: Feature.lostSets.format
+        case .discard(let leftovers) where !leftovers.chunks.allSatisfy(\.chunk.isArchive):
+            Feature.orphanedChunks.format
         case .discard: Feature.archive.format
         case .setGoal, .setTrashHours, .maintainMaster, .startBalancing: Feature.policy.format
         case .renewKey: Feature.keyRenewal.format
@@ -309,7 +320,8 @@ package struct Refusal: Error, Hashable, Listed, CustomStringConvertible {
             "too few disks would remain for \(subject) replicas: add a chunk server first"
         case .holdsCopy:
             "the server holds a replica of set \(subject): drain it first (martlet "
-                + "chunkserver drain)"
+                + "chunkserver drain). If it has the last one and is lost for good, see martlet "
+                + "set accept-loss --all"
         case .stale:
             "set \(subject) has changed since the plan was made: create a new plan (martlet "
                 + "rebalance plan)"

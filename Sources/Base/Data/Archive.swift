@@ -59,7 +59,7 @@ package struct Leftovers: Hashable, Listed {
     package static let limit = 4_096
 
     package var sets: [SetID]
-    /// Chunks of earlier archives.
+    /// Chunks of earlier archives, and from log format 5 on also orphaned ones.
     package var chunks: [LayoutChunk]
 
     package init(sets: [SetID] = [], chunks: [LayoutChunk] = []) {

@@ -12,6 +12,8 @@ package struct SetConfiguration: Hashable, Coded {
     package var minMembers: UInt8
     /// What is damaged on every member is given up, by an operator's word (decision 0020).
     package var acceptsLoss = false
+    /// An operator has given up all replicas. The set refuses its chunks for good (C29).
+    package var isLost = false
     /// The fixed goal of a set for volumes, at most `Limits.volumeGoal`; 0 for the cell's goal.
     package var goal: UInt8 = 0
 
@@ -30,6 +32,7 @@ package struct SetConfiguration: Hashable, Coded {
 
     /// In the byte of `minMembers`: it accepts loss. The three bits below hold the fixed goal.
     private static let lossFlag: UInt8 = 0x80
+    private static let lostFlag: UInt8 = 0x08
 
     /// Set, epoch, primary, members, minMembers with the flag of an accepted loss.
     package func encode(into writer: inout ByteWriter) {
@@ -37,7 +40,8 @@ package struct SetConfiguration: Hashable, Coded {
         writer.write(epoch)
         writer.write(primary)
         writer.writeList(members) { $0.write($1) }
-        writer.write(minMembers | goal << 4 | (acceptsLoss ? Self.lossFlag : 0))
+        let flags = (acceptsLoss ? Self.lossFlag : 0) | (isLost ? Self.lostFlag : 0)
+        writer.write(minMembers | goal << 4 | flags)
     }
     /// Reads what `encode` wrote; a primary that is no member is an error.
     package init(from reader: inout ByteReader) throws(DecodeError) {
@@ -46,7 +50,8 @@ package struct SetConfiguration: Hashable, Coded {
         primary = try reader.read()
         members = try reader.get(atMost: Limits.members)
         let last = try reader.read(UInt8.self)
-        minMembers = last & 0x0F
+        minMembers = last & 7
+        isLost = last & Self.lostFlag != 0
         goal = last >> 4 & 7
         acceptsLoss = last & Self.lossFlag != 0
         guard members.contains(primary) else {

@@ -57,6 +57,11 @@ package enum VolumeChange: Hashable, Coded {
     case schedule(VolumeID, VolumeSchedule)
     /// Sets `Volume.Supplement.metadataLimit`. -> done or refused
     case limitMetadata(VolumeID, UInt64?)
+    /// Stores the encoded settings of a mirror's source; empty removes them. -> done or refused
+    case keepSourceSettings(VolumeID, [UInt8])
+
+    /// The most bytes of `keepSourceSettings`.
+    package static let settingsBytes = 512 << 10
 
     /// The log format that introduced the change.
     package var format: UInt16 {
@@ -67,6 +72,7 @@ package enum VolumeChange: Hashable, Coded {
         case .restoreDeleted: Feature.deletedOrigins.format
         case .cloneContent: Feature.publications.format
         case .overlay: Feature.overlays.format
+        case .keepSourceSettings: Feature.volumeNotes.format
         case .limitMetadata: Feature.metadataLimits.format
         case .reapplyGoal: Feature.goalChecks.format
         default: Feature.volumes.format
@@ -108,6 +114,7 @@ package enum VolumeChange: Hashable, Coded {
         case .schedule(let volume, let schedule): writer.put(tag: 26, volume, schedule)
         case .limitMetadata(let volume, let bytes): writer.put(tag: 30, volume, bytes)
         case .cloneContent(let source, let target): writer.put(tag: 31, source, target)
+        case .keepSourceSettings(let volume, let bytes): writer.put(tag: 32, volume, bytes)
         }
     }
 
@@ -140,6 +147,9 @@ package enum VolumeChange: Hashable, Coded {
         case 26: self = try .schedule(reader.get(), reader.get())
         case 30: self = try .limitMetadata(reader.get(), reader.get())
         case 31: self = try .cloneContent(reader.get(), into: reader.get())
+        case 32:
+            self = try .keepSourceSettings(
+                reader.get(), Array(reader.readBytes(bound: Self.settingsBytes)))
         case let tag: throw .invalid(field: "volume change", value: UInt64(tag))
         }
     }

@@ -20,6 +20,7 @@
 //     truncation by another client can take away acknowledged bytes until then.
 //  3. The overlay of a block shows every byte that was written and is not acknowledged.
 //  4. `bytes` is what all of it holds in memory.
+//  5. When a write that extends the file is lost, so are the later writes beyond it (K41).
 
 package import Base
 
@@ -79,6 +80,8 @@ package struct WriteBuffer: Sendable {
     private var syncedTick: UInt64 = 0
     /// `close` has returned for the writes up to this number; 0 once they are safe or lost.
     private var deferredTick: UInt64 = 0
+    /// The lost writes that `closeGaps` has yet to judge, and the first one that extended the file.
+    private var gaps: [(tick: UInt64, block: FileBlock, end: UInt64)] = []
 
     /// The number of the last write.
     package private(set) var tick: UInt64 = 0
@@ -256,6 +259,7 @@ extension WriteBuffer {
         }
         if let failure = flight.failure {
             fail(failure, losing: Self.length(flight.layers))
+            gaps.append((flight.tick, block, Self.end(of: flight.layers, in: block)))
             bytes -= Self.count(flight.layers)
         } else {
             settleLater(flight, in: block)
@@ -307,6 +311,7 @@ extension WriteBuffer {
         guard let dirty = entries[block]?.dirty else { return }
         bytes -= dirty.runs.count
         fail(error, losing: dirty.runs.count)
+        gaps.append((dirty.tick, block, block.offset + UInt64(dirty.runs.list.last?.end ?? 0)))
         entries[block]?.dirty = nil
         if entries[block]?.flight == nil { entries[block] = nil }
         forgetSettled()
@@ -325,18 +330,50 @@ extension WriteBuffer {
     /// miss it. What is flying is no longer seen, and is dropped when it is answered.
     package mutating func abandon(_ error: FileError?) {
         guard !isClean else { return }
-        var count = unsyncedLength(unsettled)
         endDeferral()
+        let count = discard { _, _ in true }
+        if count > 0, let error { fail(error, losing: count) }
+        isOvertaken = false
+        end = nil
+        modified = nil
+        forgetSettled()
+    }
+
+    package var hasGaps: Bool { !gaps.isEmpty }
+    /// The loss was reported, so the program decides where later writes go.
+    package mutating func forgetGaps() { gaps = [] }
+
+    /// Gives up the writes that would leave a lost one as a gap in a file that has `size` (K41).
+    package mutating func closeGaps(beyond size: UInt64) {
+        let first = gaps.filter { $0.end > size }.min { $0.tick < $1.tick }
+        gaps = first.map { [$0] } ?? []
+        guard let first else { return }
+        let count = discard { tick, block in tick > first.tick && block.offset >= first.block.offset
+        }
+        if count > 0 { fail(lastFailure ?? .io, losing: count) }
+        let pending = entries.keys.map { Self.end(of: overlay(of: $0), in: $0) }
+        end = (pending + unsettled.map(Self.end)).max()
+        if isClean { isOvertaken = false }
+        forgetSettled()
+    }
+
+    /// Gives up writes by their number and block. Returns the length of those that were not synced.
+    private mutating func discard(where isLost: (UInt64, FileBlock) -> Bool) -> Int {
+        let acknowledged = unsettled.filter { isLost($0.tick, $0.block) }
+        unsettled.removeAll { isLost($0.tick, $0.block) }
+        let held = acknowledged.reduce(0) { $0 + $1.extent.payload.count }
+        (bytes, unsettledBytes) = (bytes - held, unsettledBytes - held)
+        var count = unsyncedLength(acknowledged)
         trimLedger()
         for index in ledgerHead..<ledger.count {
             let block = ledger[index].block
             guard var entry = entries[block] else { continue }
-            if let dirty = entry.dirty {
+            if let dirty = entry.dirty, isLost(dirty.tick, block) {
                 bytes -= dirty.runs.count
                 count += dirty.runs.count
+                entry.dirty = nil
             }
-            entry.dirty = nil
-            if let flight = entry.flight, !flight.isAbandoned {
+            if let flight = entry.flight, !flight.isAbandoned, isLost(flight.tick, block) {
                 count += Self.length(flight.layers)
                 entry.flight?.isAbandoned = true
                 if flight.open == 0 {
@@ -345,15 +382,9 @@ extension WriteBuffer {
                     entry.flight = nil
                 }
             }
-            entries[block] = entry.flight == nil ? nil : entry
+            entries[block] = entry.flight == nil && entry.dirty == nil ? nil : entry
         }
-        if count > 0, let error { fail(error, losing: count) }
-        bytes -= unsettledBytes
-        unsettled = []
-        isOvertaken = false
-        end = nil
-        modified = nil
-        forgetSettled()
+        return count
     }
 }
 
@@ -557,6 +588,15 @@ extension WriteBuffer {
 
     private static func count(_ layers: [Layer]) -> Int { layers.reduce(0) { $0 + $1.count } }
     private static func length(_ layers: [Layer]) -> Int { layers.reduce(0) { $0 + $1.length } }
+    /// The file offset after the last byte; 0 without layers.
+    private static func end(of layers: [Layer], in block: FileBlock) -> UInt64 {
+        layers.reduce(0) { end, layer in
+            switch layer {
+            case .run(let run): max(end, block.offset + UInt64(run.end))
+            case .extent(let extent): max(end, block.offset + UInt64(extent.start + extent.length))
+            }
+        }
+    }
     private static func end(of item: Unsettled) -> UInt64 {
         item.block.offset + UInt64(item.extent.start + item.extent.length)
     }

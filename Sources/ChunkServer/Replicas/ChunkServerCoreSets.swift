@@ -20,7 +20,11 @@ extension ChunkServerCore {
             }
             if damaged > 0 { alarm("\(damaged) records of set \(set) are damaged on disk \(disk)") }
         }
-        phase = .serving
+        phase = store.isReadOnly ? .readOnly : .serving
+        guard phase == .readOnly else { return }
+        alarm(
+            "disk \(disk) is read-only, and serves only reads: repair its file system, or copy its "
+                + "directory to a new disk; then restart the server")
     }
 
     private mutating func addSet(_ set: SetID) -> Int {
@@ -36,6 +40,7 @@ extension ChunkServerCore {
 
     /// Steps a replica, carries out its effects, and queues the work that follows from them.
     mutating func step(_ index: Int, _ event: ReplicaEvent) {
+        guard phase != .readOnly else { return }
         let outcome = sets.step(index, event, fill: store.fill, peers: peers, now: now)
         store.press(sets[index].replica.set, outcome.isPressed)
         reporter.noteChange(index)

@@ -45,6 +45,9 @@ struct HostedSet: Sendable {
             isPressed: isServing && replica.othersFill != .roomy)
     }
 
+    mutating func assumeCommitted(through number: RecordNumber, in epoch: Epoch) {
+        replica.assumeCommitted(through: number, in: epoch)
+    }
     mutating func placed(at place: LogNumber) { replica.placed(at: place) }
     mutating func askWhoIsFull(now: Instant) { replica.askWhoIsFull(now: now) }
     mutating func keepLeaseWanted(now: Instant) { replica.keepLeaseWanted(now: now) }

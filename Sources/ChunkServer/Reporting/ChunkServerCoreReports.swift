@@ -72,7 +72,7 @@ extension ChunkServerCore {
                 recentBytes: load.bytesPerSecond(now: now),
                 queue: load.waiting, flushTime: load.flushTime,
                 // A rebuilt index may be incomplete, so the sets must move to other disks.
-                hasFailed: phase == .failed || store.wasRebuilt,
+                hasFailed: phase != .serving || store.wasRebuilt,
                 refusesData: store.fill == .full,
                 scrub: ScrubReport(
                     progress: store.scrubProgress, damaged: store.damaged,
@@ -96,6 +96,7 @@ extension ChunkServerCore {
         if orders.isRemoved { return end(ChunkServer.removed) }
         let isAnswer = reporter.accept(
             frame.request, from: master, wantsAllSets: orders.wantsAllSets, now: now)
+        guard phase == .serving else { return }
         if install(orders.fences) {
             for view in orders.configurations { configure(view, isAnswer: isAnswer) }
         }

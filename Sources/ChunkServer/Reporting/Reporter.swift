@@ -71,6 +71,9 @@ package struct Reporter: Sendable {
         return true
     }
 
+    /// Chooses the number of the first report.
+    mutating func start(after number: UInt64) { if lastNumber == 0 { lastNumber = number } }
+
     /// Returns the number and the sets of a report that the caller sends to `target`.
     package mutating func begin(
         now: Instant, _ state: (Int) -> SetReport

@@ -47,7 +47,7 @@ extension ChunkServerCore {
             clients.noteUnpermitted()
             return send(asker, ArchiveReply.refused(.unpermitted))
         }
-        guard phase == .serving else { return send(asker, ArchiveReply.refused(.notServing)) }
+        guard phase.isReadable else { return send(asker, ArchiveReply.refused(.notServing)) }
         guard admit(asker) else { return send(asker, ArchiveReply.refused(.busy)) }
         switch try? ArchiveQuery(frame) {
         case .list:
@@ -55,6 +55,9 @@ extension ChunkServerCore {
                 disk: disk, laterDisks: configuration.laterDisks,
                 lastSet: store.sets.last ?? .none, chunks: store.archiveChunks())
             finish(asker, ArchiveReply.listing(listing))
+        case .chunks(let cursor):
+            let page = store.chunkPage(from: cursor)
+            finish(asker, ArchiveReply.chunks(page.chunks, next: page.next))
         case .read(let place, let block) where place.chunk.isArchive:
             let blocks = (Int(block)..<Int(block) + ArchiveWrite.blocks)
                 .clamped(to: 0..<Limits.blocksPerChunk)

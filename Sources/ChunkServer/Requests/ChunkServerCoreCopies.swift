@@ -88,7 +88,7 @@ extension ChunkServerCore {
         let (context, chunk) = (copy.context, copy.chunk)
         guard refusal(context, index) == nil, replica.takesWrites, hasCredit(index),
             replica.othersFill == .roomy, !store.isShort, !isFenced(context.session, index),
-            !store.isChanging(context.set, chunk), !isLost(chunk, context),
+            !store.isChanging(context.set, chunk), !isLost(chunk, context, index),
             // Cuts that the chunk has not seen come with the next ordinary write.
             context.cuts.isEmpty, context.truncation >= store.truncation(context.set, chunk),
             sets[index].trims[chunk] == nil

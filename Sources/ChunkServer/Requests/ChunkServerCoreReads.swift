@@ -36,7 +36,7 @@ extension ChunkServerCore {
         else {
             return send(asker, Self.refusal(.invalid, .none))
         }
-        guard phase == .serving else { return send(asker, Self.refusal(.notServing, .none)) }
+        guard phase.isReadable else { return send(asker, Self.refusal(.notServing, .none)) }
         let chunks = CollectionOfOne(request.chunk)
         if let status = clients.refusal(asker, request.context, chunks, .read, fences, now: now) {
             return send(asker, Self.refusal(status, .none))
@@ -50,6 +50,10 @@ extension ChunkServerCore {
         }
         clients.noteUse(
             by: asker, request.context.session, bytes: Int(request.count) * Limits.block)
+        if phase == .readOnly, let number = request.backupFrom {
+            sets[index].assumeCommitted(through: number, in: request.context.epoch)
+            store.commit(request.context.set, through: sets[index].replica.committed)
+        }
         startRead(asker, request, index)
     }
 
@@ -86,7 +90,7 @@ extension ChunkServerCore {
         let context = request.context
         let seen = store.truncation(context.set, request.chunk)
         if context.truncation < seen { return refuse(asker, .outdated, index) }
-        if isLost(request.chunk, context) { return refuse(asker, .damaged, index) }
+        if isLost(request.chunk, context, index) { return refuse(asker, .damaged, index) }
         let lacksCut = context.cuts.contains { $0.truncation > seen }
         let epoch = sets[index].replica.promised
         let committed = sets[index].replica.committed

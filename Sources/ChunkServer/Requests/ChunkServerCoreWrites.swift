@@ -170,7 +170,7 @@ extension ChunkServerCore {
         for chunk in request.extents.lazy.map(\.chunk) where chunk != checked {
             if clients.permits.hasLapsed(for: chunk, context, now: now) { return .unpermitted }
             guard context.truncation >= truncation(of: chunk, index) else { return .outdated }
-            guard !isLost(chunk, context) else { return .invalid }
+            guard !isLost(chunk, context, index) else { return .invalid }
             checked = chunk
         }
         if case .fill(let needsChunk) = write.kind {
@@ -245,11 +245,11 @@ extension ChunkServerCore {
         }
     }
 
-    /// Whether the store would ignore a write to the chunk after a restore: it remembers a drop
-    /// from before the restore, or another set has a chunk with this identifier.
-    func isLost(_ chunk: ChunkID, _ context: ChunkContext) -> Bool {
+    /// Whether the chunk's set is lost (C29), or the store would ignore a write to the chunk after
+    /// a restore: it remembers an earlier drop, or another set has a chunk with this identifier.
+    func isLost(_ chunk: ChunkID, _ context: ChunkContext, _ index: Int) -> Bool {
         context.truncation >= chunk.version &+ Limits.loadedTruncations && store.isDropped(chunk)
-            || store.isForeign(chunk, to: context.set)
+            || store.isForeign(chunk, to: context.set) || sets[index].replica.isLost
     }
 
     // MARK: cuts

@@ -252,6 +252,7 @@ struct InodeState {
     /// Marks all errors as reported. Returns their number and the last one.
     mutating func reportFailures() -> (UInt64, FileError?) {
         writes.noteReported(buffer.failures)
+        buffer.forgetGaps()
         return (buffer.failures, buffer.lastFailure)
     }
     /// Requests a flush of all writes. Returns the tick of the last one, and the blocks to send.

@@ -45,6 +45,7 @@ final class OpenInode: Sendable {
         let result = state.update { state -> Result in
             let (before, wasDeferred) = (state.buffer.accounts, state.buffer.isDeferred)
             let result = body(&state)
+            if state.buffer.hasGaps { state.buffer.closeGaps(beyond: state.attributes.size) }
             mustList = !state.buffer.isClean && state.writes.enterFlushList()
             let after = state.buffer.accounts
             delta = after.bytes - before.bytes

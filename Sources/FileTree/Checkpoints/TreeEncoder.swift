@@ -123,6 +123,7 @@ extension FileTree {
                 sum.add { $0.append(items) }
             }
         }
+        for notes in volumes.notes { sum.add(notes.encode) }
     }
 
     private func addInode(_ slot: Int, to sum: inout DigestSum) {

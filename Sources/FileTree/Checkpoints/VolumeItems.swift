@@ -51,6 +51,7 @@ struct VolumeItemEncoder: Sendable {
                 tree.snapshots.entries,
                 where: { $0.snapshot.supplement != $0.snapshot.supplement.withoutSupplement },
                 { $0.put($1.key, $1.snapshot.supplement) })
+        case .volumeNotes: writer.walk(tree.volumes.notes) { $0.put($1) }
         case .claim: writer.walk(tree.volumes.claims.entries) { $0.put($1) }
         case .head, .inode, .directory, .name, .target, .attributes, .place, .cuts, .session,
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
@@ -114,6 +115,9 @@ extension FileTree {
             let origin: VolumeSnapshot.Origin = try reader.get()
             snapshots.update(id) { $0.supplement = origin }
             return snapshots.entries.contains(id) && origin.isValid
+        case .volumeNotes:
+            let notes: VolumeNotes = try reader.get()
+            return volumes[notes.key] != nil && volumes.notes.append(notes)
         case .claim: volumes.claims.insert(try reader.get())
         case .head, .inode, .directory, .name, .target, .attributes, .place, .cuts, .session,
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,

@@ -2,7 +2,7 @@
 
 package import Base
 
-/// An inode slot that still refers to chunks from before the last restore.
+/// An inode slot that refers to chunks from before the last restore, or in a lost set.
 package struct RestoredFile: Sendable {
     package var inode: InodeID
     package var size: UInt64
@@ -24,7 +24,7 @@ package struct RestoredFile: Sendable {
 extension FileTree {
     /// Moves deletion order numbers, truncation numbers and cookies beyond all that the cell can
     /// have issued since the dump (S8). Returns false if a truncation number would overflow.
-    package mutating func skipIdentifiers() -> Bool {
+    package mutating func skipIdentifiers(format: UInt16) -> Bool {
         chunks.skipOrders(Limits.loadedIDs)
         for slot in 1...inodes.lastSlot {
             switch inodes[slot].kind {
@@ -42,16 +42,16 @@ extension FileTree {
             default: break
             }
         }
-        return skipVolumeIdentifiers()
+        return skipVolumeIdentifiers(format)
     }
 
-    /// Also gives every snapshot a new identity, so that none is the base of a stream.
-    private mutating func skipVolumeIdentifiers() -> Bool {
+    /// Before log format 5, this also gives every snapshot a new identity.
+    private mutating func skipVolumeIdentifiers(_ format: UInt16) -> Bool {
         guard hasVolumes else { return true }
         let (barrier, skipped) = (volumes.counters.barrier.rawValue, UInt32(1 << 20))
         guard barrier < .max - 2 * skipped else { return false }
         volumes.counters.barrier = BarrierNumber(rawValue: barrier + skipped)
-        for entry in snapshots.entries {
+        for entry in snapshots.entries where format < Feature.keptIdentities.format {
             snapshots.update(entry.key) {
                 $0.identity = ($0.identity ^ UInt64(barrier)) &* 0x9E37_79B9_7F4A_7C15 | 1
             }
@@ -65,9 +65,17 @@ extension FileTree {
         firstTruncation = count * Limits.loadedTruncations
     }
 
+    /// Whether a chunk predates the last restore, and neither a file nor a snapshot refers to it.
+    package func isOrphaned(_ chunk: ChunkID) -> Bool {
+        guard !chunk.isArchive, chunk.version < firstTruncation, !layers.frozen.contains(chunk)
+        else { return false }
+        guard let slot = inodes.find(chunk.inode), inodes[slot].kind == .file else { return true }
+        return chunks.chunk(chunk.index, of: chunk.inode, inodes[slot])?.chunk != chunk
+    }
+
     package var inodeSlots: Range<Int> { 1..<inodes.lastSlot + 1 }
 
-    package func restoredFile(at slot: Int) -> RestoredFile? {
+    package func restoredFile(at slot: Int, isLost: (SetID) -> Bool) -> RestoredFile? {
         let (record, inode) = (inodes[slot], inodes.id(slot))
         var file = RestoredFile(
             inode: inode, size: record.size, changed: record.changed,
@@ -77,13 +85,14 @@ extension FileTree {
         if record.kind == .file, record.links > 0, record.size > 0 {
             let count = UInt32((record.size - 1) / UInt64(Limits.chunk) + 1)
             file.chunks = layout(slot, first: 0, count: count).chunks.filter {
-                $0.chunk.version < firstTruncation
+                $0.chunk.version < firstTruncation || isLost($0.set)
             }
             file.layers = layers.references(of: inode).flatMap { frozenLayers(from: $0.target) }
-                .filter { $0.bounds.mustExist }
+                .filter { $0.bounds.mustExist || isLost($0.set) }
         }
         if history.count > 0 {
             file.historical = historicalLayers(at: slot, besides: Set(file.layers.map { $0.chunk }))
+                .filter { $0.layer.bounds.mustExist || isLost($0.layer.set) }
         }
         let isEmpty = file.chunks.isEmpty && file.layers.isEmpty && file.historical.isEmpty
         return isEmpty && !file.isDeleted ? nil : file
@@ -105,7 +114,7 @@ extension FileTree {
                 }
             }
         }
-        return found.filter { $0.layer.bounds.mustExist }
+        return found
     }
 
     /// As `paths`, but also for files in snapshots.

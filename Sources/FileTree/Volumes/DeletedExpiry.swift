@@ -26,6 +26,7 @@ extension FileTree {
     private func isExpired(_ row: DeletedRow, at time: Timestamp) -> Bool {
         let keep = Interval.seconds(Int64(volumes.keepDeletedSeconds(in: row.key.volume)))
         return time - max(row.time, volumes.counters.clockJump) >= keep
+            && (keep == .zero || !volumes.spares(row.time, in: row.key.volume, at: time))
     }
     private func oldestRows(in volume: VolumeID, limit: Int) -> [DeletedRow] {
         deleted.rows.elements(from: DeletedKey(volume: volume, number: 0)).prefix(limit)

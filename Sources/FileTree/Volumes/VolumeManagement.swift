@@ -194,6 +194,8 @@ extension FileTree {
         case .limitMetadata(let id, let bytes):
             guard try active(id).supplement.metadataLimit != bytes else { return }
             changeSettings(of: id) { $0.supplement.metadataLimit = bytes }
+        case .keepSourceSettings(let id, let bytes):
+            volumes.annotate(try active(id).id) { $0.sourceSettings = bytes }
         default: preconditionFailure("not an operator's change")
         }
     }
@@ -229,7 +231,19 @@ extension FileTree {
         let old = try active(id).settings
         guard new != old else { return }
         if new.goal != old.goal { try passGoalBarrier(of: id) }
+        let hasGrace =
+            context.format >= Feature.volumeNotes.format
+            && new.keepDeletedSeconds != old.keepDeletedSeconds
+        let retentions = (hasGrace ? volumes.covered(by: id) : []).map {
+            ($0, volumes.keepDeletedSeconds(in: $0))
+        }
         changeSettings(of: id) { $0.settings = new }
+        for (volume, seconds) in retentions
+        where volumes.keepDeletedSeconds(in: volume) < seconds
+            && deleted.usage(in: volume).files > 0
+        {
+            volumes.annotate(volume) { [time = context.time] in $0.shortenedAt = time }
+        }
     }
 
     private mutating func changeSettings(of id: VolumeID, _ change: (inout Volume) -> Void) {

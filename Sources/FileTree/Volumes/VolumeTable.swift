@@ -54,6 +54,7 @@ package struct VolumeTable: Sendable {
     private(set) var index = VolumeIndex()
     var counters = VolumeCounters()
     var claims = ClaimTable()
+    @Indirect var notes = OrderedTable<VolumeNotes>()
     @Indirect var ledger = MetadataLedger()
 
     // MARK: Queries
@@ -180,7 +181,10 @@ package struct VolumeTable: Sendable {
         if let root = self[id]?.root { roots.remove(root) }
         update(id) { $0.state = .removing }
     }
-    mutating func forget(_ id: VolumeID) { index.replace(entries.remove(id)?.volume, with: nil) }
+    mutating func forget(_ id: VolumeID) {
+        notes.remove(id)
+        index.replace(entries.remove(id)?.volume, with: nil)
+    }
 
     mutating func setParent(of id: VolumeID, to parent: VolumeID) {
         guard let entry = entries[id] else { return }

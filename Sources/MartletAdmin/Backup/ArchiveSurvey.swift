@@ -85,6 +85,23 @@ final class ArchiveSurvey {
         failures.append(reason)
     }
 
+    /// The chunks that a restore has orphaned, up to about `limit`. Older releases list none.
+    func orphans(limit: Int, _ admin: Admin) throws(MartletError) -> Set<LayoutChunk> {
+        var found: Set<LayoutChunk> = []
+        for (disk, address) in addresses {
+            defer { client.disconnect(from: address) }
+            var cursor: UInt32? = 0
+            while found.count < limit, let first = cursor,
+                case .chunks(let chunks, let next)? = ask(disk, .chunks(from: first)),
+                case .orphans(let orphans)? = try admin.reply(to: .orphans(chunks), "meta discard")
+            {
+                found.formUnion(orphans)
+                cursor = next
+            }
+        }
+        return found
+    }
+
     /// Returns nil if the disks have no complete checkpoint of the archive.
     func recover(_ archive: ArchiveCatalog.Archive) throws(MartletError) -> RecoveredState? {
         do throws(DecodeError) {

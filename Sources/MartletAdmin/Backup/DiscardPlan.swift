@@ -1,5 +1,5 @@
-// Finds and deletes what a metadata restore leaves on the chunk servers: the replica sets that were
-// created after the dump, and the archives from before the restore (A6).
+// Finds and deletes what a metadata restore leaves on the chunk servers: the replica sets and
+// chunks that were created after the dump, and the archives from before the restore (A6).
 
 package import Base
 package import MartletKit
@@ -8,7 +8,11 @@ import MasterState
 import Wire
 
 package struct DiscardPlan {
+    private static let orphanLimit = 1 << 20
+
     private let sets: [SetID]
+    /// The chunks in known sets that no file refers to.
+    private var orphans: Set<LayoutChunk> = []
     private var archives: [ArchiveCatalog.Archive] = []
     /// Archives that stay, because they may have changes that the dump lacks.
     private var kept: [ArchiveCatalog.Archive] = []
@@ -47,6 +51,10 @@ package struct DiscardPlan {
                 "archive \(archive.id), from an earlier restore, has files in these sets. Give "
                     + "them up with --ignore-archive")
         }
+        // Any archive that may have later files may also refer to these chunks.
+        if ignoresArchive || kept.isEmpty && archives.allSatisfy({ $0.id.restores == 0 }) {
+            orphans = try survey.orphans(limit: Self.orphanLimit, admin)
+        }
         if !ignoresArchive, !isEmpty, !survey.failures.isEmpty {
             refuse(
                 "a chunk server that does not answer may hold a newer archive ("
@@ -71,11 +79,12 @@ package struct DiscardPlan {
         obstacle = obstacle ?? MartletError(.refusedAsUnsafe, reason + ". Nothing was changed")
     }
 
-    package var isEmpty: Bool { sets.isEmpty && archives.isEmpty }
+    package var isEmpty: Bool { sets.isEmpty && archives.isEmpty && orphans.isEmpty }
 
     /// One line for each set and archive.
     package var lines: [String] {
-        sets.map { "set \($0): unknown to the masters" }
+        let chunks = orphans.isEmpty ? [] : ["\(orphans.count) chunks: in no file of the dump"]
+        return chunks + sets.map { "set \($0): unknown to the masters" }
             + archives.map { "archive \($0.id): from before the restore, up to slot \($0.end)" }
             + kept.map { "archive \($0.id) stays: it may have changes that the dump lacks" }
     }
@@ -83,15 +92,18 @@ package struct DiscardPlan {
     /// Returns the result as text. A repetition after an interruption finds what is left.
     package func perform(_ admin: Admin) throws(MartletError) -> String {
         if let obstacle { throw obstacle }
-        var (next, chunks) = (Leftovers(sets: sets), archives.flatMap(\.locations)[...])
+        var (next, chunks) = (
+            Leftovers(sets: sets), (Array(orphans) + archives.flatMap(\.locations))[...]
+        )
         repeat {
             next.chunks = Array(chunks.prefix(Leftovers.limit))
             try admin.perform(.discard(next), "meta discard")
             (next, chunks) = (Leftovers(), chunks.dropFirst(Leftovers.limit))
         } while !chunks.isEmpty
-        let hasMore = try !admin.operations().unknownSets.isEmpty
+        let hasMore =
+            try !admin.operations().unknownSets.isEmpty || orphans.count >= Self.orphanLimit
         return "discarded replica sets: \(sets.count), archives: \(archives.count); the chunk "
             + "servers delete them in the background"
-            + (hasMore ? "\nnext: further sets are unknown; run this command again" : "")
+            + (hasMore ? "\nnext: more is left; run this command again" : "")
     }
 }

@@ -142,12 +142,13 @@ package struct MetadataRestore {
                     + "next: martlet fsck lists the files whose data was deleted after the dump"
             }
             guard BootClock.now() < end else {
+                let remedy =
+                    withoutMissing ? "set accept-loss --all" : "meta adopt --without-missing"
                 throw MartletError(
                     .partlyDone,
                     "\(held.count) of \(total) sets are still offline; set "
                         + "\(first.id): \(overview.text(reason)). They come online when their "
-                        + "disks "
-                        + "report; if a disk is lost, run martlet meta adopt --without-missing")
+                        + "disks report; if a disk is lost, run martlet \(remedy)")
             }
             usleep(200_000)
         }

@@ -48,7 +48,8 @@ struct HealthText {
                 })
         case .serverRefused:
             return "\(who): its disk is outdated or a clone, so the masters do not use it"
-        case .diskFailed: return "the disk of \(who) has failed and is no longer used"
+        case .diskFailed:
+            return "the disk of \(who) has failed or is read-only, and takes no writes"
         case .diskLost:
             return "\(who): missing, and its server now has a different disk; "
                 + "\(overview.sets(on: finding.disks).count) sets still list it as a member"
@@ -154,35 +155,37 @@ struct HealthText {
         case .mastersFull, .mastersNearlyFull, .volumeMetadataLimit:
             return overview.space.remedy(for: finding.code)
         case .masterDiskNearlyFull: return "free space on that disk, or run martlet master replace"
+        case .setsHeld where self.set(finding.sets.first)?.held == .noSoundCopy:
+            return "start a server that has a replica; " + Self.lossAdvice
         case .setsHeld:
             return
                 "start every chunk server and make sure that no old master is running; then run "
                 + "martlet meta adopt"
         case .mastersLostState, .archiveBehind: return nextForMetadata(finding.code)
         case .setUnavailable:
-            return "martlet explain \(set), then start a server that has a replica"
+            return "martlet explain \(set), then start a server that has a replica; "
+                + Self.lossAdvice
         case .setNotServing:
             let way = self.set(finding.sets.first).flatMap { LossPlan.advice(for: $0, overview) }
             return way ?? "martlet explain \(set)"
         case .noPlace, .tooFewPlaces, .diskFull:
             return "add a chunk server, or run martlet chunkserver undrain NAME"
         case .writesFail:
-            return "martlet trash empty; add a chunk server, then run martlet rebalance plan"
+            return "remove files; martlet trash empty; add a chunk server, then run martlet "
+                + "rebalance plan"
         case .serverDown: return nextForDown(finding.servers)
         case .serverRefused:
             return
-                "start the server with its most recent disk, or with an empty one that the cell "
-                + "will refill"
+                "stop any copy of the server, and start it with its most recent disk; if that disk "
+                + "is refused, restart the server once for each start of the copy; if it is lost, "
+                + "keep the refused directory, and start with an empty one"
         case .diskLost:
             return
                 "reattach the old disk, or wait: it is forgotten once its replicas have been "
                 + "rebuilt"
         case .diskWorn:
             return "replace \(disk): martlet chunkserver list shows the progress of the drain"
-        case .diskFailed:
-            let handle = server(finding.servers.first).map(overview.handle) ?? ""
-            return "mount or repair the disk, or else put an empty one in its place and keep the "
-                + "old one; then restart the server; martlet explain \(handle)"
+        case .diskFailed: return nextForFailedDisk(of: server(finding.servers.first))
         case .diskNearlyFull:
             return "add a chunk server, then run martlet rebalance plan"
         case .setUnderReplicated, .copyIncomplete, .copyingBlocked:
@@ -205,6 +208,15 @@ struct HealthText {
             return Self.linkAdvice
                 + "; if others wait for a blocked client, martlet client evict drops its writes"
         case .linkBroken: return Self.linkAdvice
+        case .clientBlocksOthers:
+            return "restore its link to the chunk servers; otherwise the leader evicts it after "
+                + "\(Limits.sessionTerm.wholeSeconds) s, and it may lose its unsynced writes"
+        case .mastersRolledBack:
+            return "stop all masters, move their directories away, and restore them with martlet "
+                + "meta recover, meta load and meta adopt"
+        case .diskOutdated:
+            return "start the other chunk servers, or this one with its most recent disk; "
+                + Self.lossAdvice
         case .diskUnused: return "correct that, or omit the --disk; then restart the server"
         case .noInodes: return "remove other programs' files from that file system (df -i)"
         case .clockSkew: return "correct that clock, and enable NTP (timedatectl set-ntp true)"
@@ -248,6 +260,9 @@ struct HealthText {
                 + "them, and restore them with martlet meta recover"
     }
 
+    private static let lossAdvice =
+        "only if those disks are lost for good, run martlet set accept-loss --all"
+
     private static let linkAdvice =
         "check the firewalls and routes between these hosts, and that packets of the full MTU pass "
         + "(ping -M do -s SIZE)"
@@ -268,6 +283,16 @@ struct HealthText {
         return start
             + "; its replicas have been rebuilt, so if it will not return, run martlet chunkserver "
             + "remove \(overview.handle(of: free))"
+    }
+
+    private func nextForFailedDisk(of server: ServerStatus?) -> String {
+        let handle = server.map(overview.handle) ?? ""
+        if server?.disks.isEmpty == true {
+            return "the disk has moved to another server: martlet chunkserver remove \(handle)"
+        }
+        return "mount or repair the disk, or copy a read-only one to a new disk, or else put an "
+            + "empty one in its place and keep the old one; then restart the server; "
+            + "martlet explain \(handle)"
     }
 
     private var nextForLost: String {

@@ -28,6 +28,25 @@ extension CellOverview {
                 fault(of: $0, "cannot create files, because its file system has no free inode")
             }
         case .clockSkew: clockFaults
+        case .mastersRolledBack where hosts?.hasLostEntries == true:
+            [
+                HealthFault(
+                    subjects: [],
+                    text: "the masters have lost confirmed changes, and serve no files; one of "
+                        + "them may run on an old image")
+            ]
+        case .diskOutdated:
+            (hosts?.outdatedDisks ?? []).map {
+                HealthFault(
+                    subjects: [name(of: $0)],
+                    text: "\(name(of: $0)) lacks synced writes, and may be an old image")
+            }
+        case .clientBlocksOthers:
+            (hosts?.blockingClients ?? []).map {
+                HealthFault(
+                    subjects: ["client \($0)"],
+                    text: "client \($0) cannot store its writes, and other clients wait for them")
+            }
         default: []
         }
     }

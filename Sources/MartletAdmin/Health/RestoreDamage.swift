@@ -1,4 +1,4 @@
-// The files that lost data in a metadata restore, as the leader's audit found them.
+// The files that lost data in a restore or with a lost set, as the leader's audit found them.
 
 import Base
 import Glibc
@@ -55,7 +55,7 @@ package struct RestoreDamage {
     var isClean: Bool { count == 0 && unchecked == 0 }
     var cause: String {
         let names = lost.prefix(20).map(\.name.printable)
-        return "\(count) \(count == 1 ? "file" : "files") of the restored dump lost data: "
+        return "\(count) \(count == 1 ? "file" : "files") lost data: "
             + names.joined(separator: ", ")
             + (count > names.count ? " and \(count - names.count) more" : "")
     }
@@ -64,6 +64,7 @@ package struct RestoreDamage {
             + "(martlet put --force)"
             + (lost.contains(where: \.inode.isHistorical)
                 ? "; remove the snapshots that have such files (martlet snapshot remove)" : "")
+            + "; a mirror needs a full stream (martlet snapshot send, snapshot receive --force)"
     }
 
     var progress: String? {
@@ -80,7 +81,7 @@ extension RestoreLoss {
     var name: String { path.isEmpty ? "inode \(inode)" : path.name }
     var problem: String {
         isCertain
-            ? "data was deleted after the metadata dump"
+            ? "data was deleted after the metadata dump, or was in a lost replica set"
             : "has holes that may have held data at the time of the metadata dump"
     }
     /// Has the fields of `DamagedFile.json`.

@@ -13,9 +13,9 @@ import Supervisor
 import Wire
 
 struct Archiver: Sendable {
-    /// The delay before a change is archived. `pinned` applies while chunk deletions are waiting
+    /// The delay before a change is archived. `awaited` applies while chunk deletions are waiting
     /// for the archive.
-    private static let delay = (usual: Interval.seconds(10), pinned: Interval.seconds(1))
+    private static let delay = (usual: Interval.seconds(10), awaited: Interval.seconds(1))
     /// The pause between two steps: while a checkpoint is being encoded, and otherwise.
     private static let pause = (busy: Interval.milliseconds(1), idle: Interval.milliseconds(250))
     /// The time between two examinations of the archive's sets.
@@ -136,7 +136,8 @@ struct Archiver: Sendable {
         let state = cell.metadata.archive
         guard let position = log?.position, log?.isBetweenRounds == true, state.changed > position
         else { return }
-        let delay = state.hasPins ? Self.delay.pinned : Self.delay.usual
+        let isAwaited = state.hasPins || cell.cluster.awaitsArchive
+        let delay = isAwaited ? Self.delay.awaited : Self.delay.usual
         let isDue = state.lag(at: cell.logTime) >= delay && cell.now - lastRound >= delay
         // Archive entries at once if a local checkpoint covers them: the log will drop them (M16).
         guard isDue || cell.checkpoint > position else { return }

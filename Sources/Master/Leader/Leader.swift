@@ -21,6 +21,7 @@ struct Leader: Sendable {
     /// Keeps the caches, open files and locks of clients coherent.
     var sharing: Sharing
     var sessions: SessionRegistry
+    var blockers = BlockingClients()
     var permits: PermitIssuer
     private var fences = FenceWatch()
     var volumes = VolumeScheduler()
@@ -29,6 +30,7 @@ struct Leader: Sendable {
     @Indirect var audit = RestoreAudit()
     @Indirect private var archiver: Archiver
     private var transitions: TransitionWatch
+    var rollback: RollbackWatch
 
     init(_ ballot: Ballot, _ configuration: MasterConfiguration, _ context: inout MasterContext) {
         clock = LeaderClock(time: context.logTime, at: context.now)
@@ -38,13 +40,15 @@ struct Leader: Sendable {
         supervisor = Supervisor(&context)
         archiver = Archiver(now: context.now, time: context.logTime)
         transitions = TransitionWatch(after: context.metadata.events.all)
+        rollback = RollbackWatch(context.metadata)
         permits.ledger.setHorizon(&supervisor.cluster, context)
     }
 
     func wakeTime(_ context: MasterContext) -> Instant {
         var wake = min(supervisor.wakeTime(context), requests.wakeTime, sharing.wakeTime)
         if requests.hasDeferredChanges { wake = min(wake, sharing.leases.inheritedUntil) }
-        return min(wake, volumes.wakeTime, audit.wakeTime ?? wake, archiver.wakeTime ?? wake)
+        if !rollback.hasLostEntries { wake = min(wake, archiver.wakeTime ?? wake) }
+        return min(wake, volumes.wakeTime, audit.wakeTime ?? wake)
     }
 
     /// All clients that wait for a reply.
@@ -93,7 +97,7 @@ struct Leader: Sendable {
         case (.archive, _): archiver.resume(now: context.now)
         case (.schedule(let volume), let outcome?):
             volumes.finishSchedule(of: volume, outcome, &context)
-        case (.tick, .some), (.skipRestore, .some):
+        case (.tick, .some), (.skipRestore, .some), (.eviction, .some):
             sharing.recordExpiries(sessions, context)
             let expired = sessions.takeExpired(context) { sharing.sessions + volumes.sessions }
             for session in expired { end(session) }
@@ -104,6 +108,7 @@ struct Leader: Sendable {
 
     mutating func end(_ session: SessionID) {
         sessions.end(session)
+        blockers.end(session)
         sharing.end(session)
         volumes.end(session)
     }
@@ -128,6 +133,7 @@ struct Leader: Sendable {
             permits.ledger.applyReceipts(&supervisor.cluster, context)
         case .plan:
             sessions.proposeTick(&context)
+            rollback.sendMarks(supervisor.cluster, &context)
             transitions.record(local, leadingSince: supervisor.cluster.servers.since, &context)
         default: break
         }
@@ -164,7 +170,7 @@ struct Leader: Sendable {
     mutating func finishReads(_ local: LocalMaster, _ context: inout MasterContext) {
         for query in requests.takeReadyQueries() { answer(query, local, &context) }
         local.checkpoints.proposeIfDue(&context)
-        if archiver.isDue(now: context.now) {
+        if archiver.isDue(now: context.now), !rollback.hasLostEntries {
             archiver.advance(supervisor.cluster, local, &context)
         }
         if sharing.knowsLeases(now: context.now) { requests.releaseDeferredChanges() }
@@ -179,8 +185,7 @@ struct Leader: Sendable {
                 sharing.answerPoll(of: session, volumeRecalls: recalls, context), to: address)
         }
         supervisor.sendOrders(masters: local.masters, secret: permits.secret, &context)
-        // The audit runs only after a metadata restore, which makes `firstTruncation` positive.
-        guard context.metadata.tree.firstTruncation > 0 else { return }
+        guard context.metadata.needsAudit else { return }
         for (peer, frame) in audit.step(
             context.metadata, versions: context.versions, now: context.now)
         {

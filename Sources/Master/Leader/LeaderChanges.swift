@@ -39,6 +39,7 @@ extension Leader {
         guard case .operate(let operation) = queued.change else { return nil }
         return FormatUpgrade.refusal(of: operation, local.masters, context)
             ?? KeyCheck.refusal(of: operation, context)
+            ?? LossCheck.refusal(of: operation, supervisor.cluster, context)
             ?? Retirement.refusal(of: operation, supervisor.cluster, context)
     }
 

@@ -24,6 +24,11 @@ extension Leader {
         guard request.address.key == 0 || KeyCheck.admit(&request, &requests, &context) else {
             return
         }
+        if context.metadata.cluster.lastSet == 0 || rollback.hasLostEntries,
+            awaitsRecovery(request, context)
+        {
+            return context.reply(.retry, to: request.address)
+        }
         switch request.message.body {
         case .change(let change):
             admit(QueuedChange(request: request, change: change), local, &context)
@@ -32,6 +37,22 @@ extension Leader {
             if let reply = admit(query, of: request, local, &context) {
                 context.reply(reply, to: address)
             }
+        }
+    }
+
+    /// Whether the request is meant for a file system that the masters have lost (A8, M22). For
+    /// masters without sets, the evidence is a set on a disk, or a session that they never opened.
+    @inline(never) private func awaitsRecovery(_ request: ClientRequest, _ context: MasterContext)
+        -> Bool
+    {
+        if request.session.rawValue > context.metadata.sessions.lastSession { return true }
+        guard supervisor.cluster.hasUnknownSets || rollback.hasLostEntries else { return false }
+        return switch request.message.body {
+        case .query(let query): !query.subjects.isEmpty
+        case .change(.openSession), .change(.renewSession), .change(.closeSession),
+            .change(.operate):
+            false
+        case .change: true
         }
     }
 
@@ -57,9 +78,7 @@ extension Leader {
                 requests.withdraw(number, of: session) + sharing.withdraw(number, of: session)
             for address in attempts { context.reply(.failed(.interrupted), to: address) }
         case .report(let report):
-            let hasRoom = local.resources.shortage == nil
-            return .spaceReserved(
-                sessions.receive(report, of: session, hasRoom: hasRoom, &supervisor, &context))
+            return .spaceReserved(receive(report, of: session, local, &context))
         case .awaitLock(let lock, let timeout):
             sharing.awaitLock(lock, atMost: timeout, request, &requests, &context)
             return nil
@@ -76,6 +95,19 @@ extension Leader {
             return nil
         }
         return .outcome(.done)
+    }
+
+    private mutating func receive(
+        _ report: ClientReport, of session: SessionID, _ local: LocalMaster,
+        _ context: inout MasterContext
+    ) -> SpaceReservation {
+        let hasRoom = local.resources.shortage == nil
+        let space = sessions.receive(report, of: session, hasRoom: hasRoom, &supervisor, &context)
+        if let checked = sessions.reports[session] {
+            let isAwaited = !sharing.recalledDelegations(of: session, context).isEmpty
+            blockers.review(checked, of: session, isAwaited: isAwaited, &context)
+        }
+        return space
     }
 
     /// Asks clients to retry the queries whose read index failed. This master may no longer lead.

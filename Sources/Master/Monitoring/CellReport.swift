@@ -61,6 +61,7 @@ package struct CellReport {
         case .diagnostics: .diagnostics(diagnostics)
         case .grayFaults: .grayFaults(grayFaults)
         case .hosts: .hosts(hosts)
+        case .orphans(let chunks): .orphans(chunks.filter(metadata.isOrphaned))
         case .master: .master(local.view(now: context.now))
         case .clients(let last):
             .clients(metadata.clients(after: last).map { detail(of: $0.session, $0.label) })
@@ -174,7 +175,10 @@ package struct CellReport {
                 .client, session.id.rawValue, leader.sessions.versions[session.id],
                 label: session.label)
         }
-        return HostFacts(releases: releases, faults: hostFaults)
+        return HostFacts(
+            releases: releases, faults: hostFaults, outdatedDisks: cluster.outdatedDisks,
+            blockingClients: leader.blockers.sessions,
+            hasLostEntries: leader.rollback.hasLostEntries)
     }
 
     /// The disks of a process share a clock and a list of unused disks, so one stands for all.

@@ -34,7 +34,10 @@ struct ReachMonitor: Sendable {
         noticed[server] = nil
         yielded.remove(server.unit)
         let (now, known) = (context.now, visits.removeValue(forKey: server))
-        guard let leader else { return }
+        // The leader refuses a copy of a server, and must not yield for it (S8).
+        guard let leader, !context.metadata.cluster.isElsewhere(server, than: address) else {
+            return
+        }
         let isSurveyed = context.canSurvey(server)
         guard let known, known.leader == leader, now - known.last < Self.gap else {
             visits[server] = (

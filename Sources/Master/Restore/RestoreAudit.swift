@@ -1,4 +1,5 @@
-// Finds the files whose data was deleted between a metadata dump and its restore (decision 0014).
+// Finds the files whose data was deleted between a metadata dump and its restore (decision 0014),
+// and those with data in a lost set (C29).
 //
 // The leader walks the inode table once and asks the primaries' indexes about every chunk that
 // predates the restore. It then cycles over the files that were not found intact, and probes those
@@ -45,13 +46,21 @@ package struct RestoreAudit: Sendable {
     private var results: [ChunkID: ChunkPresence] = [:]
     private var sentAt = Instant.zero
 
-    package init() {}
+    /// The number of lost sets when the walk began. A further loss starts it again.
+    private let lostSets: Int
+
+    package init(lostSets: Int = 0) { self.lostSets = lostSets }
+
+    private func isCurrent(_ metadata: MasterState) -> Bool {
+        lostSets == metadata.cluster.lostSetCount
+    }
 
     /// Returns the requests to send. `versions` has the protocol versions of connected peers.
     package mutating func step(
         _ metadata: MasterState, versions: [Peer: UInt16], now: Instant
     ) -> [(Peer, Frame)] {
-        guard metadata.tree.firstTruncation > 0, inFlight.isEmpty || now - sentAt >= Self.timeout
+        if !isCurrent(metadata) { self = RestoreAudit(lostSets: metadata.cluster.lostSetCount) }
+        guard metadata.needsAudit, inFlight.isEmpty || now - sentAt >= Self.timeout
         else { return [] }
         inFlight = []
         if unsent.isEmpty {
@@ -65,6 +74,10 @@ package struct RestoreAudit: Sendable {
         sentAt = now
         var requests: [ServerID: [ChunkProbe]] = [:]
         for probe in unsent.prefix(AuditRequest.limit) where !metadata.restore.isHeld(probe.set) {
+            if metadata.cluster.isLost(probe.set) {
+                results[probe.chunk] = .destroyed
+                continue
+            }
             guard let primary = metadata.cluster.set(probe.set)?.configuration.primary,
                 let server = metadata.cluster.disk(primary)?.server,
                 versions[.server(server), default: 0] >= Feature.restoreAudit.version
@@ -97,7 +110,7 @@ package struct RestoreAudit: Sendable {
         var slots = unvisited ?? metadata.tree.inodeSlots
         for _ in 0..<Self.stride {
             guard unsent.count < AuditRequest.limit, let slot = slots.popFirst() else { break }
-            if let file = metadata.tree.restoredFile(at: slot) {
+            if let file = metadata.auditedFile(at: slot) {
                 add(file, finding: nil, metadata)
             }
         }
@@ -114,7 +127,7 @@ package struct RestoreAudit: Sendable {
         var work = 0
         while work < Self.stride, recheckCursor < findings.count {
             let finding = findings[recheckCursor]
-            let file = metadata.tree.restoredFile(at: finding.slot)
+            let file = metadata.auditedFile(at: finding.slot)
             if let file,
                 finding.verdict == .unchecked || file.changed != finding.changed
                     || finding.chunk != nil && file.loss(of: finding.chunk) == nil
@@ -133,7 +146,7 @@ package struct RestoreAudit: Sendable {
         batch.append((file, finding))
         // Truncations that predate the dump also count as losses if the file has no holes.
         let known = file.isDense ? 0 : file.truncation &- metadata.restore.truncationStep
-        let end = metadata.tree.firstTruncation
+        let end = max(metadata.tree.firstTruncation, 1)
         unsent += file.chunks.map { place in
             ChunkProbe(
                 set: place.set, chunk: place.chunk, length: file.length(of: place.chunk),
@@ -155,7 +168,7 @@ package struct RestoreAudit: Sendable {
             var finding = judge(file)
             // The results are void if the file was truncated or merged during the probes.
             let now =
-                finding.verdict == .intact ? file : metadata.tree.restoredFile(at: finding.slot)
+                finding.verdict == .intact ? file : metadata.auditedFile(at: finding.slot)
             if now?.truncation != file.truncation || now?.allLayers != file.allLayers {
                 finding.verdict = .unchecked
             }
@@ -255,7 +268,10 @@ package struct RestoreAudit: Sendable {
 
     /// One page of the files that have or may have lost data. The first page has the cursor 0.
     package func losses(after cursor: UInt64, in metadata: MasterState) -> RestoreLosses {
-        guard metadata.tree.firstTruncation > 0 else { return RestoreLosses() }
+        guard metadata.needsAudit else { return RestoreLosses() }
+        guard isCurrent(metadata) else {
+            return RestoreLosses(lost: 0, unchecked: UInt64(metadata.tree.inodeSlots.count))
+        }
         var page = RestoreLosses(
             lost: UInt64(counts[.lost, default: 0]), unchecked: UInt64(uncheckedCount(metadata)))
         for index in (firstFinding(after: cursor)..<findings.count).prefix(16 * Self.stride) {
@@ -263,7 +279,7 @@ package struct RestoreAudit: Sendable {
             let finding = findings[index]
             page.next = index + 1 < findings.count ? UInt64(finding.slot) : nil
             guard finding.verdict == .lost || finding.verdict == .suspect,
-                var loss = metadata.tree.restoredFile(at: finding.slot)?.loss(of: finding.chunk)
+                var loss = metadata.auditedFile(at: finding.slot)?.loss(of: finding.chunk)
             else { continue }
             loss.isCertain = finding.verdict == .lost
             page.files.append(loss)
@@ -272,6 +288,15 @@ package struct RestoreAudit: Sendable {
             of: page.files.map(\.inode), limit: RestoreLoss.pathLimit)
         for (index, path) in paths.enumerated() { page.files[index].path = path }
         return page
+    }
+}
+
+extension MasterState {
+    /// A metadata restore makes `firstTruncation` positive.
+    var needsAudit: Bool { tree.firstTruncation > 0 || cluster.lostSetCount > 0 }
+
+    fileprivate func auditedFile(at slot: Int) -> RestoredFile? {
+        tree.restoredFile(at: slot) { cluster.isLost($0) }
     }
 }
 

@@ -166,7 +166,7 @@ extension Sharing {
     }
 
     /// The recalled delegations and append locks that the session still holds.
-    private mutating func recalledDelegations(of session: SessionID, _ context: MasterContext)
+    mutating func recalledDelegations(of session: SessionID, _ context: MasterContext)
         -> [InodeID]
     {
         var (held, released) = ([InodeID](), [InodeID]())

@@ -37,6 +37,8 @@ struct VolumeReport {
         switch query {
         case .snapshotDirectory(let volume):
             return .bytes(metadata.tree.volumes.snapshotDirectory(in: volume))
+        case .sourceSettings(let volume):
+            return .volume(.sourceSettings(metadata.tree.volumes.sourceSettings(of: volume)))
         case .space(let inode):
             let volume = (try? metadata.tree.attributes(of: inode))?.volume ?? .none
             guard let cell = servers.statistics(context) else { return .outcome(.retry) }

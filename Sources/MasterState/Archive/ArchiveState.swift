@@ -189,13 +189,13 @@ extension MasterState {
         if case .allocate(_, let set) = step, cluster.set(set) == nil { return .conflict }
         let position = HistoryPosition(restores: restore.count, slot: applied)
         guard let unused = archive.apply(step, at: position, time) else { return .conflict }
-        for chunk in unused { deleteArchiveChunk(LayoutChunk(chunk: chunk.id, set: chunk.set)) }
+        for chunk in unused { deleteUncounted(LayoutChunk(chunk: chunk.id, set: chunk.set)) }
         return .done
     }
 
     /// A set counts an archive chunk only while it awaits deletion. The leader replaces the archive
     /// if its set fails, so such a set is as dispensable as an empty one.
-    mutating func deleteArchiveChunk(_ place: LayoutChunk) {
+    mutating func deleteUncounted(_ place: LayoutChunk) {
         cluster.addChunk(to: place.set)
         tree.release(place)
     }

@@ -30,6 +30,7 @@ package struct ClusterMap: Sendable {
     package var serverCount: Int { servers.count }
     package var diskCount: Int { disks.count }
     package var setCount: Int { setTable.count }
+    package var lostSetCount: Int { setTable.lostCount }
     /// The highest number of members or of required members of any set; 0 without sets.
     package var widestSet: Int { setTable.widest }
 
@@ -53,6 +54,11 @@ package struct ClusterMap: Sendable {
     package func disk(_ id: DiskID) -> DiskRecord? { disks[id] }
 
     package func set(_ id: SetID) -> SetRecord? { setTable[id] }
+
+    /// Whether an operator has given up all replicas of the set (C29).
+    package func isLost(_ id: SetID) -> Bool {
+        lostSetCount > 0 && set(id)?.configuration.isLost == true
+    }
 
     /// The disks of a server, in ascending order.
     package func disks(of server: ServerID) -> [DiskRecord] {
@@ -94,6 +100,11 @@ package struct ClusterMap: Sendable {
         }
         return SetView(
             configuration: record.configuration, locations: locations, number: record.number)
+    }
+
+    /// Whether the server is registered with another network address.
+    package func isElsewhere(_ server: ServerID, than address: PeerAddress) -> Bool {
+        servers[server].map { $0.address.network != address.network } ?? false
     }
 
     /// Whether the disk's server is being drained.
@@ -302,12 +313,35 @@ package struct ClusterMap: Sendable {
         return true
     }
 
+    /// Restarts a set without its data. Replicas that return are retained as strays (C14).
+    mutating func abandon(
+        _ old: SetRecord, in epoch: Epoch, on disk: DiskRecord, at time: Timestamp
+    )
+        -> SetConfiguration
+    {
+        var (record, next) = (old, old.configuration)
+        (next.epoch, next.members, next.primary) = (epoch, [disk.id], disk.id)
+        (next.isLost, next.acceptsLoss) = (true, true)
+        (record.configuration, record.incarnations) = (next, [disk.incarnation])
+        (record.isFull, record.memberLeft) = (true, time)
+        setTable.put(record)
+        return next
+    }
+
+    mutating func waiveNumber(of set: SetID) {
+        guard var record = setTable[set] else { return }
+        record.isNumberWaived = true
+        setTable.put(record)
+    }
+
     mutating func markFull(_ set: SetID) -> Outcome {
         setTable.setFull(set, true) ? .done : .conflict
     }
 
     mutating func reopen(_ set: SetID) -> Outcome {
-        guard setTable.setFull(set, false), let record = setTable[set] else { return .conflict }
+        guard !isLost(set), setTable.setFull(set, false), let record = setTable[set] else {
+            return .conflict
+        }
         return .set(record.configuration)
     }
 
@@ -325,7 +359,8 @@ package struct ClusterMap: Sendable {
     func accepts(_ count: Int, in set: SetID, goal: UInt8, isReplay: Bool) -> Bool {
         if isReplay { return setTable.contains(set) }
         guard set != SetID(rawValue: 0), let record = setTable[set] else { return false }
-        return record.configuration.goal == goal && Int(record.chunks) + count <= Limits.setChunks
+        return record.configuration.goal == goal && !record.configuration.isLost
+            && Int(record.chunks) + count <= Limits.setChunks
     }
     mutating func addChunk(to set: SetID) { setTable.addChunks(1, to: set) }
     mutating func removeChunks(_ count: Int, from set: SetID) {
@@ -352,11 +387,13 @@ package struct ClusterMap: Sendable {
         disksByServer.insert(disk.indexEntry)
     }
     mutating func readSet(_ reader: inout ByteReader) throws(DecodeError) {
+        let configuration = try SetConfiguration(from: &reader)
+        let incarnations: [Incarnation] = try reader.get(atMost: Limits.members)
+        let flags = try reader.read(UInt8.self)
+        guard flags < 4 else { throw .invalid(field: "flags of a set", value: UInt64(flags)) }
         var record = SetRecord(
-            configuration: try SetConfiguration(from: &reader),
-            incarnations: try reader.get(atMost: Limits.members), isFull: try reader.readBool(),
-            chunks: try reader.read(),
-            number: try reader.read())
+            configuration: configuration, incarnations: incarnations, isFull: flags & 1 != 0,
+            chunks: try reader.read(), number: try reader.read(), isNumberWaived: flags & 2 != 0)
         record.memberLeft = try reader.readTimestamp()
         let isAscending = setTable.packed.last.map { $0.key < record.key } ?? true
         guard record.key.rawValue <= lastSet, isAscending else {

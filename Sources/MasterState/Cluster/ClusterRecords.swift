@@ -46,6 +46,8 @@ package struct SetRecord: Hashable, Sendable, Keyed {
     package var chunks: UInt32
     /// The highest record number that a client announced with a file size; see `SetView`.
     package var number = RecordNumber.none
+    /// An operator has accepted that the replicas may end before `number` (C30).
+    package var isNumberWaived = false
     /// When a member last left without a replacement, or zero. Its replica may be needed (C14).
     package var memberLeft = Timestamp.zero
 
@@ -54,7 +56,7 @@ package struct SetRecord: Hashable, Sendable, Keyed {
     func encode(into writer: inout ByteWriter) {
         configuration.encode(into: &writer)
         writer.writeList(incarnations) { $0.write($1) }
-        writer.write(isFull)
+        writer.write(UInt8((isFull ? 1 : 0) | (isNumberWaived ? 2 : 0)))
         writer.write(chunks)
         writer.write(number)
         writer.write(memberLeft)
@@ -67,7 +69,7 @@ extension SetConfiguration {
     /// none is left and an operator accepts the loss, a former member resumes (decision 0020).
     package func mayFollow(_ old: SetConfiguration) -> Bool {
         epoch.rawValue > 0 && epoch.rawValue - 1 == old.epoch.rawValue && set == old.set
-            && minMembers == old.minMembers && goal == old.goal
+            && minMembers == old.minMembers && goal == old.goal && isLost == old.isLost
             && members.contains(primary)
             && (old.members.contains(primary) || acceptsLoss && members == [primary])
             && (acceptsWrites || members.count >= old.members.count

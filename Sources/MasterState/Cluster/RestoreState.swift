@@ -207,9 +207,14 @@ extension MasterState {
         sessions.skipIdentifiers(fencing: ended)
         cluster.skipIdentifiers()
         scrubs.skipIdentifiers()
-        guard tree.skipIdentifiers() else { return "a file was truncated too often" }
+        guard tree.skipIdentifiers(format: format) else { return "a file was truncated too often" }
         tree.setRestoreCount(count)
         return nil
+    }
+
+    /// Whether a chunk was written after the restored dump, into a set that the masters know.
+    package func isOrphaned(_ place: LayoutChunk) -> Bool {
+        tree.isOrphaned(place.chunk) && cluster.set(place.set) != nil
     }
 
     /// The leftovers may include the only archive until the restored cell has its own (A6).
@@ -221,7 +226,9 @@ extension MasterState {
             throw Refusal(.changedSet, set.rawValue)
         }
         let own = Set(archive.chunks.map(\.id))
-        for place in leftovers.chunks where !place.chunk.isArchive || own.contains(place.chunk) {
+        for place in leftovers.chunks {
+            let isOrphan = format >= Feature.orphanedChunks.format && isOrphaned(place)
+            if isOrphan || place.chunk.isArchive && !own.contains(place.chunk) { continue }
             throw Refusal(.changedSet, place.set.rawValue)
         }
         for set in leftovers.sets {
@@ -229,7 +236,7 @@ extension MasterState {
             cluster.skipIdentifiers(through: set)
         }
         for place in leftovers.chunks where cluster.set(place.set) != nil {
-            deleteArchiveChunk(place)
+            deleteUncounted(place)
         }
     }
 

@@ -46,6 +46,8 @@ struct SetRecords: Sendable {
         /// `minMembers` in the lower half, and the fixed goal in the upper half.
         fileprivate let sizes: UInt8
         fileprivate let acceptsLoss: Bool
+        fileprivate let isLost: Bool
+        fileprivate var isNumberWaived: Bool
         fileprivate var isFull: Bool
 
         fileprivate var primary: DiskID { members[Int(primaryIndex)] }
@@ -79,6 +81,8 @@ struct SetRecords: Sendable {
         var sets = OrderedTable<Entry>()
     }
 
+    /// The number of lost sets, which never falls.
+    private(set) var lostCount = 0
     private(set) var packed = OrderedTable<Packed>()
     private var copysets = OrderedTable<Copyset>()
     private var copysetsByDisk: [DiskID: [[DiskID]]] = [:]
@@ -107,10 +111,11 @@ struct SetRecords: Sendable {
             set: set.key, epoch: set.epoch, primary: set.primary, members: set.members,
             minMembers: set.minMembers)
         configuration.acceptsLoss = set.acceptsLoss
+        configuration.isLost = set.isLost
         configuration.goal = set.goal
         return SetRecord(
             configuration: configuration, incarnations: set.incarnations, isFull: set.isFull,
-            chunks: set.chunks, number: set.number,
+            chunks: set.chunks, number: set.number, isNumberWaived: set.isNumberWaived,
             memberLeft: set.trashGeneration == trashGeneration ? set.memberLeft : .zero)
     }
 
@@ -152,8 +157,10 @@ struct SetRecords: Sendable {
             trashGeneration: trashGeneration, chunks: record.chunks,
             primaryIndex: UInt8(primaryIndex),
             sizes: configuration.minMembers & 0x0F | configuration.goal << 4,
-            acceptsLoss: configuration.acceptsLoss, isFull: record.isFull)
+            acceptsLoss: configuration.acceptsLoss, isLost: configuration.isLost,
+            isNumberWaived: record.isNumberWaived, isFull: record.isFull)
         packed.insert(new)
+        if new.isLost, old?.isLost != true { lostCount += 1 }
         widths[new.width] += 1
         index(id, isFull: record.isFull)
     }
@@ -209,7 +216,9 @@ struct SetRecords: Sendable {
         packed.update(id) { $0.chunks = UInt32(Int($0.chunks) + count) }
     }
     mutating func raiseNumber(_ known: SetNumber) {
-        packed.update(known.set) { $0.number = max($0.number, known.number) }
+        packed.update(known.set) {
+            if known.number > $0.number { ($0.number, $0.isNumberWaived) = (known.number, false) }
+        }
     }
     mutating func setHasOrders(_ id: SetID, _ hasOrders: Bool) {
         guard let primary = packed[id]?.primary else { return }

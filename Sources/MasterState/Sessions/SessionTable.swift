@@ -71,7 +71,7 @@ package struct SessionTable: Sendable {
 
     private(set) var records = OrderedTable<Session>()
     private var nonces = OrderedTable<Nonce>()
-    private(set) var lastSession: UInt64
+    package private(set) var lastSession: UInt64
     /// The most recently expired sessions, oldest first; at most `Limits.fences` (C16).
     package private(set) var fences: [SessionID] = []
     /// The version of `fences`. It rises with every session that expires.

@@ -148,6 +148,7 @@ package struct HealthFinding: Hashable, Sendable {
         case noQuorum = "NO_QUORUM"
         case setsHeld = "SETS_HELD"
         case mastersLostState = "MASTERS_LOST_STATE"
+        case mastersRolledBack = "MASTERS_ROLLED_BACK"
         case dataLost = "DATA_LOST"
         case setUnavailable = "SET_UNAVAILABLE"
         case setNotServing = "SET_NOT_SERVING"
@@ -167,6 +168,7 @@ package struct HealthFinding: Hashable, Sendable {
         case diskFailed = "DISK_FAILED"
         case diskUnused = "DISK_UNUSED"
         case diskLost = "DISK_LOST"
+        case diskOutdated = "DISK_OUTDATED"
         case diskSlow = "DISK_SLOW"
         case diskWorn = "DISK_WORN"
         case noInodes = "NO_INODES"
@@ -182,6 +184,7 @@ package struct HealthFinding: Hashable, Sendable {
         case damagedRecords = "DAMAGED_RECORDS"
         case copiesDisputed = "COPIES_DISPUTED"
         case clientCannotReach = "CLIENT_CANNOT_REACH"
+        case clientBlocksOthers = "CLIENT_BLOCKS_OTHERS"
         case clientLostWrites = "CLIENT_LOST_WRITES"
         case clockSkew = "CLOCK_SKEW"
         case archiveBehind = "ARCHIVE_BEHIND"
@@ -195,7 +198,8 @@ package struct HealthFinding: Hashable, Sendable {
         /// Of a finding that lasts.
         package var severity: Severity {
             switch self {
-            case .noQuorum, .setsHeld, .mastersLostState, .dataLost, .setUnavailable,
+            case .noQuorum, .setsHeld, .mastersLostState, .mastersRolledBack, .dataLost,
+                .setUnavailable,
                 .setNotServing, .noPlace, .writesFail, .mastersFull:
                 .critical
             default: .warning

@@ -235,7 +235,7 @@ extension DiskStore {
 
     private mutating func beginReplay() -> [StoreOutput] {
         phase = .replaying
-        guard checkpoints.isConfirmed || log.superblock?.checkpoint == 0 else {
+        guard checkpoints.isConfirmed || log.superblock?.checkpoint == 0 || isReadOnly else {
             return take([log.confirm(checkpoint: 0)])
         }
         let start = checkpoints.start

@@ -290,12 +290,14 @@ package struct DiskStore: Sendable {
         // Two checkpoints have to find room beside the segments.
         let share = DiskInventory(
             files: inventory.files, capacity: inventory.capacity / 100 * Self.percent,
-            kind: inventory.kind)
+            kind: inventory.kind, isReadOnly: inventory.isReadOnly)
         limit = inventory.limit
         indexLimit = configuration.index.limit(for: inventory)
         reads.scheduler = ReadScheduler(inventory.kind)
         return take(log.start(share))
     }
+
+    package var isReadOnly: Bool { log.isReadOnly }
 
     /// Of the disk, what the segments may take.
     private static let percent: UInt64 = 97
@@ -320,6 +322,7 @@ package struct DiskStore: Sendable {
 
     /// Writes what was appended; to be called at the end of each turn.
     package mutating func flush(now: Instant) -> [StoreOutput] {
+        guard !isReadOnly else { return issueReads() }
         log.wanted = wantedSegments
         let outputs = take(log.flush(now: now)) + issueReads() + clean(now) + checkpointIfDue(now)
         watchSpace(now)

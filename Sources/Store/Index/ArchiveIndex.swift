@@ -33,6 +33,19 @@ extension DiskStore {
         return total
     }
 
+    /// The committed chunks in one range of slots. A chunk keeps its slot while the process runs.
+    package func chunkPage(from cursor: UInt32) -> (chunks: [LayoutChunk], next: UInt32?) {
+        let count = chunks.slots.count
+        let slots = (Int(cursor)..<Int(cursor) + Leftovers.limit).clamped(to: 0..<count)
+        var found: [LayoutChunk] = []
+        for slot in slots {
+            if let state = chunks.slots[slot] {
+                found.append(LayoutChunk(chunk: state.id, set: state.set))
+            }
+        }
+        return (found, slots.upperBound < count ? UInt32(slots.upperBound) : nil)
+    }
+
     /// The archive's chunks, including those with only prepared records. After a restart, the last
     /// acknowledged records are prepared until the set reconciles, which needs the masters (A2).
     package func archiveChunks() -> [LayoutChunk] {

@@ -45,12 +45,15 @@ package struct DiskInventory: Hashable, Sendable {
     package var kind: DiskKind
     /// Bytes of memory that the process may use; 0 if unknown.
     package var hostMemory: UInt64
+    /// Nothing may be written, created, synced or removed (C31).
+    package var isReadOnly: Bool
 
     /// All fields at once; without a limit, the capacity is it.
     package init(
         files: [DiskFileSize], capacity: UInt64, limit: UInt64? = nil,
-        kind: DiskKind = .solidState, hostMemory: UInt64 = 0
+        kind: DiskKind = .solidState, hostMemory: UInt64 = 0, isReadOnly: Bool = false
     ) {
+        self.isReadOnly = isReadOnly
         self.limit = limit ?? capacity
         self.kind = kind
         self.hostMemory = hostMemory

@@ -100,6 +100,8 @@ package struct SegmentLog: Sendable {
     /// The bytes of all groups that this process has written, with their padding.
     package internal(set) var writtenGroupBytes: UInt64 = 0
     var phase = Phase.new
+    /// The log is only replayed, and the disk keeps its incarnation.
+    var isReadOnly = false
     var capacity: UInt64 = 0
     var operations: [DiskOperation: Purpose] = [:]
     var lastOperation: UInt64 = 0

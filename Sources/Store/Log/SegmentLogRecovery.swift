@@ -63,7 +63,7 @@ extension SegmentLog {
     /// Starts the log of a disk with these files: reads its superblock or makes one.
     package mutating func start(_ inventory: DiskInventory) -> [LogOutput] {
         precondition(phase == .new, "a log starts once")
-        capacity = inventory.capacity
+        (capacity, isReadOnly) = (inventory.capacity, inventory.isReadOnly)
         prewriting.isRotational = inventory.kind == .rotational
         files = SegmentTable(inventory.files)
         let size = Superblock.copies * Superblock.copySize
@@ -86,17 +86,20 @@ extension SegmentLog {
             } catch { return fail(error) }
             // A first start that was cut short leaves a file without content and no segments.
             guard superblock != nil || files.isEmpty else { return fail(.superblockLost) }
-            return [writeSuperblock()]
+            return isReadOnly ? announceIdentity() : [writeSuperblock()]
         case (.createSuperblock, _): return [writeSuperblock()]
         case (.writeSuperblock(copy: 0), _): return [writeCopies(from: Superblock.copies / 2)]
         case (.writeSuperblock, _) where phase != .writingSuperblock: return [.superblockWritten]
-        case (.writeSuperblock, _):
-            guard let superblock else { preconditionFailure("no superblock") }
-            phase = .identified
-            let replay = configuration.hasCheckpoints ? [] : replay(from: nil)
-            return [.identified(superblock)] + replay
+        case (.writeSuperblock, _): return announceIdentity()
         default: preconditionFailure("a read without bytes")
         }
+    }
+
+    private mutating func announceIdentity() -> [LogOutput] {
+        guard let superblock else { return fail(.superblockLost) }
+        phase = .identified
+        let replay = configuration.hasCheckpoints ? [] : replay(from: nil)
+        return [.identified(superblock)] + replay
     }
 
     private mutating func writeSuperblock() -> LogOutput {
@@ -107,6 +110,7 @@ extension SegmentLog {
                 cell: configuration.cell, owner: configuration.owner, disk: configuration.disk,
                 incarnation: Incarnation(rawValue: 0), sequence: 0,
                 segmentSize: configuration.segmentSize(on: capacity))
+        block.owner = configuration.owner
         // The name of a new disk is drawn at each start.
         block.incarnation = block.incarnation.next(salt: configuration.disk.rawValue)
         block.sequence += 1
@@ -154,6 +158,7 @@ extension SegmentLog {
         recovery?.waiting = unknown.count
         phase = .syncing
         if unknown.isEmpty { return planReplay(now: .zero) }
+        if isReadOnly { return unknown.flatMap { _ in synced() } }
         return unknown.map { .disk(.sync(issue(.syncSegment), .segment($0))) }
     }
 
@@ -345,7 +350,7 @@ extension SegmentLog {
                 + recovery.unreadable.map { LogSegment(number: $0, generation: 0) })
         // A crash came while it was made: a write to it could still find no space.
         let short = files.freeUnknown(size: superblock?.segmentSize ?? 0)
-        var outputs = short.map { removeSegment($0) }
+        var outputs = isReadOnly ? [] : short.map { removeSegment($0) }
         if !recovery.unreadable.isEmpty {
             let lost = position.number.next
             outputs.append(.damaged(LogDamage(numbers: lost...lost, records: [])))

@@ -117,9 +117,10 @@ package struct Superblock: Hashable, Sendable {
         return best
     }
 
-    /// Refuses the disk of another cell or owner.
+    /// Refuses the disk of another cell or owner. A disk may move between chunk servers.
     func check(_ configuration: LogConfiguration) throws(LogFailure) {
         guard cell == configuration.cell else { throw .otherCell(cell) }
+        if case (.server, .server) = (owner, configuration.owner) { return }
         guard owner == configuration.owner else { throw .otherOwner(owner) }
     }
 }

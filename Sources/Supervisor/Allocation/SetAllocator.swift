@@ -140,7 +140,7 @@ struct SetAllocator: Sendable {
         for id in reusable.next(on: disk, limit: Self.reuseCandidates) {
             context.work.sets += 1
             guard let state = sets[id], state.record.isFull, state.isHalfEmpty(context),
-                state.configuration.members.contains(disk)
+                state.configuration.members.contains(disk), !state.configuration.isLost
             else {
                 reusable.note(id, on: [disk], isReusable: false)
                 continue

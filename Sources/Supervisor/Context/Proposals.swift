@@ -10,7 +10,7 @@ package enum Purpose: Hashable, Sendable {
     case changeSet(SetID)
     case schedule(VolumeID)
     case createSet, confirm, operate, seed, skipRestore
-    case tick, checkpoint, fence, event, volumeStep, archive, exemption
+    case tick, checkpoint, fence, event, volumeStep, archive, exemption, eviction
 }
 
 package struct Proposals: Sendable {

@@ -61,6 +61,15 @@ package struct ClusterReport {
 
     package var impairedDisks: [ImpairedDisk] { supervisor.slowDisks.impaired(context) }
 
+    /// The running disks that lack synced writes of a set that is not serving (C30).
+    package var outdatedDisks: [DiskID] {
+        let stopped = sets.unhealthy.prefix(Limits.reportedSets).compactMap { sets[$0] }
+        let disks = stopped.flatMap { state in
+            state.reports(context).map(\.disk).filter { state.isOutdated($0, context) }
+        }
+        return Set(disks).filter(servers.disks.isUp).sorted()
+    }
+
     /// Broken links and stalled backfills. `cutOff` has the servers that cannot reach the leader.
     package func repairDiagnostics(cutOff: [BrokenLink]) -> RepairDiagnostics {
         let (broken, up) = (supervisor.cluster.links.broken, servers.up)

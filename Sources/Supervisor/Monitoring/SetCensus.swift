@@ -76,7 +76,8 @@ extension SetState {
         let copies = reports(context).map {
             CopyStatus(
                 disk: $0.disk, epoch: $0.epoch, prepared: $0.prepared, stored: $0.stored,
-                chunks: $0.chunks, hasRot: $0.hasRot, wasMember: $0.members.contains($0.disk))
+                chunks: $0.chunks, hasRot: isFaulty($0, context),
+                wasMember: $0.members.contains($0.disk))
         }
         let task = task.map {
             TaskStatus(

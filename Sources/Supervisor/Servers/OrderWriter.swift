@@ -119,7 +119,9 @@ struct OrderWriter {
     ) -> [SetView] {
         let unadopted = due.filter { set in
             guard let state = cluster.sets[set] else { return false }
+            // Outdated disks may have missed the epoch, and would then serve in it (C30).
             return state.report(from: disk, context)?.epoch != state.configuration.epoch
+                && !state.configuration.members.allSatisfy { state.isOutdated($0, context) }
         }
         return unadopted.lazy.compactMap { cluster.servers.locate($0, context) }
             .prefix(fitting: ServerOrders.bytesPerList)
@@ -167,8 +169,8 @@ struct OrderWriter {
         _ context: MasterContext
     ) {
         next.drops += context.metadata.pendingDrops(
-            ledBy: disk, limit: ServerOrders.dropsPerPage - next.drops.count
-        ) { cluster.sets.takesOrders($0) }
+            ledBy: disk, limit: ServerOrders.dropsPerPage - next.drops.count,
+            through: { cluster.lastDeletion(in: $0, context) }, where: cluster.sets.takesOrders)
         next.cuts += context.metadata.pendingCuts(
             ledBy: disk, limit: ServerOrders.cutsPerPage - next.cuts.count
         ) { cluster.sets.takesOrders($0) }

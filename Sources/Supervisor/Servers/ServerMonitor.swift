@@ -52,6 +52,19 @@ package struct ServerMonitor: Sendable {
         } ?? false
     }
 
+    /// Returns true if the report comes from a copy of a disk that is running elsewhere (S8).
+    mutating func rejectIfCopy(_ report: ServerReport, _ context: MasterContext) -> Bool {
+        let isCopy = report.disks.contains { disk in
+            guard let known = context.disk(disk.disk), known.incarnation != disk.incarnation,
+                isUp(known, now: context.now)
+            else { return false }
+            return known.server != report.server
+                || context.metadata.cluster.isElsewhere(report.server, than: report.address)
+        }
+        if isCopy { table.update(report.server) { $0.outdated = context.now } }
+        return isCopy
+    }
+
     /// Records the server and its disks, and registers them in the log if they have changed.
     mutating func recordHeading(
         of report: ServerReport, number: UInt64, _ context: inout MasterContext

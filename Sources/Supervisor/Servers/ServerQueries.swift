@@ -131,7 +131,12 @@ extension ServerMonitor {
 
     /// The disks of a server as last reported, or else as the log has them.
     package func knownDisks(of server: ServerID, _ context: MasterContext) -> [DiskReport] {
-        if let state = table[server], state.heard != nil { return diskReports(of: state) }
+        if let state = table[server], state.heard != nil {
+            // A disk may have moved to another server, or be a copy of one there.
+            return diskReports(of: state).filter {
+                context.disk($0.disk)?.server ?? server == server
+            }
+        }
         return context.metadata.cluster.disks(of: server).map { record in
             DiskReport(
                 disk: record.id, incarnation: record.incarnation, capacity: record.capacity,
@@ -148,9 +153,7 @@ extension ServerMonitor {
                 ClusterView.Server(
                     record.id, at: record.address, rack: record.rack, isUp: isUp(record.id),
                     isDraining: draining.contains(record.id)))
-            // Skip disks registered to another server. A cloned server reports such disks.
-            for disk in knownDisks(of: record.id, context)
-            where context.disk(disk.disk)?.server == record.id {
+            for disk in knownDisks(of: record.id, context) where context.disk(disk.disk) != nil {
                 disks.append(ClusterView.Disk(disk, of: record.id))
             }
         }

@@ -73,7 +73,8 @@ enum Reconfiguration {
             let others = rest.filter { $0 != slow.disk }
             if set.acceptsWrites(with: others.count) { rest = others }
         }
-        let isViable = state.staysWritable(with: rest.count, context)
+        // Members that have failed a moment later must not inherit the set.
+        let isViable = state.staysWritable(with: rest.count(where: disks.isUp), context)
         return rest.count < set.members.count && isViable ? rest : nil
     }
 
@@ -107,7 +108,8 @@ enum Reconfiguration {
         _ state: SetState, from survivor: DiskID, isAlarmed: Bool, _ cluster: inout LiveCluster,
         _ context: inout MasterContext
     ) {
-        let isDamaged = state.report(from: survivor, context)?.hasRot ?? false
+        let isDamaged =
+            state.report(from: survivor, context).map { state.isFaulty($0, context) } ?? false
         if !isDamaged || !isAlarmed {
             let name = cluster.servers.name(of: survivor, context)
             let advice =
@@ -150,7 +152,9 @@ enum Reconfiguration {
         // others or the learner. This requires that no member leaves or lacks records.
         let isComplete =
             old.members.allSatisfy(members.contains) && present.allSatisfy { !$0.lacksRecords }
-        let eligible = present.filter { old.members.contains($0.disk) }
+        let eligible = present.filter {
+            old.members.contains($0.disk) && !state.isOutdated($0.disk, context)
+        }
         let sound = eligible.filter { !$0.hasRot }
         let candidates = acceptsLoss || isComplete && sound.isEmpty ? eligible : sound
         let stays =

@@ -79,6 +79,21 @@ extension SetState {
         } ?? false
     }
 
+    /// Whether a member has restarted without records that clients have synced (C30). A member that
+    /// has not reported the set counts as empty.
+    func isOutdated(_ disk: DiskID, _ context: MasterContext) -> Bool {
+        guard !isInSameRun(disk, context), configuration.members.contains(disk), held == nil,
+            !configuration.isLost, let logged = context.metadata.cluster.set(id),
+            !logged.isNumberWaived
+        else { return false }
+        return report(from: disk, context)?.prepared ?? .none < logged.number
+    }
+
+    /// Whether a replica needs another one, or an operator's consent, before its set can use it.
+    func isFaulty(_ replica: SetReport, _ context: MasterContext) -> Bool {
+        replica.hasRot || isOutdated(replica.disk, context)
+    }
+
     /// The members that do not answer their primary. A restarted member does not count, because it
     /// must stay silent until the next epoch (C10).
     func silentMembers(_ context: MasterContext) -> [DiskID] {

@@ -55,12 +55,20 @@ struct ChangedData: Sendable {
     /// The ranges of a chunk that differ from the base.
     func pieces(of file: File, _ index: UInt32) throws -> [Piece] {
         if isReadWhole(file) { return [Piece(file: file, range: 0..<file.size)] }
-        let olds = try sources(of: file.id, index, size: file.oldSize ?? 0, in: reader.pair.old)
+        var olds: [(chunk: ChunkID, bytes: Int)?]?
+        do {
+            olds = try sources(of: file.id, index, size: file.oldSize ?? 0, in: reader.pair.old)
+        } catch FileError.io {
+            // The base has lost this chunk (C29), so every block counts as changed.
+        }
         let news = try sources(of: file.id, index, size: file.size, in: reader.pair.new)
         var pieces: [Piece] = []
-        for (block, (old, new)) in zip(olds, news).enumerated() {
+        for (block, new) in news.enumerated() {
+            let old = olds?[block]
             let start = UInt64(index) * UInt64(Limits.chunk) + UInt64(block * Limits.block)
-            guard start < file.size, old?.chunk != new?.chunk || old?.bytes != new?.bytes else {
+            guard start < file.size,
+                olds == nil || old?.chunk != new?.chunk || old?.bytes != new?.bytes
+            else {
                 continue
             }
             let end = min(file.size, start + UInt64(Limits.block))

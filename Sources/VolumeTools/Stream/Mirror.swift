@@ -12,7 +12,7 @@
 package import Base
 import Client
 package import MartletKit
-import Wire
+package import Wire
 
 package struct Mirror {
     /// The tag with which the base is held.
@@ -21,7 +21,7 @@ package struct Mirror {
 
     private let service: VolumeService
     private let progress: ToolProgress
-    private(set) var volume: VolumeStatus
+    package private(set) var volume: VolumeStatus
     private(set) var snapshots: [VolumeSnapshot]
 
     var path: String { volume.path.name }
@@ -49,7 +49,7 @@ package struct Mirror {
     mutating func save(_ change: (inout MirrorState) -> Void = { _ in }) throws(MartletError) {
         var state = state
         change(&state)
-        try service.perform(.mirror(volume.volume.id, state), "cannot receive")
+        try service.perform(.mirror(volume.volume.id, state), "cannot write-protect it")
         volume.volume.mirror = state
     }
 
@@ -109,6 +109,32 @@ package struct Mirror {
         try refresh()
         guard let staged else { return }
         try service.perform(.removeSnapshot(staged.id), "snapshot '\(staged.name)'")
+    }
+
+    /// Makes the volume a mirror whose base is a new snapshot of its last state (V37). That is
+    /// taken after the barrier that stops the writers, so it has every write that they completed.
+    package mutating func demote() throws(MartletError) -> VolumeSnapshot {
+        let path = path
+        return try describing(path) {
+            try HeldClaim.with(.rewrite(volume.volume.id), service, progress) { _ in
+                try takeOver()
+                if let base { return base }
+                guard state.incoming == 0 else {
+                    throw MartletError(.failed, "it is already receiving its first snapshot")
+                }
+                let name = try service.safetyName(before: "demote", in: volume)
+                let wasWritable = volume.volume.mirror == nil
+                try save()
+                do {
+                    let last = try service.takeSnapshot(name, of: volume)
+                    try conclude(last)
+                    return last
+                } catch {
+                    if wasWritable { try service.perform(.mirror(volume.volume.id, nil), path) }
+                    throw error
+                }
+            }
+        }
     }
 
     /// Makes the volume writable, in the state of the snapshot that it returns.

@@ -16,7 +16,7 @@ package struct ReplicationPlan {
         let common =
             source.first { $0.identity == base?.identity }
             ?? source.last { identities.contains($0.identity) }
-        // After `meta load`, only the names show which snapshots the mirror has seen.
+        // A restore in log format 4 renews the identities. Only the names then show what was sent.
         let seen = common ?? source.dropLast().last { names.contains($0.name) }
         let newer = source.filter { $0.id > seen?.id ?? .none && !identities.contains($0.identity) }
         self.common = common

@@ -80,13 +80,27 @@ struct StreamAdmission {
                 "the volume has a file or a snapshot with the reserved name "
                     + "\(Mirror.stagedSnapshot); remove it first")
         }
-        if let nested = listing.volumes.first(where: { $0.volume.parent == volume.id }) {
+        let base = mirror.snapshots.first { $0.identity == header.base }
+        for nested in listing.volumes where nested.volume.parent == volume.id {
+            try nested.checkWritable()
+            guard try !isPresent(nested, in: base, service) else { continue }
             throw refuse(
-                "a volume with nested volumes cannot receive; it has \(nested.path.name). "
-                    + "Make that an ordinary directory (martlet volume remove), or use a new volume"
-            )
+                "the nested volume \(nested.path.name) is in no common snapshot. Make it an "
+                    + "ordinary directory (martlet volume remove), or use a new volume")
         }
         for enclosing in Dictionary(listing).chain(volume.parent) { try enclosing.checkWritable() }
+    }
+
+    private static func isPresent(
+        _ volume: VolumeStatus, in snapshot: VolumeSnapshot?, _ service: VolumeService
+    )
+        throws -> Bool
+    {
+        guard let snapshot,
+            case .images(let found) = try service.ask(
+                .images(snapshot.id, [volume.volume.root]), volume.path.name)
+        else { return false }
+        return found.contains { $0 != nil }
     }
 }
 

@@ -246,24 +246,47 @@ package struct StreamReceiver {
     private func apply(
         _ difference: TreeDifference, _ staging: StreamStaging, _ staged: BarrierNumber
     ) throws {
-        let volume = mirror.volume.volume
+        let (volume, volumes) = (mirror.volume.volume, Dictionary(try service.list()))
+        let hasNested = volumes.values.contains { $0.volume.parent == volume.id }
+        let nested = try hasNested ? RestoreCheck(difference, in: volume.id, volumes) : nil
+        try nested?.checkBoundaries()
         let editor = TreeEditor(difference, service, progress)
-        let contents = SpillList<CloneItem>(service.spill)
+        let rewritten = SpillList<InodeValue<InodeID>>(service.spill)
         try staging.objects.scan { row in
             let (id, inode) = (row.id, row.value)
             guard let entry = try difference.entries[id] else { return }
-            if let old = entry.old {
-                try contents.append(CloneItem(inode.inSnapshot(staged), .copyContent, old.inode))
-            } else {
+            if entry.old != nil {
+                try rewritten.append(row)
+            } else if try nested?.volume(of: id) ?? volume.id == volume.id {
                 let place = NamePlace(parent: staging.directory, name: StreamStaging.name(of: id))
                 try editor.adopt(
                     TreeEditor.Object(inode: inode, volume: volume.id, staged: place), as: id)
             }
         }
-        try editor.detach { _ in staging.directory }
-        try editor.attach(cloningFrom: nil)
+        // No name can move into a nested volume, so its new objects are cloned.
+        let roots = try editor.run(
+            stagingAs: StreamCatalog.stagingName + "-\(staged)".utf8,
+            in: volumes.mapValues(\.volume.root),
+            cloningFrom: hasNested ? { try staging.objects[$0]?.inSnapshot(staged) } : nil)
         progress.begin("setting content and attributes")
-        try contents.scanBatches { try service.clone($0, progress) }
+        try rewritten.scanBatches { rows in
+            let files = try rows.map { (source: $0.value, target: try editor.object($0.id)) }
+            for group in files.grouped(by: \.target.volume) {
+                let items = group.map {
+                    CloneItem($0.source.inSnapshot(staged), .copyContent, $0.target.inode)
+                }
+                try service.clone(items, progress)
+            }
+        }
+        var untouched = Set(roots).subtracting([volume.root])
+        if !untouched.isEmpty {
+            try difference.entries.scan { row in
+                if row.value.new != nil, let old = row.value.old { untouched.remove(old.inode) }
+            }
+        }
+        for root in untouched.sorted() {
+            try service.clone([CloneItem(root.inSnapshot(staged), .copyAttributes, root)], progress)
+        }
         try service.removeStaging(
             NamePlace(parent: volume.root, name: StreamCatalog.stagingName))
         try difference.entries.scanBatches { try setAttributes(of: $0, editor) }

@@ -4,8 +4,8 @@
 //  1. The source holds a snapshot from before it is sent until the mirror has a later one.
 //  2. The holds change only under the claim on the mirror, so two runs cannot interleave.
 
-package import Base
-import Client
+import Base
+package import Client
 package import MartletKit
 import Wire
 
@@ -14,9 +14,12 @@ package struct VolumeReplicator {
         let service: VolumeService
         let cell: CellID
         let path: RemotePath
+        /// The volume and its cell, for messages.
+        let name: String
 
-        package init(_ path: RemotePath, in cell: CellID, _ service: VolumeService) {
-            (self.path, self.cell, self.service) = (path, cell, service)
+        package init(_ path: RemotePath, in target: CellTarget, _ service: VolumeService) {
+            (self.path, cell, self.service) = (path, target.cell, service)
+            name = "\(path.text) in the cell at \(target.masters.first?.address.network ?? "")"
         }
     }
     /// The names of snapshots.
@@ -38,6 +41,7 @@ package struct VolumeReplicator {
     package let tag: String
     /// The tag of a replication in the other direction.
     private let reverseTag: String
+    private let names: (source: String, target: String)
 
     package init(from: Endpoint, to: Endpoint, _ progress: ToolProgress) throws(MartletError) {
         (source, target, self.progress) = (from.service, to.service, progress)
@@ -46,6 +50,7 @@ package struct VolumeReplicator {
         mirror = try describing("the mirror must be a volume (martlet volume create)") {
             try Mirror(at: to.path, to.service, progress)
         }
+        names = (from.name, to.name)
         tag = Self.tag(for: mirror.volume, in: to.cell)
         reverseTag = Self.tag(for: volume, in: from.cell)
         guard from.cell == to.cell else { return }
@@ -79,6 +84,8 @@ package struct VolumeReplicator {
                 guard let base, base.identity == mirror.base?.identity else {
                     throw refuse("the source has no newer snapshot that it can send; take one")
                 }
+                try target.keep(
+                    SourceSettings.all(of: volume, try source.list()), for: mirror.volume)
                 try hold(only: [base])
                 try releaseReverseHolds()
                 try expire(prunes: prunes)
@@ -100,14 +107,7 @@ package struct VolumeReplicator {
         }
         let plan = ReplicationPlan(source: snapshots, mirror: mirror.snapshots, base: mirror.base)
         if !isForced, plan.common?.identity != mirror.base?.identity {
-            let cause =
-                mirror.base.map { "the source lacks '\($0.name)', the mirror's last snapshot" }
-                ?? "the target was promoted, and may have changed"
-            throw refuse(
-                "\(cause). With --force, "
-                    + (plan.common.map { "it returns to '\($0.name)'" }
-                        ?? "everything is sent again")
-                    + ", and a snapshot keeps its present state")
+            throw refuse(divergence(from: plan.common, to: newest))
         }
         for snapshot in plan.conflicting {
             let reason = "the mirror has another snapshot named '\(snapshot.name)'"
@@ -115,6 +115,21 @@ package struct VolumeReplicator {
             Warnings.report("\(reason), so that one is skipped")
         }
         return plan
+    }
+
+    /// Says what the target would lose, so that an operator can tell the right direction.
+    private func divergence(from common: VolumeSnapshot?, to newest: VolumeSnapshot) -> String {
+        let cause =
+            mirror.base.map { "the source lacks '\($0.name)', the mirror's last snapshot" }
+            ?? "the target is writable, and may be in use"
+        let later = mirror.snapshots.reversed().prefix { $0.identity != common?.identity }
+        let loss =
+            common.map { "returns to '\($0.name)' and loses all later changes" }
+            ?? "loses its files, and everything is sent again"
+        return "\(cause). With --force, the target, \(names.target), \(loss)"
+            + (later.first.map { ", including those in '\($0.name)'" } ?? "")
+            + "; a snapshot keeps its present state. It becomes a read-only copy of "
+            + "'\(newest.name)'. The source, \(names.source), loses nothing"
     }
 
     /// Returns false for a snapshot that has expired since the plan.

@@ -1,4 +1,4 @@
-// The obstacles that nested volumes put in the way of a restore.
+// The obstacles that nested volumes put in the way of a restore or a stream.
 
 import Base
 import MartletKit
@@ -20,7 +20,7 @@ struct RestoreCheck {
     }
 
     /// The volume that contains an object, or that will contain a new one.
-    private func volume(of id: InodeID) throws -> VolumeID {
+    func volume(of id: InodeID) throws -> VolumeID {
         var (current, passed) = (id, [InodeID]())
         while true {
             if let volume = try known[current] ?? difference.entries[current]?.old?.volume {
@@ -41,10 +41,15 @@ struct RestoreCheck {
                 "the nested volume \(volumes[id]?.path.name ?? "\(id)") \(reason); make it an "
                     + "ordinary directory first (martlet volume remove)")
         }
+        // A stream has the sender's inode numbers, so the roots are found by their old attributes.
         var enclosing: [InodeID: VolumeID] = [:]
-        for nested in volumes.ordered.map(\.value.volume) {
-            enclosing[nested.root] = nested.parent
-            if let entry = try difference.entries[nested.root], entry.new == nil {
+        let detached = try difference.places(of: \.old)
+        try difference.entries.scan { row in
+            guard let old = row.value.old, let nested = volumes[old.volume]?.volume,
+                nested.root == old.inode, nested.id != top
+            else { return }
+            enclosing[row.id] = nested.parent
+            if row.value.new == nil, try detached.contains(row.id) {
                 throw refuse(nested.id, "is not in the snapshot")
             }
         }

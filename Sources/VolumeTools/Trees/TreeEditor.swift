@@ -45,9 +45,31 @@ struct TreeEditor {
         NamePlace(parent: try object(place.parent).inode, name: place.name)
     }
 
+    /// Applies the name changes. Each volume in which an object moves gets a temporary staging
+    /// directory in its root. Returns those roots, whose attributes the caller must restore.
+    func run(stagingAs name: [UInt8], in roots: [VolumeID: InodeID], cloningFrom source: Source?)
+        throws -> [InodeID]
+    {
+        let fileSystem = service.fileSystem
+        var stagings: [VolumeID: (root: InodeID, inode: InodeID)] = [:]
+        try detach { volume in
+            if let made = stagings[volume] { return made.inode }
+            guard let root = roots[volume] else { throw FileError.stale }
+            try fileSystem.clearFlags(of: try fileSystem.attributes(root))
+            let made = try fileSystem.makeNode(
+                root, name, kind: .directory, mode: 0o700, user: 0, group: 0, device: 0)
+            stagings[volume] = (root, made.inode)
+            return made.inode
+        }
+        try attach(cloningFrom: source)
+        let used = stagings.ordered.map(\.value.root)
+        for root in used { try fileSystem.removeDirectory(root, name) }
+        return used
+    }
+
     /// Removes the old names, after clearing the flags that would forbid it. `staging` returns the
     /// staging directory of a volume, since no name can move between volumes.
-    func detach(staging: (VolumeID) throws -> InodeID) throws {
+    private func detach(staging: (VolumeID) throws -> InodeID) throws {
         progress.begin("removing names")
         let (fileSystem, progress) = (service.fileSystem, progress)
         let renamed = try difference.places(of: \.new)
@@ -101,8 +123,11 @@ struct TreeEditor {
         }
     }
 
+    /// Finds the object in a snapshot from which a new object is cloned.
+    typealias Source = (InodeID) throws -> InodeID?
+
     /// Adds the new names. New objects that were not adopted are cloned from `source`.
-    func attach(cloningFrom source: BarrierNumber?) throws {
+    private func attach(cloningFrom source: Source?) throws {
         progress.begin("adding names")
         // A directory that has yet to be cloned must precede its entries.
         let missing = SpillTable<NamePlace>(service.spill)
@@ -124,7 +149,7 @@ struct TreeEditor {
     }
 
     /// Adds names whose directories exist.
-    private func attach(_ names: [NameChange], _ source: BarrierNumber?) throws {
+    private func attach(_ names: [NameChange], _ source: Source?) throws {
         var moves: [(from: NamePlace, to: NamePlace?)] = []
         var clones: [(id: InodeID, place: NamePlace, volume: VolumeID)] = []
         var links: [(id: InodeID, place: NamePlace)] = []
@@ -144,9 +169,9 @@ struct TreeEditor {
         }
         try move(moves)
         for group in clones.grouped(by: \.volume) {
-            guard let source else { throw FileError.stale }
-            let items = group.map {
-                CloneItem($0.id.inSnapshot(source), .create, $0.place.parent, name: $0.place.name)
+            let items = try group.map {
+                guard let original = try source?($0.id) else { throw FileError.stale }
+                return CloneItem(original, .create, $0.place.parent, name: $0.place.name)
             }
             for (clone, inode) in zip(group, try service.clone(items, progress)) {
                 try objects.set(clone.id, Object(inode: inode, volume: clone.volume))

@@ -121,22 +121,10 @@ package struct TreeRestore {
     }
 
     private func apply(_ plan: Plan) throws {
-        let fileSystem = service.fileSystem
         let editor = TreeEditor(plan.difference, service, progress)
-        var stagings: [VolumeID: (root: InodeID, inode: InodeID)] = [:]
-        try editor.detach { volume in
-            if let made = stagings[volume] { return made.inode }
-            guard let root = plan.roots[volume] else { throw FileError.stale }
-            try fileSystem.clearFlags(of: try fileSystem.attributes(root))
-            let made = try fileSystem.makeNode(
-                root, plan.stagingName, kind: .directory, mode: 0o700, user: 0, group: 0, device: 0)
-            stagings[volume] = (root, made.inode)
-            return made.inode
-        }
-        try editor.attach(cloningFrom: plan.target)
-        for staging in stagings.values {
-            try fileSystem.removeDirectory(staging.root, plan.stagingName)
-        }
+        let roots = try editor.run(
+            stagingAs: plan.stagingName, in: plan.roots,
+            cloningFrom: plan.target.map { target in { $0.inSnapshot(target) } })
         guard let target = plan.target else { return }
         progress.begin("restoring content and attributes")
         try plan.difference.entries.scanBatches { rows in
@@ -156,7 +144,7 @@ package struct TreeRestore {
                 try service.clone(group.map(\.item), progress)
             }
         }
-        for (_, (root, _)) in stagings.ordered where try !plan.difference.entries.contains(root) {
+        for root in roots where try !plan.difference.entries.contains(root) {
             try service.clone([CloneItem(root.inSnapshot(target), .copyAttributes, root)], progress)
         }
     }

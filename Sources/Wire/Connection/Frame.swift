@@ -51,6 +51,7 @@ package enum FrameKind: UInt16, Hashable, Sendable, CaseIterable {
     case hostReport = 87
     case auditRequest = 88
     case auditReply = 89
+    case logMark = 90
     case archiveWrite = 92
     case archiveQuery = 93
     case archiveReply = 94

@@ -35,17 +35,21 @@ package enum ArchiveQuery: Message {
     case list
     /// -> blocks
     case read(LayoutChunk, block: UInt16)
+    /// One page of all chunks, from a cursor on. Requires `Feature.orphanedChunks`. -> chunks
+    case chunks(from: UInt32)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
         case .list: writer.write(1 as UInt8)
         case .read(let place, let block): writer.put(tag: 2, place, block)
+        case .chunks(let cursor): writer.put(tag: 3, cursor)
         }
     }
     package init(from reader: inout ByteReader, payload: inout ByteReader) throws(DecodeError) {
         switch try reader.read(UInt8.self) {
         case 1: self = .list
         case 2: self = try .read(reader.get(), block: reader.get())
+        case 3: self = try .chunks(from: reader.get())
         case let tag: throw .invalid(field: "archive query", value: UInt64(tag))
         }
     }
@@ -79,6 +83,7 @@ package enum ArchiveReply: Message {
     /// Consecutive blocks from the requested one on. Empty if the disk does not have that block.
     case blocks([Extent])
     case refused(ChunkStatus)
+    case chunks([LayoutChunk], next: UInt32?)
 
     package var payloads: [ArraySlice<UInt8>] {
         if case .blocks(let extents) = self { extents.map(\.payload) } else { [] }
@@ -90,6 +95,7 @@ package enum ArchiveReply: Message {
             writer.write(2 as UInt8)
             writer.writeList(extents) { $1.encodeHeader(into: &$0) }
         case .refused(let status): writer.put(tag: 3, status.rawValue)
+        case .chunks(let chunks, let next): writer.put(tag: 4, chunks, next)
         }
     }
     package init(from reader: inout ByteReader, payload: inout ByteReader) throws(DecodeError) {
@@ -97,6 +103,7 @@ package enum ArchiveReply: Message {
         case 1: self = .listing(try reader.get())
         case 2: self = .blocks(try reader.blocks(&payload))
         case 3: self = .refused(try ChunkStatus(from: &reader))
+        case 4: self = try .chunks(reader.get(atMost: Leftovers.limit), next: reader.get())
         case let tag: throw .invalid(field: "archive reply", value: UInt64(tag))
         }
     }

@@ -166,6 +166,7 @@ package struct MetadataRequest: Message {
         case .query(.cell(.space)): Feature.spaceReserve.version
         case .query(.cell(.keys)), .query(.cell(.keyUse)): Feature.keyLists.version
         case .query(.cell(.hosts)), .query(.cell(.master)): Feature.hostFacts.version
+        case .query(.cell(.orphans)): Feature.orphanedChunks.version
         case .query(.abandoned): Feature.keptPages.version
         case .query(.cell), .query(.report): Feature.diagnostics.version
         case .query(.openForWriting), .query(.writing), .query(.flushed),

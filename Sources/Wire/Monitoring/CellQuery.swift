@@ -32,6 +32,8 @@ package enum CellQuery: Hashable, Coded {
     case hosts
     /// Every master answers this query, for any key. Requires `Feature.hostFacts`.
     case master
+    /// Selects the chunks that a restore has orphaned. Requires `Feature.orphanedChunks`.
+    case orphans([LayoutChunk])
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -50,6 +52,7 @@ package enum CellQuery: Hashable, Coded {
         case .keyUse(let last): writer.put(tag: 25, last)
         case .hosts: writer.write(26 as UInt8)
         case .master: writer.write(27 as UInt8)
+        case .orphans(let chunks): writer.put(tag: 28, chunks)
         }
     }
 
@@ -70,6 +73,7 @@ package enum CellQuery: Hashable, Coded {
         case 25: self = try .keyUse(after: reader.get())
         case 26: self = .hosts
         case 27: self = .master
+        case 28: self = try .orphans(reader.get(atMost: Leftovers.limit))
         case let tag: throw .invalid(field: "cell query", value: UInt64(tag))
         }
     }
@@ -93,6 +97,7 @@ package enum CellReply: Hashable, Coded {
     case keyUse([KeyUse])
     case hosts(HostFacts)
     indirect case master(MastersView)
+    case orphans([LayoutChunk])
 
     /// The maximum number of servers in one page of the status.
     package static let statusPage = 1_024
@@ -121,6 +126,7 @@ package enum CellReply: Hashable, Coded {
         case .keyUse(let rows): writer.put(tag: 25, rows)
         case .hosts(let facts): writer.put(tag: 26, facts)
         case .master(let view): writer.put(tag: 27, WithSupplement(view))
+        case .orphans(let chunks): writer.put(tag: 28, chunks)
         case .faults(let faults, let next): writer.put(tag: 8, faults, next)
         }
     }
@@ -142,6 +148,7 @@ package enum CellReply: Hashable, Coded {
         case 25: self = try .keyUse(reader.get(atMost: KeyUse.page))
         case 26: self = try .hosts(reader.get())
         case 27: self = try .master(WithSupplement<MastersView>(from: &reader).value)
+        case 28: self = try .orphans(reader.get(atMost: Leftovers.limit))
         case let tag: throw .invalid(field: "cell reply", value: UInt64(tag))
         }
     }

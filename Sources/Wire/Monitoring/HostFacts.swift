@@ -81,13 +81,28 @@ package struct HostFacts: Hashable, Listed {
     /// Refused processes come first.
     package var releases: [OlderRelease]
     package var faults: [HostFault]
+    /// The disks that have gone back in time (C30).
+    package var outdatedDisks: [DiskID]
+    /// The clients that cannot store their writes, while other clients wait for them (K40).
+    package var blockingClients: [SessionID]
+    /// The masters' log has gone back in time (M22).
+    package var hasLostEntries: Bool
 
-    package init(releases: [OlderRelease] = [], faults: [HostFault] = []) {
+    package init(
+        releases: [OlderRelease] = [], faults: [HostFault] = [], outdatedDisks: [DiskID] = [],
+        blockingClients: [SessionID] = [], hasLostEntries: Bool = false
+    ) {
+        self.hasLostEntries = hasLostEntries
         self.releases = Array(releases.prefix(Self.releaseLimit))
         self.faults = Array(faults.prefix(Self.faultLimit))
+        self.outdatedDisks = Array(outdatedDisks.prefix(Self.faultLimit))
+        self.blockingClients = Array(blockingClients.prefix(Self.faultLimit))
     }
     package static let fields = Fields(
-        "host facts", Self.init(releases:faults:),
+        "host facts", Self.init(releases:faults:outdatedDisks:blockingClients:hasLostEntries:),
         Field("older releases", \.releases, .list(.row, atMost: releaseLimit)),
-        Field("faults", \.faults, .list(.row, atMost: faultLimit)))
+        Field("faults", \.faults, .list(.row, atMost: faultLimit)),
+        Field("outdated disks", \.outdatedDisks, .list(.id, atMost: faultLimit)),
+        Field("blocking clients", \.blockingClients, .list(.id, atMost: faultLimit)),
+        Field("the log has lost entries", \.hasLostEntries, .flag))
 }

@@ -53,6 +53,8 @@ package enum VolumeQuery: Hashable, Coded {
     /// The volume of a directory, if any, and the link that cancelled its creation. ->
     /// volumeDetails
     case volumeAt(InodeID)
+    /// What `VolumeChange.keepSourceSettings` has stored. -> sourceSettings
+    case sourceSettings(VolumeID)
 
     /// The protocol version that introduced the query.
     package var version: UInt16 {
@@ -60,6 +62,7 @@ package enum VolumeQuery: Hashable, Coded {
         case .volumeDetails, .snapshotDetails, .staleMirrors: Feature.retention.version
         case .deletedFiles: Feature.deletedOrigins.version
         case .volumeAt: Feature.concurrentConversions.version
+        case .sourceSettings: Feature.volumeNotes.version
         case .spaceWait: Feature.spaceReserve.version
         case .listings: Feature.snapshotListings.version
         case .shortfalls: Feature.goalChecks.version
@@ -101,6 +104,7 @@ package enum VolumeQuery: Hashable, Coded {
         case .snapshotDetails(let volume): writer.put(tag: 25, volume)
         case .staleMirrors: writer.write(26 as UInt8)
         case .volumeAt(let directory): writer.put(tag: 28, directory)
+        case .sourceSettings(let volume): writer.put(tag: 33, volume)
         case .listings(let directories, let cookie, let isWalk):
             writer.put(tag: 32, directories, cookie, isWalk)
         }
@@ -128,6 +132,7 @@ package enum VolumeQuery: Hashable, Coded {
         case 25: self = try .snapshotDetails(reader.get())
         case 26: self = .staleMirrors
         case 28: self = try .volumeAt(reader.get())
+        case 33: self = try .sourceSettings(reader.get())
         case 32: self = try .listings(reader.get(), after: reader.get(), isWalk: reader.get())
         case let tag: throw .invalid(field: "volume query", value: UInt64(tag))
         }
@@ -149,6 +154,7 @@ package enum VolumeReply: Hashable, Coded {
     case chunks([UInt32], next: UInt32?)
     case images([InodeImage?])
     case places([NamePlace?])
+    case sourceSettings([UInt8])
     /// `isSweeping`: the next query may find more work at once.
     case jobs([LayerJob], isSweeping: Bool)
     /// Answers the poll `MetadataQuery.wanted`.
@@ -165,6 +171,7 @@ package enum VolumeReply: Hashable, Coded {
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
+        case .sourceSettings(let bytes): writer.put(tag: 33, bytes)
         case .chain(let chain): writer.put(tag: 1, chain)
         case .deleted(let files, let next): writer.put(tag: 2, files, next)
         case .volumes(let volumes, let next, let isEnabled, let conflict):
@@ -221,6 +228,7 @@ package enum VolumeReply: Hashable, Coded {
             self = .snapshotDetails(snapshots.map(\.value))
         case 18: self = try .overlay(reader.get(), reader.get(), reader.get())
         case 32: self = try .listings(reader.get(), sets: reader.get())
+        case 33: self = try .sourceSettings(reader.get())
         case let tag: throw .invalid(field: "volume reply", value: UInt64(tag))
         }
     }

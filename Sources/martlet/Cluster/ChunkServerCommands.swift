@@ -90,7 +90,10 @@ struct ChunkServerRemove: ParsableCommand {
         let leftOver = Self.members(of: folder, without: overview).map(\.name)
         let wanted = try overview.servers(named: servers.filter { !leftOver.contains($0) })
         if !wanted.isEmpty {
-            try admin.perform(on: wanted, isForced: force) { .removeServer($0) }
+            let releases = try force ? LossPlan.releasingEmptySets(of: wanted, admin) : []
+            try admin.perform(
+                .together(releases + wanted.map { .removeServer($0.id) }, isForced: force),
+                wanted.names)
             print("removed: \(wanted.names)")
         }
         guard let folder else { return }

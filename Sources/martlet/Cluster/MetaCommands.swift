@@ -229,8 +229,9 @@ struct MetaDiscard: ParsableCommand {
         commandName: "discard", abstract: "Delete the replica sets that a restore left behind.",
         discussion: """
             Restored masters do not know the replica sets that were created after their dump, and \
-            `martlet health` reports MASTERS_LOST_STATE. This command lists these sets and the \
-            metadata archives from before the restore. With --yes, it deletes them permanently. \
+            `martlet health` reports MASTERS_LOST_STATE. This command lists these sets, the \
+            chunks that were written after the dump, and the metadata archives from before the \
+            restore. With --yes, it deletes them permanently. \
             It refuses while an archive that is newer than the dump refers to the sets.
             """)
 
@@ -247,7 +248,7 @@ struct MetaDiscard: ParsableCommand {
         for line in plan.lines { print(line) }
         if let obstacle = plan.obstacle { throw obstacle }
         guard !plan.isEmpty else { return print("there is nothing to discard") }
-        if !yes { try confirm("this deletes the listed sets and archives permanently") }
+        if !yes { try confirm("this deletes the listed data permanently") }
         print(try plan.perform(admin))
     }
 }

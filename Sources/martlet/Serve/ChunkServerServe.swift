@@ -93,19 +93,20 @@ struct ChunkServerServe: ParsableCommand {
         let (keys, cell) = try server.prepare(mark: ServerDisks.identityFile)
         let name = name ?? address ?? server.listen
         let logger = Logger(label: name)
-        let disks = try findDisks(in: cell, called: name, logger)
+        let targets = masters.map { MasterTarget(id: $0.id, address: $0.address) }
+        let target = CellTarget(cell: cell, keys: keys, masters: targets)
+        let disks = try findDisks(in: target, at: address ?? server.listen, called: name, logger)
         var random = SystemRandomNumberGenerator()
         let memory = indexMemory.flatMap { Amounts.bytes($0) }
         let index =
             memory.map { IndexConfiguration(memory: $0) }
             ?? IndexConfiguration(sharedBy: paths.count)
-        let targets = masters.map { MasterTarget(id: $0.id, address: $0.address) }
-        let target = CellTarget(cell: cell, keys: keys, masters: targets)
         let worker = WorkerThread(target: target, name: name, logger: logger)
         let running = DiskLoops(
             count: disks.usable.count, refusals: disks.refusals.map(\.message), worker: worker,
             logger: logger)
         let readiness = ReadinessCheck(of: running, in: target)
+        let witness = WitnessFile(in: server.dir, logger)
         for disk in disks.usable {
             let identity = PeerIdentity(cell: cell, role: .chunkServer, node: disk.id.rawValue)
             var options = ChunkServer.Options(
@@ -116,13 +117,15 @@ struct ChunkServerServe: ParsableCommand {
                     bytesPerSecond: UInt64(Amounts.bytes(scrubRate) ?? 1)),
                 index: index)
             options.laterDisks = UInt8(paths.count - 1 - disk.position)
+            options.witness = witness.stored
             var configuration = server.configuration(
                 identity, keys, masters, disk: disk.path, position: disk.position, told: address)
             configuration.host = host
             configuration.unusedDisks = { running.unusedDisks }
             configuration.pages = { $0.path == "/ready" ? readiness.answer($1) : $1(.notFound) }
-            try running.start(configuration, options, Logger(label: disk.name))
+            try running.start(configuration, options, in: target, Logger(label: disk.name))
         }
+        witness.follow(running)
         waitForEndingSignal(logger)
         running.stop()
     }
@@ -130,14 +133,30 @@ struct ChunkServerServe: ParsableCommand {
     private var paths: [String] { disk.isEmpty ? [server.dir + "/disk"] : disk }
 
     /// Fails only if no disk can be used.
-    private func findDisks(in cell: CellID, called name: String, _ logger: Logger)
+    private func findDisks(
+        in target: CellTarget, at address: String, called name: String, _ logger: Logger
+    )
         throws(MartletError) -> ServerDisks
     {
         let (known, mounts) = (try ServerDisks.identity(in: server.dir), server.mounts)
-        let disks = ServerDisks(paths, of: known, in: cell, called: name) { path in
-            server.mustExist
+        let homes = paths.enumerated().map { position, path in
+            (path, DiskHome(at: ServeOptions.address(address, ofDisk: position), in: target))
+        }
+        let copies = try DiskHome.copies(among: homes, in: target)
+        // The server that these disks name may still run on its own host, with its other disks.
+        let haveMoved = homes.contains { $1.isOnAnotherHost(than: $0) }
+        let identity = known ?? (haveMoved ? ServerID(rawValue: .random(in: 0 ... .max)) : nil)
+        let disks = ServerDisks(paths, of: identity, in: target.cell, called: name) {
+            path, isEmpty in
+            guard isEmpty else { return copies[path] }
+            return server.mustExist
                 ? MartletError(.notFound, "\(path) is empty: is its disk mounted?")
                 : mounts.refusal(toFill: path)
+        }
+        if disks.usable.isEmpty, !copies.isEmpty {
+            // A clone that systemd restarted would take over at the next restart of its original.
+            for refusal in disks.refusals { logger.critical("halted: \(refusal)") }
+            martlet.exit(staysDown)
         }
         if disks.usable.isEmpty, let first = disks.refusals.first {
             throw MartletError(first.status, disks.refusals.map(\.message).joined(separator: "\n"))

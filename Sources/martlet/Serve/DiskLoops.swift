@@ -4,6 +4,7 @@
 
 import Base
 import ChunkServer
+import Client
 import Logging
 import MartletKit
 import Node
@@ -34,7 +35,8 @@ final class DiskLoops: Sendable {
     /// Starts the next disk. A disk that cannot be opened does not affect the others. Throws if the
     /// address cannot be bound, or if the only disk cannot be opened.
     func start(
-        _ configuration: ServerConfiguration, _ options: ChunkServer.Options, _ logger: Logger
+        _ configuration: ServerConfiguration, _ options: ChunkServer.Options, in cell: CellTarget,
+        _ logger: Logger
     ) throws(MartletError) {
         let index = states.withLock { states in
             states.append(.starting)
@@ -50,6 +52,9 @@ final class DiskLoops: Sendable {
                 self.end(index, isRemoved: reason == ChunkServer.removed)
             }
             logger.info("serving", metadata: ["address": "\(server.address.network)"])
+            do throws(MartletError) {
+                try DiskHome(at: server.address.network, in: cell).keep(in: configuration.folder)
+            } catch { logger.warning("cannot record the disk's address: \(error)") }
             let hasFailed = states.withLock { states in
                 if case .failed = states[index] { return true }
                 states[index] = .serving(server)

@@ -138,17 +138,19 @@ struct ServeOptions: ParsableArguments {
         _ identity: PeerIdentity, _ keys: KeyRing, _ masters: [MasterMember], disk: String,
         position: Int = 0, told: String? = nil
     ) -> ServerConfiguration {
-        /// The port of a further disk.
-        func further(_ address: String) -> String {
-            guard var name = NetworkName(address), name.port != 0 else { return address }
-            name.port += position
-            return "\(name)"
-        }
         let socket = socket.map { position == 0 ? $0 : "\($0)-\(position + 1)" }
         return ServerConfiguration(
             folder: disk, capacity: capacity.flatMap { Amounts.bytes($0) }.map { UInt64($0) },
-            identity: identity, keys: keys, network: further(listen),
-            told: told.map { further($0) } ?? "", socket: socket ?? "", masters: masters)
+            identity: identity, keys: keys, network: Self.address(listen, ofDisk: position),
+            told: told.map { Self.address($0, ofDisk: position) } ?? "", socket: socket ?? "",
+            masters: masters)
+    }
+
+    /// Each further disk of a server has the next port.
+    static func address(_ first: String, ofDisk position: Int) -> String {
+        guard var name = NetworkName(first), name.port != 0 else { return first }
+        name.port += position
+        return "\(name)"
     }
 }
 

@@ -1,8 +1,9 @@
 // Decides which directories a chunk server uses, and under which identities (decision 0005).
 //
 // Invariants:
-//  1. A disk of another owner, a copy of a disk, or a bare mount point is not touched (S8).
+//  1. A disk of a master or another cell, a copy, or a bare mount point is not touched (S8).
 //  2. No such directory keeps the server's other disks from starting.
+//  3. A disk keeps its number. One from another server gets a free number, and keeps its data.
 
 import Base
 import MartletKit
@@ -26,10 +27,10 @@ struct ServerDisks {
     /// Why each of the other directories is not used.
     private(set) var refusals: [MartletError] = []
 
-    /// Reads the superblocks, and changes nothing. `refusal` judges a directory without one.
+    /// Reads the superblocks, and changes nothing. `refusal` adds the checks of the caller.
     init(
         _ paths: [String], of known: ServerID?, in cell: CellID, called name: String,
-        refusalIfEmpty refusal: (String) -> MartletError?
+        refusal: (String, _ isEmpty: Bool) -> MartletError?
     ) {
         let superblocks = paths.map(DiskFolder.superblock)
         let owners = superblocks.map { superblock -> ServerID? in
@@ -40,18 +41,21 @@ struct ServerDisks {
         }
         server =
             known ?? Self.identity(ofDisks: owners) ?? ServerID(rawValue: .random(in: 0 ... .max))
-        let numbers = owners.map { $0.flatMap(server.number) }
-        var free = (0..<ServerID.disks).filter { !numbers.contains($0) }
+        // A disk may return beside the one that has taken its number.
+        var taken: Set<Int> = []
+        let numbers = owners.map { [server] owner in
+            owner.flatMap(server.number).flatMap { taken.insert($0).inserted ? $0 : nil }
+        }
+        var free = (0..<ServerID.disks).filter { !taken.contains($0) }
         for (position, path) in paths.enumerated() {
             // A refused directory takes a number too, so that the later ones keep theirs.
             let number = numbers[position] ?? free.removeFirst()
             do throws(MartletError) {
                 if let superblock = superblocks[position] {
-                    let copies = paths.indices.filter { numbers[$0] == number }.map { paths[$0] }
-                    try check(path, superblock, in: cell, sameDiskAs: copies)
-                } else if let refusal = refusal(path) {
-                    throw refusal
+                    let copies = zip(paths, superblocks).filter { $1?.disk == superblock.disk }
+                    try check(path, superblock, in: cell, sameDiskAs: copies.map(\.0))
                 }
+                if let refusal = refusal(path, superblocks[position] == nil) { throw refusal }
                 let name = paths.count > 1 ? "\(name)/\(number + 1)" : name
                 usable.append(
                     Disk(path: path, position: position, id: server.disk(number), name: name))
@@ -61,20 +65,20 @@ struct ServerDisks {
         }
     }
 
-    /// `copies` lists the directories that have this disk of the server; none for a foreign disk.
+    /// `copies` lists the directories that have this disk.
     private func check(
         _ path: String, _ superblock: Superblock, in cell: CellID, sameDiskAs copies: [String]
     ) throws(MartletError) {
         try DiskFolder.check(path, superblock, isIn: cell)
-        guard copies.count != 1 else { return }
+        if case .master(let master) = superblock.owner {
+            throw MartletError(
+                .refusedAsUnsafe, "\(path) is the disk of master \(master), and was not modified")
+        }
+        guard copies.count > 1 else { return }
         throw MartletError(
             .refusedAsUnsafe,
-            copies.isEmpty
-                ? "\(path) is a disk of \(DiskFolder.words(superblock.owner)), and was not "
-                    + "modified. Its data may be needed: start a separate server on it, with a new "
-                    + "--dir"
-                : copies.joined(separator: " and ")
-                    + " are copies of the same disk: specify only the one that was used last")
+            copies.joined(separator: " and ")
+                + " are copies of the same disk: specify only the one that was used last")
     }
 
     /// The identity of a server that has lost its directory: the one that most of its disks name.

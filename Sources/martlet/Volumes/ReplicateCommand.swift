@@ -70,8 +70,8 @@ struct VolumeReplicate: ParsableCommand {
             }
             defer { far.close() }
             var replicator = try VolumeReplicator(
-                from: .init(path, in: near.target.cell, service),
-                to: .init(mirror, in: far.target.cell, VolumeService(far.fileSystem)), progress)
+                from: .init(path, in: near.target, service),
+                to: .init(mirror, in: far.target, VolumeService(far.fileSystem)), progress)
             let summary = try replicator.run(isForced: force, prunes: prune)
             return (path, summary, replicator.tag, progress.state.bytes)
         }

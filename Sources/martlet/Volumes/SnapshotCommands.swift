@@ -149,6 +149,12 @@ struct SnapshotList: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     mutating func run() throws {
+        if MountedPath(path) != nil, try cell.choice() == nil {
+            throw MartletError(
+                .usage,
+                "snapshot list needs a cell and its key (--cell, --key). Without them, list the "
+                    + "hidden directory: ls \((path + "/.snapshots").shellQuoted)")
+        }
         let path = try PathArgument(path)
         try cell.withVolumes("snapshot list") {
             print(try SnapshotReport(path.resolve($0), $0), asJSON: json)

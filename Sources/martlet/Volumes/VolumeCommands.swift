@@ -1,4 +1,4 @@
-// `martlet volume create|set|list|remove|promote`.
+// `martlet volume create|set|list|remove`.
 
 import ArgumentParser
 import Base
@@ -15,7 +15,7 @@ struct VolumeCommand: ParsableCommand {
         abstract: "Manage volumes: directories with a quota, a goal and snapshots.",
         subcommands: [
             VolumeCreate.self, VolumeSet.self, VolumeList.self, VolumeRemove.self,
-            VolumeReplicate.self, VolumePromote.self,
+            VolumeReplicate.self, VolumeDemote.self, VolumePromote.self,
         ])
 }
 
@@ -51,15 +51,20 @@ struct VolumeOptions: ParsableArguments {
 
     /// Warns of valid settings that are probably not what the operator means.
     /// Refuses those that the key cannot change.
-    func review(_ service: VolumeService) throws(MartletError) {
+    func review(_ service: VolumeService, mayAsk: Bool = false) throws(MartletError) {
         guard metadata == nil || service.fileSystem.ownKey == nil else {
             throw MartletError(
                 .denied, "--metadata protects the masters' memory, so it needs the cell's key")
         }
         if let seconds = keepDeleted.flatMap({ UInt32($0) }), seconds > 0 {
-            Warnings.report(
+            let warning =
                 "--keep-deleted \(seconds) has no unit, so it means \(seconds) seconds; "
-                    + "for days, use \(seconds)d")
+                + "for days, use \(seconds)d"
+            if mayAsk, isatty(0) == 1, isatty(2) == 1 {
+                try confirm(warning)
+            } else {
+                Warnings.report(warning)
+            }
         }
         // A client key cannot list the chunk servers.
         guard let goal = goal.flatMap({ Int($0) }).map(Redundancy.init(members:)),
@@ -149,7 +154,7 @@ extension VolumeService {
 }
 
 extension VolumeConversion {
-    fileprivate func wait(_ options: WaitOptions, _ what: String) throws(MartletError) {
+    func wait(_ options: WaitOptions, _ what: String) throws(MartletError) {
         // A small directory is converted long before the first regular poll.
         for _ in 0..<20 {
             if try progress().isDone { return }
@@ -254,7 +259,7 @@ struct VolumeSet: ParsableCommand {
             // A shorter time purges deleted files.
             let use: PathArgument.Use = options.keepDeleted == nil ? .existing : .destroying
             let volume = try service.volume(at: path.resolve(service, use))
-            try options.review(service)
+            try options.review(service, mayAsk: volume.deleted.files > 0)
             try service.configure(volume, options, asJSON: json)
         }
     }
@@ -310,33 +315,5 @@ struct VolumeRemove: ParsableCommand {
             wait.detach
                 ? "started: martlet volume list shows the progress"
                 : "\(path.text.shown) is an ordinary directory now")
-    }
-}
-
-struct VolumePromote: ParsableCommand {
-    static let configuration = CommandConfiguration(
-        commandName: "promote", abstract: "Make a volume that receives snapshots writable.",
-        discussion: """
-            An incomplete stream is discarded first, so the volume equals the last snapshot that \
-            it has received. Afterwards, `martlet snapshot receive` needs --force.
-            """)
-
-    @Argument(help: "The volume.")
-    var path: String
-    @Flag(help: "Print JSON.")
-    var json = false
-    @OptionGroup var cell: CellOptions
-
-    mutating func run() throws {
-        let argument = try PathArgument(path)
-        let (path, base) = try cell.runTool("volume promote") { service, progress in
-            let path = try argument.resolve(service, .destroying)
-            var mirror = try Mirror(at: path, service, progress)
-            return (path, try mirror.promote())
-        }
-        if json { return print(json: ["volume": path.text, "snapshot": base?.name]) }
-        print(
-            "\(path.text.shown) is writable now"
-                + (base.map { ", in the state of snapshot \($0.name.shown)" } ?? ""))
     }
 }

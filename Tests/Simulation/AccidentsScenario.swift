@@ -1,0 +1,261 @@
+// Scenario "accidents": an operator moves, clones, rolls back or loses disks. The cell has three
+// chunk servers and a spare one that is down at first. The goal is 1 or 3.
+//
+//  check      what holds
+//  current    a read returns the last synced content, or waits, until a loss is accepted
+//  identity   a copy of a running disk is not registered (S8)
+//  outdated   the leader notices a disk or a log that has gone back in time (C30, M22)
+//  loss       exactly the listed files fail to read; a live set is not given up (C29)
+//  recovery   each recovered file has one of its versions (A3)
+//  whole      every set serves again
+
+import Base
+import Client
+import FileTree
+import Master
+import MasterState
+import Supervisor
+import Wire
+
+final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
+    private enum Story: String, CaseIterable {
+        case movedDisk, clonedDisk, rolledBackDisk, totalLoss, replacedFiles, rolledBackMasters
+    }
+    private static let numbers = 0..<6
+
+    private let story: Story
+    private var goal: UInt8 = 1
+    private var version = 0
+    private var servers: [SimNode] { Array(world.nodes[masters...].dropLast()) }
+    private var spare: SimNode { world.nodes[masters + 3] }
+    private var report: CellReport? {
+        world.nodes.compactMap { $0.core as? MasterCore }.first(where: \.isLeading)?.report
+    }
+    private var sets: [SetStatus] { report?.cluster.setMap(after: .none).sets ?? [] }
+
+    init(seed: UInt64, random: inout SeededRandom) {
+        story = Story.allCases[Int(seed % UInt64(Story.allCases.count))]
+        super.init(title: story.rawValue, servers: 4, random: &random) {
+            $0.repairDelay = .seconds(2)
+        }
+    }
+
+    func run() {
+        defer { end() }
+        for node in world.nodes.dropLast() { world.start(node) }
+        for program in [writer, observer] { start(program) { $0.connect() } }
+        wait(.seconds(4))
+        goal = story == .totalLoss || random.chance(1, of: 2) ? 1 : 3
+        operate(.setGoal(goal))
+        awaitWholeSets()
+        overwrite()
+        // The victim is the primary of a set with data.
+        guard let disk = sets.first(where: { $0.chunks > 0 })?.configuration.primary else {
+            return expect(false, "whole", "no set has data")
+        }
+        let victim = servers[Int(disk.rawValue) - 1]
+        switch story {
+        case .movedDisk: move(victim)
+        case .clonedDisk: clone(victim)
+        case .rolledBackDisk: rollBack(victim)
+        case .totalLoss: lose(victim, disk)
+        case .replacedFiles: return replaceFiles()
+        case .rolledBackMasters: return rollBackMasters()
+        }
+        awaitWholeSets()
+        overwrite()
+        perform(observer, readCurrent)
+    }
+
+    // MARK: Stories
+
+    private func move(_ victim: SimNode) {
+        world.crash(victim, power: random.chance(1, of: 2))
+        waitRandomly(upTo: 4_000)
+        spare.disk = victim.disk.onlyDurable
+        world.start(spare)
+        maybeRestartMasters()
+        perform(observer, readCurrent)
+    }
+
+    private func clone(_ victim: SimNode) {
+        spare.disk = victim.disk.onlyDurable
+        overwrite()
+        world.start(spare)
+        maybeRestartMasters()
+        wait(.seconds(4))
+        perform(observer) { [self] program in
+            let known = try program.files.admin.status().servers
+            expect(known.count == 3, "identity", "\(known.map(\.name)) are registered")
+            try readCurrent(program)
+        }
+    }
+
+    private func rollBack(_ victim: SimNode) {
+        let victims = random.chance(1, of: 2) ? servers : [victim]
+        let images = victims.map(\.disk.onlyDurable)
+        overwrite()
+        for node in victims { world.crash(node, power: true) }
+        for (node, image) in zip(victims, images) {
+            node.disk = image
+            world.start(node)
+        }
+        maybeRestartMasters()
+        guard victims.count >= goal else { return perform(observer, readCurrent) }
+        wait(.seconds(5))
+        expect(report?.hosts.outdatedDisks.isEmpty == false, "outdated", "no disk is named")
+        start(observer) { program in
+            for number in Self.numbers { _ = try program.get(number, in: .root) }
+        }
+        wait(.seconds(3))
+        expect(!observer.isIdle, "current", "an outdated disk has served its files")
+        for set in sets.filter({ !$0.isServing }).map(\.configuration) {
+            operate(.acceptLoss(set.set, set.epoch, members: set.members, primary: set.primary))
+        }
+        finish(observer)
+        reached.insert("rollback-accepted")
+        // The accepted loss must not stop the sets again.
+        for node in victims { world.crash(node, power: true) }
+        for node in victims { world.start(node) }
+        wait(.seconds(2))
+    }
+
+    private func rollBackMasters() {
+        let nodes = world.nodes.prefix(masters)
+        // A cell that is restored has a later time than its image, whichever master leads.
+        let latest = nodes.map(\.clock.wall).max() ?? .zero
+        let images = nodes.map(\.disk.onlyDurable)
+        overwrite()
+        for node in nodes { world.crash(node, power: true) }
+        for (node, image) in zip(nodes, images) {
+            (node.disk, node.clock.wall) = (image, latest)
+            world.start(node)
+        }
+        for _ in 0..<2 {
+            world.expect("outdated", within: .seconds(15)) {
+                report?.hosts.hasLostEntries == true ? [] : ["the leader has noticed nothing"]
+            }
+            maybeRestartMasters()
+        }
+        wait(.seconds(6))
+        start(observer) { _ = try? $0.list(.root) }
+        wait(.seconds(3))
+        expect(!observer.isIdle, "current", "masters on old images serve files")
+    }
+
+    private func lose(_ victim: SimNode, _ disk: DiskID) {
+        let home = DiskID(rawValue: disk.rawValue % 3 + 1)
+        func losses() -> [Operation] {
+            sets.filter { $0.configuration.members == [disk] }.map {
+                .abandonSet($0.id, $0.configuration.epoch, chunks: $0.chunks, on: home)
+            }
+        }
+        for operation in losses() { operate(operation, refusedAs: .changedSet) }
+        world.crash(victim, power: true)
+        wait(.seconds(4))
+        for operation in losses() { operate(operation) }
+        maybeRestartMasters()
+        if random.chance(1, of: 2) { world.start(victim) }
+        awaitWholeSets()
+        perform(observer) { [self] program in
+            let lost = try lostFiles(program)
+            expect(!lost.isEmpty, "loss", "no file is listed")
+            for number in Self.numbers {
+                let isLost = lost.contains(
+                    try program.files.lookup(.root, Program.name(number)).inode)
+                let read = try? program.get(number, in: .root)
+                expect(read == (isLost ? nil : content(number, version)), "loss", "file \(number)")
+                try program.files.unlink(.root, Program.name(number))
+            }
+            while try !lostFiles(program).isEmpty { program.pause(200_000) }
+        }
+    }
+
+    private func replaceFiles() {
+        wait(.seconds(14))
+        perform(writer) { [self] program in
+            for number in Self.numbers {
+                try save(content(number, version + 1), as: 99)
+                try program.files.rename(
+                    .root, Program.name(99), .root, Program.name(number), flags: [])
+            }
+        }
+        for _ in 0..<4 {
+            waitRandomly(upTo: 2_500)
+            let stopped = StoppedCell(servers)
+            let state = try? stopped.recover()?.state
+            for number in Self.numbers {
+                let found = state.flatMap {
+                    try? stopped.content(of: $0.tree.lookup(.root, Program.name(number)), in: $0)
+                }
+                let versions = [content(number, version), content(number, version + 1)]
+                expect(versions.contains(found ?? []), "recovery", "file \(number) has no version")
+            }
+        }
+        world.expect("recovery", within: .seconds(20)) {
+            sets.reduce(0) { $0 + $1.chunks } == Self.numbers.count ? [] : ["old chunks remain"]
+        }
+    }
+
+    // MARK: Actions and checks
+
+    private func content(_ number: Int, _ version: Int) -> [UInt8] {
+        Program.content(version * 100 + number, length: 3_000)
+    }
+
+    private func save(_ bytes: [UInt8], as number: Int) throws {
+        let file = try writer.open(number, in: .root)
+        defer { writer.files.release(file) }
+        try writer.write(bytes, to: file)
+        try writer.files.sync(file)
+        try writer.files.close(file, by: 0)
+    }
+
+    /// The masters learn the record numbers of the writes within a second.
+    private func overwrite() {
+        version += 1
+        perform(writer) { [self] _ in
+            for number in Self.numbers { try save(content(number, version), as: number) }
+        }
+        wait(.milliseconds(1_500))
+    }
+
+    @Sendable private func readCurrent(_ program: Program) throws {
+        for number in Self.numbers {
+            let read = try program.get(number, in: .root)
+            expect(read == content(number, version), "current", "file \(number) is outdated")
+        }
+    }
+
+    private func lostFiles(_ program: Program) throws -> [InodeID] {
+        while case .restoreLosses(let page) = try program.files.admin.query(
+            .restoreLosses(after: 0))
+        {
+            if page.unchecked == 0 { return page.files.map(\.inode) }
+            program.pause(50_000)
+        }
+        throw FileError.io
+    }
+
+    private func operate(_ operation: Operation, refusedAs cause: Refusal.Cause? = nil) {
+        perform(writer) { [self] program in
+            let refusal = try program.files.admin.operate(operation)
+            expect(
+                refusal?.cause == cause, "loss", "\(operation): \(refusal?.description ?? "done")")
+        }
+    }
+
+    private func maybeRestartMasters() {
+        guard random.chance(1, of: 2) else { return }
+        waitRandomly(upTo: 1_000)
+        for node in world.nodes.prefix(masters) { world.crash(node, power: false) }
+        for node in world.nodes.prefix(masters) { world.start(node) }
+    }
+
+    private func awaitWholeSets() {
+        world.expect("whole", within: .seconds(60)) {
+            let open = sets.filter { !$0.isServing || $0.configuration.members.count != goal }
+            return sets.isEmpty ? ["no leader"] : open.map { "\($0)" }
+        }
+    }
+}
