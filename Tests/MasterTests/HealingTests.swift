@@ -115,6 +115,25 @@ extension MasterGroup {
 
 @Suite struct DamageTests {
     @Test(
+        "A target that may have lost the end of its log is backfilled in a new epoch",
+        arguments: [false, true])
+    func target(lacksRecords: Bool) throws {
+        let (group, set) = try MasterGroup.withSet(servers: 4)
+        let spare = try #require(group.servers.firstIndex { !set.members.contains($0.disk) })
+        group.servers[spare].sets[set.set] = SetReport(
+            set: set.set, disk: group.servers[spare].disk, epoch: set.epoch, members: set.members,
+            prepared: .none, hasRot: lacksRecords, isServing: false, stored: 0, chunks: 0,
+            lacksRecords: lacksRecords)
+        group.run(milliseconds: 500)
+        let session = try #require(group.openSession(1))
+        let leaving = group.servers[group.place(set.backups[0])].id
+        #expect(group.change(session, 1, .operate(.drain(leaving, isDraining: true))) == .done)
+        group.run(milliseconds: 3_000)
+        let fill = group.servers[group.place(set.primary)].fills.first { $0.set == set.set }
+        #expect(fill?.epoch == (lacksRecords ? set.epoch.next : set.epoch))
+    }
+
+    @Test(
         "Damaged members of which none is away go on together; not where records are unknown",
         arguments: [false, true])
     func restarted(lacksRecords: Bool) throws {

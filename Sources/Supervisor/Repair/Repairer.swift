@@ -144,6 +144,8 @@ struct Repairer: Sendable {
         case .queue(let disk, let kind):
             queue.enqueue(state, at: disk, for: kind)
             cluster.sets.wait(state, for: .busy(disk), now)
+        case .fill(let target, _) where needsEpoch(toFill: target, state, cluster, context):
+            Reconfiguration.propose(state.configuration.members, for: state, &cluster, &context)
         case .fill(let target, let kind):
             if task.kind == .move, let plan = context.metadata.rebalancer.plan {
                 // An automatic plan also limits the rate of each disk.
@@ -159,6 +161,17 @@ struct Repairer: Sendable {
             }
             if let server = context.disk(primary)?.server { cluster.orders.owe(server) }
         }
+    }
+
+    /// A replica that may have lost the end of its log is sound only after it starts an epoch.
+    /// If it has already started the current one, a backfill would never make it a member.
+    private func needsEpoch(
+        toFill target: DiskID, _ state: SetState, _ cluster: LiveCluster, _ context: MasterContext
+    ) -> Bool {
+        guard let replica = state.report(from: target, context) else { return false }
+        return replica.lacksRecords && replica.epoch == state.configuration.epoch
+            && state.primaryReport(context)?.hasRot == false
+            && state.configuration.members.allSatisfy { cluster.servers.isUsable($0, context) }
     }
 
     /// Searches the cell for a target. Returns nil if the search is postponed.
