@@ -82,11 +82,19 @@ extension SetState {
     /// Whether a member has restarted without records that clients have synced (C30). A member that
     /// has not reported the set counts as empty.
     func isOutdated(_ disk: DiskID, _ context: MasterContext) -> Bool {
-        guard !isInSameRun(disk, context), configuration.members.contains(disk), held == nil,
-            !configuration.isLost, let logged = context.metadata.cluster.set(id),
-            !logged.isNumberWaived
+        guard !isInSameRun(disk, context) || missedEpoch(disk, context),
+            configuration.members.contains(disk), held == nil, !configuration.isLost,
+            let logged = context.metadata.cluster.set(id), !logged.isNumberWaived
         else { return false }
         return report(from: disk, context)?.prepared ?? .none < logged.number
+    }
+
+    /// Whether the primary has failed before a member started the epoch. A member that has entered
+    /// this epoch after a restart has then received none of the records that it lacked.
+    private func missedEpoch(_ disk: DiskID, _ context: MasterContext) -> Bool {
+        let primary = configuration.primary
+        return disk != primary && replica(on: disk)?.epoch ?? .none < configuration.epoch
+            && (!isInSameRun(primary, context) || context.faults.downSince(primary) != nil)
     }
 
     /// Whether a replica needs another one, or an operator's consent, before its set can use it.
