@@ -172,6 +172,8 @@ package struct ChunkServerCore: NodeCore {
         case .disk(let operation, let result):
             apply(store.completed(operation, result, now: now))
         case .frame(let peer, let frame): take(frame, from: peer)
+        case .connected(.master(let master), let version):
+            reporter.connect(master, version: version)
         case .connected: break
         case .clientKey(let connection, let key): clients.authenticate(connection, key: key)
         case .stop: store.expediteMark()

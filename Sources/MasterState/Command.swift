@@ -101,6 +101,10 @@ package struct Command: Hashable, Sendable {
         case archive(ArchiveStep)
         /// Gives up a restore number that an earlier restore has used. -> done or conflict
         case skipRestore(UInt32)
+        /// Replaces the list of disks that may belong to another restore (A9). -> done
+        case listAbsentDisks([DiskID])
+        /// Steps the cell's date (M23). -> done
+        case correctDate(Timestamp)
         /// These sessions hold nothing that the conversion has relabelled (V27). -> done
         case exemptSessions(conversion: UInt32, [SessionID])
     }

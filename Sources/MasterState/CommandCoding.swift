@@ -37,6 +37,8 @@ extension Command {
         case .begin(let round, let leader): writer.put(tag: 4, round, leader)
         case .archive(let step): writer.put(tag: 32, step)
         case .skipRestore(let number): writer.put(tag: 33, number)
+        case .correctDate(let date): writer.put(tag: 41, date)
+        case .listAbsentDisks(let disks): writer.put(tag: 42, disks)
         case .registerServer(let server, let disks): writer.put(tag: 5, server, disks)
         case .createSet(let members, let primary, let minMembers, let goal):
             writer.put(tag: 6, members, primary, minMembers | goal << 4)
@@ -137,6 +139,8 @@ extension Command {
         case 28: action = try .scheduledSnapshot(reader.get(), identity: reader.get())
         case 32: action = try .archive(reader.get())
         case 33: action = try .skipRestore(reader.get())
+        case 41: action = try .correctDate(reader.get())
+        case 42: action = try .listAbsentDisks(reader.get(atMost: ClusterMap.diskLimit))
         case 36: action = try .exemptSessions(conversion: reader.get(), reader.get())
         default: throw .invalid(field: "command", value: UInt64(tag))
         }

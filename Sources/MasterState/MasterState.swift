@@ -7,8 +7,8 @@
 //
 // Invariants:
 //  1. A refused command changes nothing but the time and the reply cache.
-//  2. Time never goes back and comes only from commands (M14). It expires sessions and stamps
-//     files, and decides nothing else (S1).
+//  2. Time never goes back and comes only from commands (M14). It expires sessions and yields
+//     the date, and decides nothing else (S1).
 
 package import Base
 package import FileTree
@@ -17,6 +17,8 @@ package import FileTree
 package struct MasterState: Sendable {
     /// The log time: the highest time of any applied command (M14).
     package private(set) var time = Timestamp.zero
+    /// The time that users see (M23).
+    @inline(__always) package var date: Timestamp { tree.calendar.date(at: time) }
     /// The slot of the last applied command.
     package private(set) var applied = Slot.none
     /// The latest leader and the round of its ballot. The round is 0 before the first leader.
@@ -56,11 +58,10 @@ package struct MasterState: Sendable {
         precondition(slot >= applied, "slots are applied in order")
         applied = slot
         let previous = time
-        // Every command gets a distinct time, even if the leader's clock is behind the log. The
-        // cap at half the range keeps the addition of a session term from overflowing.
-        time = min(
-            max(time + Interval(nanoseconds: 1), command.time), Timestamp(nanoseconds: .max / 2))
-        events.advance(to: time, format: format)
+        // Every command gets a distinct time, even if the leader's clock is behind the log.
+        time = min(max(time + Interval(nanoseconds: 1), command.time), .latest)
+        if case .begin = command.action { tree.calendar.absorb(time - previous) }
+        events.advance(to: date, format: format)
         archive.note(command.action, in: slot, at: time)
         defer {
             indexOrders()
@@ -96,7 +97,7 @@ package struct MasterState: Sendable {
         case .confirmDrops(let orders): confirmDrops(orders)
         case .confirmCuts(let cuts): for cut in cuts { tree.confirmCut(cut) }
         case .confirmFences(let version): confirmFences(through: version)
-        case .confirmEnds(let ends): for end in ends { tree.confirmEnd(end, at: time) }
+        case .confirmEnds(let ends): for end in ends { tree.confirmEnd(end, at: date) }
         case .skipMove(let plan, let set): rebalancer.skipMove(of: set, in: plan, &events)
         case .extendPlan(let next): return rebalancer.extend(by: next, in: cluster, &events)
         case .seedPolicy(let policy):
@@ -105,6 +106,8 @@ package struct MasterState: Sendable {
         case .recordRootOwner(let user, let group, let changed):
             return recordRootOwner(user, group, changed)
         case .postponeDeadlines(let jump): postponeDeadlines(by: jump)
+        case .correctDate(let new): correctDate(to: min(max(new, .zero), .latest))
+        case .listAbsentDisks(let disks): restore.listAbsent(disks)
         case .record(let kind, let subject, let name):
             events.note(kind, subject, name, merges: kind == .copyAbandoned)
         case .maintainVolumes(let isShort): maintainVolumes(nil, isShortOfSpace: isShort)
@@ -117,7 +120,7 @@ package struct MasterState: Sendable {
         case .skipRestore(let number): return skipRestore(number)
         case .scheduledSnapshot(let volume, let identity):
             return tree.takeScheduledSnapshot(
-                of: volume, identity: identity, at: time, format: format)
+                of: volume, identity: identity, at: date, format: format)
         }
         return .done
     }
@@ -154,13 +157,13 @@ package struct MasterState: Sendable {
         }
         settings.endMutesAndMasterMaintenance(at: time, &events)
         if format >= Feature.keyRenewal.format {
-            keys.retainExpired(at: time, format: format, &events)
+            keys.retainExpired(at: date, format: format, &events)
         }
-        for key in keys.ended(at: time) { revoke(key) }
+        for key in keys.ended(at: date) { revoke(key) }
     }
 
     private mutating func maintainVolumes(_ scope: ExpiryScope?, isShortOfSpace: Bool) {
-        tree.maintain(at: time, format: format, isShortOfSpace: isShortOfSpace, scope: scope) {
+        tree.maintain(at: date, format: format, isShortOfSpace: isShortOfSpace, scope: scope) {
             [sessions] in
             SessionCensus(live: sessions.records.map(\.id), lastFenced: sessions.fences.last)
         }
@@ -180,7 +183,7 @@ package struct MasterState: Sendable {
         guard new > format else { return }
         let isFirst = format < Feature.events.format
         settings.raise(format: new)
-        events.advance(to: time, format: new)
+        events.advance(to: date, format: new)
         events.note(.format, UInt64(new))
         // Format 0 has no events, so the start of the current leader was not recorded.
         if isFirst, leader.round > 0 { events.note(.leader, UInt64(leader.master.rawValue)) }
@@ -198,12 +201,23 @@ package struct MasterState: Sendable {
         return .done
     }
 
+    /// Keys keep their remaining time. Other deadlines are in the log's time.
+    private mutating func correctDate(to new: Timestamp) {
+        let step = new - date
+        tree.correctDate(to: new, by: step)
+        guard step < .zero || step > Limits.clockTolerance else { return }
+        keys.postponeDeadlines(by: step)
+        events.advance(to: new, format: format)
+        let seconds = UInt64(max(step, step * -1).wholeSeconds)
+        events.note(.dateCorrected, seconds, step < .zero ? "back" : "forward")
+    }
+
     /// Compensates for a forward jump of the log time: every deadline keeps its distance.
     private mutating func postponeDeadlines(by jump: Interval) {
         guard jump > .zero else { return }
         keys.postponeDeadlines(by: jump)
         settings.postponeDeadlines(by: jump)
-        tree.noteClockJump(at: time)
+        tree.noteClockJump(at: date)
         events.note(.clockJump, UInt64(jump.wholeSeconds), "master \(leader.master)")
     }
 }

@@ -2,7 +2,7 @@
 //
 // Invariant: an operation is refused as a whole, before it changes anything.
 
-import Base
+package import Base
 import FileTree
 
 extension MasterState {
@@ -50,14 +50,14 @@ extension MasterState {
                 guard (try? tree.attributes(of: key.root))?.kind == .directory else {
                     throw Refusal(.badSetting, 0)
                 }
-                try keys.allow(key, at: time, format: format, &events)
+                try keys.allow(key, at: date, format: format, &events)
             case .revoke(let name): try revokeKey(named: name)
             case .setGoal(let goal): try settings.setGoal(goal, &events)
             case .setTrashHours(let hours): try settings.setTrashHours(hours, &events)
             case .maintainMaster(let master, let seconds):
                 try settings.setMaintenance(of: master, seconds, at: time, &events)
             case .renewKey(let name, let seconds):
-                try keys.renew(name, seconds, at: time, format: format, &events)
+                try keys.renew(name, seconds, at: date, format: format, &events)
             }
             return .done
         } catch {
@@ -106,6 +106,14 @@ extension MasterState {
         cluster.changeEpoch(
             configuration, incarnations, enforcedGoal: settings.enforcedGoal, at: time, &rebalancer,
             &events)
+    }
+
+    /// The record that a set must have before it serves, unless its loss was accepted (C30).
+    package func requiredNumber(of set: SetID) -> RecordNumber {
+        guard format >= Feature.lostSets.format, let record = cluster.set(set),
+            !record.isNumberWaived, !record.configuration.isLost
+        else { return .none }
+        return record.number
     }
 
     private mutating func acceptLoss(

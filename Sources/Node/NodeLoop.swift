@@ -261,7 +261,7 @@ extension NodeLoop {
         guard !isStopped, let core, polls.admitTurn() else { return }
         let received = inbox.count
         mailbox.move(to: &inbox)
-        let time = hosts.corrected(currentTime)
+        let time = currentTime
         for index in received..<inbox.count {
             if case .disk(let operation, _) = inbox[index] { meter.ended(operation, at: time.now) }
         }
@@ -432,10 +432,10 @@ extension NodeLoop {
     private func receiveHostReport(_ frame: Frame, on link: Link) {
         guard let peer = link.peer else { return }
         do throws(DecodeError) {
-            let (report, time) = (try HostReport(frame), currentTime)
-            hosts.receive(report, from: peer.identity, wall: time.wall)
-            guard peer.identity.role == .master else { return }
-            hosts.noteClock(report.wall, of: peer.identity, now: time.now)
+            hosts.receive(try HostReport(frame), from: peer.identity, wall: currentTime.wall)
+            if peer.identity.role == .master, let master = Self.peer(peer.identity) {
+                add(.frame(from: master, frame))
+            }
         } catch {
             link.refuse(Refused(reason: .badFrame, text: "\(error)"))
         }

@@ -74,6 +74,8 @@ package struct WriteDraft: Hashable, Sendable {
 package enum ReplicaEvent: Hashable, Sendable {
     /// By order of the masters (C1); an older one than the known one is ignored.
     case configure(SetConfiguration)
+    /// The masters know that clients have synced this record. It precedes `configure` (C30).
+    case require(RecordNumber)
     /// Writes to be numbered, in order, and sent together; only while `takesWrites`.
     case writes([WriteDraft])
     /// From the peer that the message names; the host checked that it is that peer.

@@ -106,6 +106,8 @@ package struct SetReplica: Hashable, Sendable {
     package internal(set) var committed: RecordNumber
     /// What the primary said is committed, maybe beyond what is durable here.
     var announced = RecordNumber.none
+    /// As the primary, it starts no epoch unless a member has this record (C30).
+    private(set) var required = RecordNumber.none
     /// What the disk can take: told to the primary (C20). Set by the host.
     package var diskFill = DiskFill.roomy
     /// The primary is not told of it again before.
@@ -191,6 +193,11 @@ package struct SetReplica: Hashable, Sendable {
     package var isLost: Bool { configuration?.isLost == true }
     /// Records are damaged here; such a member is never made primary.
     package var hasRot: Bool { !repairs.isEmpty }
+    /// It is a member that has yet to receive the records from before its epoch.
+    package var isCatchingUp: Bool {
+        guard let start = starts.last else { return false }
+        return durable < start.keepThrough && start.configuration.members.contains(disk)
+    }
     /// Something it appended is not durable yet.
     package var isAppending: Bool { !appended.isEmpty }
     /// The host has not answered every `load` yet.
@@ -221,6 +228,8 @@ package struct SetReplica: Hashable, Sendable {
         self.now = now
         switch event {
         case .configure(let configuration): configure(configuration)
+        // Only a restart can take records from a replica.
+        case .require(let number): required = adopted > startedIn ? .none : number
         case .fill(let epoch, let learner): fill(epoch, learner)
         case .discard(let configuration): discard(configuration)
         case .backfill: loadBackfill()

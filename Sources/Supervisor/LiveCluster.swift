@@ -17,6 +17,7 @@ struct CellConditions: Equatable, Sendable {
     var adoption = Adoption.notOrdered
     var unreportedDisk: DiskID?
     var unusedRestore: UInt32?
+    var awaitsAbsentList = false
 
     init() {}
 
@@ -27,6 +28,7 @@ struct CellConditions: Equatable, Sendable {
             context.metadata.restore.adoption, context.metadata.unusedRestore
         )
         unreportedDisk = SetAdoption.unreportedDisk(cluster.servers, context)
+        awaitsAbsentList = AbsentDisks.awaitsList(cluster.servers, context)
     }
 }
 

@@ -102,6 +102,9 @@ package struct Supervisor: Sendable {
     ) {
         switch action {
         case .registerServer: cluster.servers.forgetNames()
+        case .listAbsentDisks(let disks):
+            cluster.servers.listAbsent(disks)
+            cluster.reviews.addAllSets()
         case .client(_, _, _, .operate(.allow)), .client(_, _, _, .operate(.renewKey)):
             if context.isSmallCell { announceKeys(context) }
         case .operate(let operation), .client(_, _, _, .operate(let operation)):
@@ -136,8 +139,10 @@ package struct Supervisor: Sendable {
                 "cannot complete the restore: earlier restores have used up the cell's "
                     + "identifiers", isAlarm: true)
         // Completing one of these commands does not trigger a round, even after a failure.
-        case .seed, .event, .volumeStep, .archive, .schedule, .exemption: return
-        case .createSet, .operate, .skipRestore, .tick, .checkpoint, .fence, .eviction: break
+        case .seed, .event, .volumeStep, .archive, .schedule, .exemption, .date: return
+        case .createSet, .operate, .skipRestore, .absentDisks, .tick, .checkpoint, .fence,
+            .eviction:
+            break
         }
         rounds.request()
     }
@@ -289,6 +294,7 @@ package struct Supervisor: Sendable {
         if rounds.isPeriodic { cluster.servers.beginPeriod() }
         Balancer.skipStalledMove(cluster.sets, &context)
         SetAdoption.skipUsedRestore(cluster, &context)
+        AbsentDisks.propose(cluster.servers, &context)
         allocator.openSets(&cluster, &context)
         balancer.advance(cluster, &context)
     }

@@ -262,6 +262,33 @@ import Testing
         }
     }
 
+    @Test(
+        "shifted-cell: file times follow the clocks after all of them were 30 h ahead",
+        .enabled(if: Scenario.isChosen("shifted-cell")))
+    func shiftedCell() throws {
+        try Scenario.run("shifted-cell", servers: 3, options: ["--wall-error"], pause: 20_000) {
+            scenario in
+            let cell = scenario.cell
+            for error in [108_000, 0] {
+                for master in 1...3 {
+                    try writeFile(
+                        "\(cell.path)/master-\(master)/wall-error", Array("\(error)".utf8))
+                }
+                try eventually("new and changed files are \(error) s ahead", limit: 60) {
+                    try cell.shell("mkdir -p mnt/d; cd mnt/d; rm -f new; echo a >> old; : > new")
+                    return ["d", "d/old", "d/new"].allSatisfy { name in
+                        var found = stat()
+                        return stat("\(cell.mount)/\(name)", &found) == 0
+                            && abs(found.st_mtim.tv_sec - time(nil) - error) < 3_600
+                    }
+                }
+                try cell.shell("m cat /d/old > got; cmp got mnt/d/old")
+                try scenario.workload.progress(syncs: 10, limit: 30)
+            }
+            #expect(try cell.martlet("events").output.contains("date was set back"))
+        }
+    }
+
     private func follower(_ cell: Cell) throws -> String {
         try eventually("every vote has a disk") {
             try number("configuration", in: cell.martlet("master", "list", "--json").output)! >= 2

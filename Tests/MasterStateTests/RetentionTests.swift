@@ -50,6 +50,18 @@ struct RetentionTests {
         #expect(try VolumeSnapshot(from: &reader).kind == .manual)
     }
 
+    @Test("A schedule follows a corrected date, which checkpoints keep (M23)")
+    func correctedDate() throws {
+        var volume = VolumeCell.upgraded { $0.hourly = 5 }
+        volume.cell.expect(.done, .raise(format: Feature.correctedDates.format))
+        volume.pass(hours: 30)
+        volume.cell.expect(.done, .correctDate(.zero + .seconds(60)))
+        volume.pass(hours: 1)
+        #expect(volume.names == ["hourly-1970-01-02T06", "hourly-1970-01-01T01"])
+        let reloaded = try decode(encode(volume.cell.metadata))
+        #expect(reloaded.date == volume.cell.metadata.date && reloaded.date < reloaded.time)
+    }
+
     @Test("After --hourly 0, hourly snapshots expire with the hour, and held ones after the hold")
     func retirement() {
         var volume = VolumeCell.upgraded { $0.hourly = 2 }

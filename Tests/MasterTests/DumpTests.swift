@@ -273,6 +273,36 @@ func repeatedRestore() throws {
     }
 }
 
+@Test("A missing disk returns, unless another restore has used it (A9)", arguments: [false, true])
+func unseenRestore(isForeign: Bool) throws {
+    let (old, _, bytes) = try filled()
+    var dump = try read(bytes)
+    try dump.startOver()
+    let set = try #require(old.servers[0].sets.keys.min())
+    func restore(with present: [Int]) throws -> MasterGroup {
+        let group = MasterGroup(masters: 3, segmentSize: 64 << 10, trashTime: .zero)
+        group.servers = old.servers
+        for index in group.servers.indices {
+            (group.servers[index].views, group.servers[index].target) = ([:], 0)
+            group.servers[index].isUp = present.contains(index)
+        }
+        group.start(on: (0..<3).map { folder(dump, $0) })
+        let session = try #require(group.openSession(2))
+        group.run(milliseconds: 4_000)
+        #expect(group.change(session, 1, .operate(.adopt(withoutMissing: true))) == .done)
+        #expect(group.run { $0.servers[present[0]].views[set] != nil })
+        return group
+    }
+    let group = try restore(with: [0, 1])
+    #expect(try read(try #require(written(group))).state.restore.absentDisks.count == 1)
+    if isForeign { group.servers[2].sets = try restore(with: [2]).servers[2].sets }
+    group.servers[2].isUp = true
+    group.run(milliseconds: 20_000)
+    #expect(try read(try #require(written(group))).state.restore.hasAbsentDisks == isForeign)
+    #expect(group.servers[2].views.isEmpty == isForeign)
+    #expect(group.halts.isEmpty)
+}
+
 @Test("An accepted loss does not come back with a dump (decision 0020)")
 func acceptedLossEnds() throws {
     let (old, session, _) = try filled()

@@ -136,6 +136,19 @@ extension MasterGroup {
         #expect(group.keyNames.isEmpty)
     }
 
+    @Test("A key keeps its remaining time when the date is corrected")
+    func correctedDate() throws {
+        let group = MasterGroup(masters: 1)
+        try group.allow("batch", seconds: 15)
+        for seconds in [7_200, 3_600] as [Int64] {
+            group.wallErrors[0] = .seconds(seconds)
+            group.run(milliseconds: 4_000)
+        }
+        #expect(group.keyNames == ["batch"] && group.events(.dateCorrected).count == 2)
+        group.run(milliseconds: 9_000)
+        #expect(group.keyNames.isEmpty)
+    }
+
     @Test("A cell with volumes records a clock jump, so that deleted files do not expire early")
     func clockJumpWithVolumes() throws {
         let group = MasterGroup(masters: 3)

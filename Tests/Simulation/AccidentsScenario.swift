@@ -1,5 +1,6 @@
-// Scenario "accidents": an operator moves, clones, rolls back or loses disks. The cell has three
-// chunk servers and a spare one that is down at first. The goal is 1 or 3.
+// Scenario "accidents": an operator moves, clones, rolls back or loses disks, or sets wrong
+// clocks. The cell has three chunk servers and a spare one that is down at first. The goal is 1
+// or 3.
 //
 //  check      what holds
 //  current    a read returns the last synced content, or waits, until a loss is accepted
@@ -7,6 +8,7 @@
 //  outdated   the leader notices a disk or a log that has gone back in time (C30, M22)
 //  loss       exactly the listed files fail to read; a live set is not given up (C29)
 //  recovery   each recovered file has one of its versions (A3)
+//  date       files get the date of most masters, and each change raises the ctime (M23)
 //  whole      every set serves again
 
 import Base
@@ -14,18 +16,21 @@ import Client
 import FileTree
 import Master
 import MasterState
+import Node
 import Supervisor
 import Wire
 
 final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
     private enum Story: String, CaseIterable {
         case movedDisk, clonedDisk, rolledBackDisk, totalLoss, replacedFiles, rolledBackMasters
+        case wrongClocks
     }
     private static let numbers = 0..<6
 
     private let story: Story
     private var goal: UInt8 = 1
     private var version = 0
+    private var lastSeen: [InodeID: Attributes] = [:]
     private var servers: [SimNode] { Array(world.nodes[masters...].dropLast()) }
     private var spare: SimNode { world.nodes[masters + 3] }
     private var report: CellReport? {
@@ -34,7 +39,7 @@ final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
     private var sets: [SetStatus] { report?.cluster.setMap(after: .none).sets ?? [] }
 
     init(seed: UInt64, random: inout SeededRandom) {
-        story = Story.allCases[Int(seed % UInt64(Story.allCases.count))]
+        story = seed % 7 == 6 ? .wrongClocks : Story.allCases[Int(seed % 6)]
         super.init(title: story.rawValue, servers: 4, random: &random) {
             $0.repairDelay = .seconds(2)
         }
@@ -59,6 +64,7 @@ final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
         case .clonedDisk: clone(victim)
         case .rolledBackDisk: rollBack(victim)
         case .totalLoss: lose(victim, disk)
+        case .wrongClocks: shiftClocks()
         case .replacedFiles: return replaceFiles()
         case .rolledBackMasters: return rollBackMasters()
         }
@@ -141,6 +147,57 @@ final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
         start(observer) { _ = try? $0.list(.root) }
         wait(.seconds(3))
         expect(!observer.isIdle, "current", "masters on old images serve files")
+    }
+
+    private func shiftClocks() {
+        let nodes = world.nodes.prefix(masters)
+        let right = nodes[0].clock.wall
+        let seconds: Int64 = [15, 40, 90, 30 * 3_600, 400 * 86_400][random.below(5)]
+        let wrong = right + .seconds(random.chance(2, of: 3) ? seconds : -seconds)
+        for count in [0, 1 + random.below(masters), 0] {
+            for node in nodes { node.clock.wall = node.place < count ? wrong : right }
+            reportClocks()
+            maybeRestartMasters()
+            // Clients hear of the new date only when they renew their sessions.
+            changeFiles(expecting: nil)
+            wait(Limits.sessionRenewal * 2)
+            // A leader that disagrees with the majority leaves the date alone.
+            let isAgreed = count * 2 < masters || count == masters
+            changeFiles(expecting: isAgreed ? nodes.last : nil)
+        }
+    }
+
+    /// Does what the masters' shells do on each new connection, and every few seconds.
+    private func reportClocks() {
+        for sender in world.nodes.prefix(masters) {
+            let wall = sender.clock.time(at: world.now).wall
+            let frame = HostReport(wall: wall, lacksInodes: false, unusedDisks: []).frame()
+            for node in world.nodes.prefix(masters) where node !== sender {
+                world.hand(.frame(from: sender.peer, frame), to: node)
+            }
+        }
+    }
+
+    /// Overwrites the old files and creates one. Their dates must match the clock of `master`.
+    private func changeFiles(expecting master: SimNode?) {
+        let start = master?.clock.time(at: world.now).wall
+        perform(writer) { [self] _ in try save([1], as: 100 + version) }
+        overwrite()
+        perform(observer) { [self] program in
+            try readCurrent(program)
+            let files = try (Self.numbers + [99 + version]).map {
+                try program.files.lookup(.root, Program.name($0))
+            }
+            for file in try files + [program.files.attributes(.root)] {
+                let last = lastSeen.updateValue(file, forKey: file.inode)
+                let isNew = file.changed > last?.changed ?? .zero && file.modified != last?.modified
+                expect(isNew, "date", "the times of \(file.inode) hide a change")
+                guard let start else { continue }
+                let error = max(file.modified - start, start - file.modified)
+                let limit = Limits.clockTolerance * 2 + (last == nil ? .zero : Limits.journalDrift)
+                expect(error < limit, "date", "\(file.inode) is off by \(error.seconds) s")
+            }
+        }
     }
 
     private func lose(_ victim: SimNode, _ disk: DiskID) {
@@ -250,6 +307,7 @@ final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
         waitRandomly(upTo: 1_000)
         for node in world.nodes.prefix(masters) { world.crash(node, power: false) }
         for node in world.nodes.prefix(masters) { world.start(node) }
+        if story == .wrongClocks { reportClocks() }
     }
 
     private func awaitWholeSets() {

@@ -105,7 +105,7 @@ private func expectNoFailure(
         arguments: [
             ("network", 26), ("network", 48), ("masters", 583), ("masters", 2_004_545),
             ("masters", 2_004_897),
-            ("full", 600_139), ("accidents", 68),
+            ("full", 600_139), ("accidents", 68), ("accidents", 1004),
             ("replicas", 3_000_076), ("promises", 9_000_252),
         ])
     func once(_ scenario: String, _ seed: Int) async throws {

@@ -15,7 +15,7 @@ from .swift import CLUSTER, EVERYTHING, MANUAL, MARTLET, PRODUCT, Test, build, s
 ROLLING_RELEASES = ("057c5a5", "a1e4cb6", "717aa68")
 # The stage ci omits these, because they take over a minute or tolerate no other load.
 SLOW_SCENARIOS = {
-    *("many-power-cuts", "corrupt-two-logs", "clock-skew", "cut-off-writer"),
+    *("many-power-cuts", "corrupt-two-logs", "clock-skew", "shifted-cell", "cut-off-writer"),
     *("grow-and-shrink", "broken-links", "avoid-slow-disk"),
 }
 # These start first, so that no job runs alone at the end.

@@ -180,6 +180,8 @@ package struct CellEvent: Hashable, Listed {
         /// A new process took over a mount. The subject is the old session; the name is its label.
         case clientRestarted = 51
         case clientCrashed = 52
+        /// The cell's date was stepped by `subject` seconds. The name is "back" or "forward".
+        case dateCorrected = 53
 
         /// The log format that introduced this kind.
         package var format: UInt16 {
@@ -187,7 +189,8 @@ package struct CellEvent: Hashable, Listed {
             case ..<Self.keyMade.rawValue: Feature.events.format
             case ..<Self.masterDown.rawValue: Feature.clientKeys.format
             case ..<Self.clientRestarted.rawValue: Feature.diagnostics.format
-            default: Feature.successions.format
+            case ..<Self.dateCorrected.rawValue: Feature.successions.format
+            default: Feature.correctedDates.format
             }
         }
     }

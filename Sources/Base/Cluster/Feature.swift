@@ -23,6 +23,7 @@ package enum Feature: Sendable {
     case concurrentConversions, successions, publications, keyOwners, fencedGrants
     // Protocol 8, log format 5.
     case hostFacts, logMarks, lostSets, orphanedChunks, keptIdentities, volumeNotes
+    case correctedDates, absentDisks
 
     /// The log format that this release writes.
     package static let newestFormat: UInt16 = 5
@@ -44,6 +45,7 @@ package enum Feature: Sendable {
         case .leaderLease, .keptPages, .nameLeases, .overlays, .snapshotListings, .footprints: 4
         case .concurrentConversions, .successions, .publications, .keyOwners, .fencedGrants: 4
         case .hostFacts, .logMarks, .lostSets, .orphanedChunks, .keptIdentities, .volumeNotes: 5
+        case .correctedDates, .absentDisks: 5
         }
     }
 

@@ -79,6 +79,8 @@ package struct Timestamp: Hashable, Comparable, Sendable {
     package init(nanoseconds: Int64) { self.nanoseconds = nanoseconds }
     /// 1970-01-01T00:00:00Z
     package static let zero = Timestamp(nanoseconds: 0)
+    /// The limit of the cell's clocks. Half the range keeps sums from overflowing.
+    package static let latest = Timestamp(nanoseconds: .max / 2)
     /// Earlier first.
     package static func < (left: Timestamp, right: Timestamp) -> Bool {
         left.nanoseconds < right.nanoseconds

@@ -59,6 +59,8 @@ package enum Limits {
     package static let reservedSets = 16
     /// What a journal says of its time is not further ahead of the log's.
     package static let journalDrift = Interval.seconds(60)
+    /// Wall clocks that differ by at most this much agree. It covers the age of a host's report.
+    package static let clockTolerance = Interval.seconds(10)
     /// Unconfirmed cuts of one file; then Truncate waits.
     package static let cuts = 4
     package static let chunksPerAllocation = 16

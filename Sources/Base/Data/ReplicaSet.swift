@@ -169,7 +169,7 @@ package struct SetView: Hashable, Coded {
     /// One for each member, in the same order.
     package var locations: [DiskLocation]
     /// What was written to the set and made known with a file's size has numbers up to this: a
-    /// backup that has it committed may answer.
+    /// backup that has it committed may answer. In an order, the set must have it (C30).
     package var number: RecordNumber
 
     package init(

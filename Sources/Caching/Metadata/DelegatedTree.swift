@@ -365,7 +365,9 @@ package struct DelegatedTree: Sendable {
     @discardableResult mutating func write(
         _ change: Change, at time: Timestamp, isRecoverable: Bool = false
     ) -> Outcome {
-        lastTime = max(lastTime + Interval(nanoseconds: 1), time)
+        // Inodes from before a correction of the date must not date new ones (M23).
+        let isCorrected = lastTime > time + Limits.clockTolerance
+        lastTime = isCorrected ? time : max(lastTime + Interval(nanoseconds: 1), time)
         let entry = JournalEntry(time: lastTime, change: change)
         let touched = tree.touched(by: change)
         let outcome = tree.execute(entry, by: session)

@@ -98,7 +98,7 @@ extension ChunkServerCore {
             frame.request, from: master, wantsAllSets: orders.wantsAllSets, now: now)
         guard phase == .serving else { return }
         if install(orders.fences) {
-            for view in orders.configurations { configure(view, isAnswer: isAnswer) }
+            for view in orders.configurations { configure(view, from: master, isAnswer: isAnswer) }
         }
         for drop in orders.drops { carryOut(drop) }
         for cut in orders.cuts { carryOut(cut) }
@@ -140,6 +140,6 @@ extension HostedSet {
             hasRot: replica.hasRot || store.hasRot(set) || store.wasRebuilt, isServing: isServing,
             stored: usage.stored, chunks: usage.chunks, learner: replica.learner,
             silent: replica.silent, slow: slow,
-            lacksRecords: store.lacksRecords(set) || store.wasRebuilt)
+            lacksRecords: store.lacksRecords(set) || store.wasRebuilt || replica.isCatchingUp)
     }
 }

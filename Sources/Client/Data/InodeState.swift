@@ -89,10 +89,11 @@ struct InodeState {
     }
 
     /// Returns the mtime for a write that begins now. The mtime never decreases, except that a
-    /// write replaces one that was set into the future.
+    /// write replaces one that was set into the future, or that precedes a correction (M23).
     mutating func date(_ now: Timestamp) -> Timestamp {
         let last = shown.modified
-        if last - now > .seconds(1) {
+        let isSet = attributes.modified > attributes.changed
+        if last - now > (isSet ? .seconds(1) : Limits.journalDrift) {
             writes.noteReplaced(attributes.modified)
             return now
         }

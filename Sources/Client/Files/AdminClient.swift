@@ -178,7 +178,7 @@ package struct AdminClient: Sendable {
         }
     }
 
-    /// The time of the masters' log.
+    /// The cell's date.
     package func now(_ cancellation: Cancellation? = nil) throws(FileError) -> Timestamp {
         _ = try metadata.masters.session(deadline(cancellation))
         return metadata.masters.writeTime()

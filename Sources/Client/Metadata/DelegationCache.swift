@@ -139,9 +139,10 @@ final class DelegationCache: Sendable {
     private func apply(
         _ change: Change, _ deadline: Deadline, _ isRecoverable: Bool, hasPass: Bool
     ) throws(FileError) -> (Local<Outcome>, LeaseNeed?) {
-        let time = masters.writeTime()
+        let (date, start) = (masters.writeTime(), BootClock.now())
         let isSquashed = masters.ownKey?.squashesRoot ?? false
         return try state.wait(deadline) { state -> (Local<Outcome>, LeaseNeed?)? in
+            let time = date + (BootClock.now() - start)
             guard let session = state.session, !session.isDead,
                 let change = isSquashed ? state.core.withoutRoot(change) : change
             else { return (.masters, nil) }

@@ -57,7 +57,7 @@ struct VolumeItemEncoder: Sendable {
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
             .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .predecessor,
-            .discardedSet, nil:
+            .discardedSet, .calendar, .absentDisk, nil:
             preconditionFailure("not an item of volumes")
         }
     }
@@ -123,7 +123,7 @@ extension FileTree {
             .reply, .holding, .server, .disk, .set, .operations, .released, .drop, .load,
             .loadedSet, .lock, .reservation, .settings, .facts, .event, .key, .restrictedSession,
             .policy, .expiredKey, .planThreshold, .archive, .pinnedLayer, .predecessor,
-            .discardedSet:
+            .discardedSet, .calendar, .absentDisk:
             return false
         }
         return true

@@ -74,7 +74,11 @@ extension FileTree {
         // Writers' clocks may lag behind each other, so the latest write counts; but a write
         // replaces a time that someone set in the future.
         let old = inodes[slot].modified
-        let new = min(file.modified, context.time)
+        let drift = correctsDates ? Limits.clockTolerance : Limits.journalDrift
+        let isFuture = old > context.time + drift
+        // A write also changes an mtime that the date has almost caught up with.
+        let isNear = correctsDates && old > context.time && !isFuture && !isDatedAhead(slot)
+        let new = min(file.modified, isNear ? old + Interval(nanoseconds: 1) : context.time)
         // The time of these writes is known, for instance because somebody set it after them.
         if new == old, file.end <= inodes[slot].size {
             // One write can take several commits, and each must change the file's tag (K11).
@@ -85,9 +89,7 @@ extension FileTree {
         }
         setSize(slot, max(inodes[slot].size, file.end))
         // A writer that has set the time after its writes reports that same time.
-        let isReplaced =
-            isDatedAhead(slot)
-            ? file.modified != old : new > old || old - context.time > Limits.journalDrift
+        let isReplaced = isDatedAhead(slot) ? file.modified != old : new > old || isFuture
         if isReplaced { inodes[slot].modified = new }
         noteWrite(slot, at: new)
         return .done(attributes(slot))

@@ -13,7 +13,7 @@
 package import Base
 
 package struct ChangeContext: Sendable {
-    /// The timestamp for changed inodes: the log time, or the time of a journal entry.
+    /// The timestamp for changed inodes: the cell's date, or the time of a journal entry.
     package let time: Timestamp
     /// The master replays the change from a journal. The client has already reported success to
     /// the application, so the master cannot refuse it.
@@ -40,6 +40,7 @@ package struct FileTree: Sendable {
     var targets = OrderedTable<SymlinkTarget>()
     var xattrs = ExtendedAttributeTable()
     var homes = HomeTable()
+    package var calendar = CellCalendar()
     package internal(set) var orphans = OrphanTable()
     package internal(set) var chunks: ChunkMap
     package internal(set) var locks = LockTable()

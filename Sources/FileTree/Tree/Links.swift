@@ -59,13 +59,19 @@ extension FileTree {
         inodes[slot].modified > inodes[slot].changed
             && (inodes.isPartial || context.format >= Feature.futureTimes.format)
     }
+    /// Whether inodes can be far ahead of the date, because it was set back (M23).
+    @inline(__always) var correctsDates: Bool {
+        inodes.isPartial || context.format >= Feature.correctedDates.format
+    }
     /// Updates ctime. Clients order replies by ctime, so it strictly increases.
     mutating func noteChange(_ slot: Int) {
         let last = inodes[slot].changed
         // A journal or an earlier step of this change may have used the log time already (K38).
         let isTie = last == context.time && context.format >= Feature.publications.format
+        let isAhead = last > context.time && correctsDates
         inodes[slot].changed =
-            isTie && !context.isReplay ? last + Interval(nanoseconds: 1) : context.time(after: last)
+            isAhead || isTie && !context.isReplay
+            ? last + Interval(nanoseconds: 1) : context.time(after: last)
     }
     /// Updates ctime for data that was written before the masters learned of it. The time of the
     /// write is used where possible, so that the writer sees the same ctime before and after.
@@ -74,6 +80,8 @@ extension FileTree {
             inodes[slot].changed = time
         } else if !context.isReplay, !inodes.isPartial {
             // Under a delegation, no older reply exists that ctime would have to supersede.
+            noteChange(slot)
+        } else if correctsDates, inodes[slot].changed - context.time > Limits.clockTolerance {
             noteChange(slot)
         }
     }

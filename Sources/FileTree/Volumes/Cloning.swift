@@ -165,8 +165,8 @@ extension FileTree {
             guard hasVolumes, writable.isEmpty else { throw .notSupported }
             // A write permit outlives the freeze. Only a barrier of the source's volume voids it,
             // so a snapshot of another volume could still change.
-            guard
-                old.volume == inodes[slot].volume || context.time - old.changed > Footprints.memory
+            let since = correctsDates ? max(old.changed, volumes.counters.clockJump) : old.changed
+            guard old.volume == inodes[slot].volume || context.time - since > Footprints.memory
             else { throw .notSupported }
             _ = try discardContent(slot, from: 0)
             share(old, of: source.inode, through: FileReference.live, with: slot)

@@ -76,7 +76,8 @@ extension FileTree {
             chunks.footprints.add(place.set, to: volume)
         }
         chunks.indexCuts(of: inodes.id(slot), old, under: volume)
-        chunks.footprints.record(Footprints.Move(from: old.volume, to: volume, time: context.time))
+        let time = calendar.logTime(of: context.time)
+        chunks.footprints.record(Footprints.Move(from: old.volume, to: volume, time: time))
     }
 
     /// Builds the footprints and the index of truncations after a checkpoint was read.

@@ -125,7 +125,9 @@ extension FileTree {
             guard number.rawValue < .max - 1 else { throw Refusal(.tooManySnapshots, 0) }
             number = BarrierNumber(rawValue: number.rawValue + 1)
         } while number.handle == 0 || snapshots.id(withHandle: number.handle) != nil
-        (volumes.counters.barrier, volumes.counters.barrierTime) = (number, context.time)
+        (volumes.counters.barrier, volumes.counters.barrierTime) = (
+            number, calendar.logTime(of: context.time)
+        )
         volumes.update(volume) { $0.barrier = number }
         return number
     }

@@ -47,7 +47,8 @@ struct HealthText {
                         + (server(id).map { ": " + CellOverview.silence(of: $0) } ?? "")
                 })
         case .serverRefused:
-            return "\(who): its disk is outdated or a clone, so the masters do not use it"
+            return "\(who): its disk is outdated or a clone, or another restore has used it, "
+                + "so the masters do not use it"
         case .diskFailed:
             return "the disk of \(who) has failed or is read-only, and takes no writes"
         case .diskLost:
@@ -177,8 +178,9 @@ struct HealthText {
         case .serverRefused:
             return
                 "stop any copy of the server, and start it with its most recent disk; if that disk "
-                + "is refused, restart the server once for each start of the copy; if it is lost, "
-                + "keep the refused directory, and start with an empty one"
+                + "is refused, restart the server once for each start of the copy; if it is lost "
+                + "or belongs to another restore, keep the refused directory, "
+                + "and start with an empty one"
         case .diskLost:
             return
                 "reattach the old disk, or wait: it is forgotten once its replicas have been "

@@ -54,6 +54,8 @@ extension CellEvent {
             "no quorum from \(outageStart) (last log entry) or later to \(Amounts.local(time))"
         case .clockJump:
             "the clock of \(name) is \(duration) ahead; expiry times were postponed by as much"
+        case .dateCorrected:
+            "the cell's date was set \(name) by \(duration), to the masters' clocks"
         case .newServer: "\(name) joined the cell"
         case .serverStarted: "\(name) started"
         case .copyAbandoned: "a copy to \(name) made no progress and was abandoned"

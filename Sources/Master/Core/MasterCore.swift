@@ -15,6 +15,7 @@
 
 package import Base
 import Consensus
+import FileTree
 import MasterState
 package import Node
 import Store
@@ -33,7 +34,7 @@ package struct MasterCore: NodeCore, Sendable {
     private var inbox = ServerInbox()
     private var witness = LogTimeWitness()
     private var tags = TagSource()
-    private var wallTime = Timestamp.zero
+    var clocks = MasterClocks()
     /// The operator who waits for the result of a membership change or a leadership transfer.
     private var orderOrigin: ReplyAddress?
 
@@ -47,8 +48,9 @@ package struct MasterCore: NodeCore, Sendable {
 
     package mutating func step(_ events: [NodeEvent], at time: NodeTime) -> [NodeEffect] {
         precondition(!context.isHalted, "a halted core was stepped")
-        (context.now, wallTime) = (time.now, time.wall)
-        context.logTime = leader?.clock.advance(to: time) ?? time.wall
+        (context.now, clocks.own) = (time.now, time)
+        let wall = context.metadata.tree.calendar.logTime(of: clocks.wall)
+        context.logTime = leader?.clock.advance(to: NodeTime(now: time.now, wall: wall)) ?? wall
         for event in inbox.admit(events) where !context.isHalted { handle(event) }
         for event in local.clients.expireRelayed(&context) { handle(event) }
         if local.log.isReplayed, !context.isHalted { endTurn() }
@@ -87,7 +89,7 @@ package struct MasterCore: NodeCore, Sendable {
         if let output = local.log.watchDamage(&context) { execute([output]) }
         let usesLease = context.isEnabled(.leaderLease)
         local.log.paxos?.usesLease = usesLease
-        stepPaxos(.tick(wallTime))
+        stepPaxos(.tick(clocks.wall))
         local.roster.observe(&local.log, &context)
     }
 
@@ -95,6 +97,7 @@ package struct MasterCore: NodeCore, Sendable {
     private mutating func lead() {
         while let (step, isLast) = leader?.supervise(local, &context) {
             if step == .observe, local.reach.isSurveyDue(context.now) { surveyReach() }
+            if step == .observe { clocks.correctDate(local.roster.known.membership, &context) }
             if isLast { break }
         }
         if let tag = leader?.beginReads(&tags, local, &context) { stepPaxos(.readIndex(tag)) }
@@ -122,7 +125,10 @@ package struct MasterCore: NodeCore, Sendable {
         case .disconnected(let peer):
             // The peer may return with another release.
             context.versions[peer] = nil
-            if case .master = peer { local.log.paxos?.suspendLease(now: context.now) }
+            if case .master(let master) = peer {
+                local.log.paxos?.suspendLease(now: context.now)
+                clocks.note(nil, of: master)
+            }
             leader?.disconnect(peer, now: context.now)
             if case .client(let connection) = peer { local.clients.close(connection, &context) }
         case .stop: local.log.segments.expediteMark()
@@ -144,7 +150,7 @@ package struct MasterCore: NodeCore, Sendable {
                 joinPaxos()
                 local.log.reportDamage(&context)
                 // Entries that are known to be chosen are applied before any message is handled.
-                stepPaxos(.tick(wallTime))
+                stepPaxos(.tick(clocks.wall))
             case .durable(let number):
                 if let ticket = local.log.ticket(of: number) {
                     stepPaxos(.persisted(through: ticket))
@@ -225,7 +231,7 @@ package struct MasterCore: NodeCore, Sendable {
 
     private mutating func startLeading(_ ballot: Ballot) {
         context.report("this master leads in ballot \(ballot)")
-        context.logTime = max(context.metadata.time, wallTime)
+        context.logTime = max(context.metadata.time, clocks.wall)
         leader = Leader(ballot, local.configuration, &context)
         local.reach.resetSurvey()
         witness.recordElection(lastLed: local.roster.lastLed, &context)

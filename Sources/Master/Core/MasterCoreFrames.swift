@@ -41,6 +41,7 @@ extension MasterCore {
             if otherLeader == master { context.adopt(try FaultNotice(frame)) }
         case (.pathProbe, _):
             try local.reach.receiveProbe(frame, from: peer, leader: otherLeader, &context)
+        case (.hostReport, .master(let master)): clocks.note(try HostReport(frame).wall, of: master)
         case (.logMark, .server): leader?.rollback.receive(try LogMark(frame), &context)
         case (.linkProbe, .master(let follower)):
             receiveCutOff(try LinkProbe(frame), from: follower)

@@ -50,7 +50,7 @@ extension Leader {
         -> (tag: PaxosTag, entry: [UInt8])?
     {
         guard context.proposals.hasQueued || requests.hasQueuedChanges else { return nil }
-        var batch = CommandBatch(tag: tags.next(), time: context.logTime)
+        var batch = CommandBatch(tag: tags.next(), time: context.logTime, date: context.date)
         while !batch.isFull {
             // The leader's own commands go first: they are few, and clients depend on them.
             if let (action, purpose) = context.proposals.next() {

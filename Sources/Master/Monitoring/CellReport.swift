@@ -226,7 +226,7 @@ package struct CellReport {
     /// The client keys that expire within `expiryWarning`, earliest first.
     private func expiringKeys(usedBy clients: [ClientDetail]) -> [ExpiringKey] {
         let sessions = Dictionary(clients.map { ($0.key, 1 as UInt32) }, uniquingKeysWith: +)
-        let now = context.logTime
+        let now = context.date
         let keys = metadata.keys.ended(at: now + Self.expiryWarning).filter { !$0.isToken }
         return keys.sorted { $0.until < $1.until }.map {
             ExpiringKey(

@@ -33,11 +33,12 @@ struct ProposedCommand: Sendable {
 struct CommandBatch {
     let tag: PaxosTag
     private let time: Timestamp
+    private let date: Timestamp
     private(set) var commands: [ProposedCommand] = []
     private var body = ByteWriter(capacity: 1_024)
 
-    init(tag: PaxosTag, time: Timestamp) {
-        (self.tag, self.time) = (tag, time)
+    init(tag: PaxosTag, time: Timestamp, date: Timestamp) {
+        (self.tag, self.time, self.date) = (tag, time, date)
         body.write(0 as UInt32)
     }
 
@@ -66,7 +67,7 @@ struct CommandBatch {
         case .client(_, _, _, .publish(let request)): times = [request.publication.modified]
         default: return time
         }
-        return times.filter { $0 <= time + Limits.writerAhead }.reduce(time, max)
+        return time + (times.filter { $0 <= date + Limits.writerAhead }.reduce(date, max) - date)
     }
 }
 

@@ -35,7 +35,7 @@ struct Sharing: Sendable {
             GrantPauses(unit: grantPause), GrantPauses(unit: grantPause)
         )
         namePauses = GrantPauses(unit: grantPause)
-        writes = RecentWrites(since: context.logTime)
+        writes = RecentWrites(since: context.metadata.tree.calendar.latestDate(at: context.logTime))
         lost = LostWriters(older: older, fenceVersion: context.metadata.sessions.fenceVersion)
     }
 

@@ -24,7 +24,7 @@ struct VolumeReport {
     /// The client key that asks; nil for the cell key.
     private let key: ClientKey?
     private var metadata: MasterState { context.metadata }
-    private var logTime: Timestamp { context.logTime }
+    private var date: Timestamp { context.date }
 
     init(
         _ jobs: LayerJobs, _ servers: ServerMonitor, _ context: MasterContext,
@@ -76,8 +76,8 @@ struct VolumeReport {
         case .deletedFiles(let query, let scope):
             guard metadata.format >= Feature.deletedOrigins.format else { throw .notSupported }
             return try query.reply(
-                from: metadata.deletedFiles(in: scope, for: session), at: logTime)
-        case .spaceWait: return .spaceWait(seconds: tree.deleted.spaceWait(at: logTime))
+                from: metadata.deletedFiles(in: scope, for: session), at: date)
+        case .spaceWait: return .spaceWait(seconds: tree.deleted.spaceWait(at: date))
         case .shortfalls(let first):
             let page = tree.goalShortfalls(from: first, cellGoal: context.goal) {
                 [cluster = metadata.cluster] in cluster.set($0)?.configuration.goal ?? 0
@@ -105,7 +105,7 @@ struct VolumeReport {
         case .staleMirrors:
             let stale = tree.volumes.all.filter { volume in
                 let limit = UInt64(volume.schedule.maxAgeSeconds)
-                return limit > 0 && tree.snapshots.age(ofMirror: volume, at: logTime) ?? 0 > limit
+                return limit > 0 && tree.snapshots.age(ofMirror: volume, at: date) ?? 0 > limit
             }
             return .volumeDetails(
                 statuses(of: Array(stale.prefix(VolumeFault.limit))), next: nil,
@@ -187,7 +187,7 @@ struct VolumeReport {
             status.snapshotDirectory = tree.volumes.snapshotDirectory(in: volume.id)
             status.movingBytes = moving[volume.id]
             status.snapshotBytes = jobs.retained[volume.id] ?? 0
-            status.mirrorAgeSeconds = tree.snapshots.age(ofMirror: volume, at: logTime)
+            status.mirrorAgeSeconds = tree.snapshots.age(ofMirror: volume, at: date)
             if let conversion = tree.conversions[volume.id] {
                 status.converted = conversion.visited
                 status.awaited =
@@ -232,7 +232,7 @@ struct VolumeReport {
             let (used, quota) = (metadata.tree.volumes.used(in: volume.id), volume.settings.quota)
             let share = max(
                 percent(used.bytes, of: quota.bytes), percent(used.files, of: quota.files))
-            let delay = volume.dueSnapshot(at: logTime).map { logTime - $0.since } ?? .zero
+            let delay = volume.dueSnapshot(at: date).map { date - $0.since } ?? .zero
             let fault = VolumeFault(
                 path: [], percent: share < Self.warnedPercent ? 0 : UInt8(share),
                 overdueSeconds: delay < Self.warnedDelay ? 0 : UInt32(clamping: delay.wholeSeconds))

@@ -97,7 +97,7 @@ struct VolumeScheduler: Sendable {
             barriers.recallAllowances(in: volume, context.metadata.tree)
             return .park(.allowances(volume))
         case .exceeds:
-            let since = context.logTime + DeletedQuery.orphanTime * -1
+            let since = context.date + DeletedQuery.orphanTime * -1
             return context.metadata.tree.fits(
                 queued.change, withoutOrphansSince: since, isOpen: files.isOpen)
                 ? .park(.orphans) : nil
@@ -223,11 +223,11 @@ struct VolumeScheduler: Sendable {
         let isCheckDue = schedules.takeCheck(now: context.now)
         if hasRoom { beginSchedules(context) } else { schedules.cancelRound() }
         expiries.isShortOfMemory = resources.needsMemory
-        if isCheckDue, isScoped { expiries.scan(context.metadata.tree, at: context.logTime) }
+        if isCheckDue, isScoped { expiries.scan(context.metadata.tree, at: context.date) }
         if context.metadata.tree.hasSteps || !expiries.isEmpty
             || isCheckDue
                 && context.metadata.tree.hasExpired(
-                    at: context.logTime, format: context.metadata.format,
+                    at: context.date, format: context.metadata.format,
                     isShortOfSpace: mustPurge(), scope: expiries.scope)
         {
             steps.request(now: context.now)
@@ -265,7 +265,7 @@ struct VolumeScheduler: Sendable {
 
     private mutating func beginSchedules(_ context: MasterContext) {
         guard schedules.isBatchDue(now: context.now) else { return }
-        let (tree, time) = (context.metadata.tree, context.logTime)
+        let (tree, time) = (context.metadata.tree, context.date)
         let batch = schedules.takeBatch(
             now: context.now, due: { tree.volumes.due(at: time) },
             where: { [jobs, barriers] id in
@@ -288,10 +288,10 @@ struct VolumeScheduler: Sendable {
             return
         }
         guard schedules.fail(volume, now: context.now),
-            let due = context.metadata.tree.volumes[volume]?.dueSnapshot(at: context.logTime)
+            let due = context.metadata.tree.volumes[volume]?.dueSnapshot(at: context.date)
         else { return }
         let path = String(decoding: context.metadata.tree.path(of: volume), as: UTF8.self)
-        let name = VolumeSnapshot.name(of: due.kind, at: context.logTime) + path
+        let name = VolumeSnapshot.name(of: due.kind, at: context.date) + path
         context.report("the scheduled snapshot \(name.debugDescription) failed: \(refusal)")
         context.record(.snapshotMissed, subject: UInt64(volume.rawValue), name: name)
     }

@@ -184,7 +184,8 @@ package struct KeyTable: Sendable {
 
     mutating func postponeDeadlines(by jump: Interval) {
         for var key in keys.filter({ $0.until > .zero }) {
-            key.until = key.until + jump
+            // A deadline of zero would mean that the key never expires.
+            key.until = max(key.until + jump, Timestamp(nanoseconds: 1))
             insert(key)
         }
     }

@@ -104,6 +104,8 @@ package struct CheckpointDecoder: Sendable {
         case .archive: try state.archive.read(&reader, of: state.cluster)
         case .pinnedLayer: try state.archive.readPin(&reader)
         case .discardedSet: try state.restore.readDiscardedSet(&reader)
+        case .absentDisk: try state.restore.readAbsentDisk(&reader)
+        case .calendar: state.tree.calendar = try reader.get()
         case .predecessor: try state.predecessors.read(&reader, state.sessions)
         case .planThreshold: try state.rebalancer.readThreshold(&reader)
         }
@@ -112,7 +114,9 @@ package struct CheckpointDecoder: Sendable {
     /// Returns the state, if it is complete and consistent.
     package consuming func finish() throws(DecodeError) -> MasterState {
         guard var state, var tree else { throw .truncated }
+        let calendar = state.tree.calendar
         state.tree = try tree.finish()
+        state.tree.calendar = calendar
         if let load = state.restore.load { state.tree.setRestoreCount(load.count) }
         for (set, count) in tree.chunks.sorted(by: { $0.key < $1.key }) {
             guard let record = state.cluster.set(set), record.chunks >= count else {

@@ -103,6 +103,10 @@ package struct CheckpointEncoder: Sendable {
             writer.writeOnce(state.archive.isEnabled ? state.archive : nil) { $1.encode(into: &$0) }
         case .pinnedLayer: writer.walk(state.archive.pins) { $1.encode(into: &$0) }
         case .discardedSet: writer.walk(state.restore.discarded) { $0.write($1.key) }
+        case .absentDisk: writer.walk(state.restore.absent) { $0.write($1.key) }
+        case .calendar:
+            let calendar = state.tree.calendar
+            writer.writeOnce(calendar == CellCalendar() ? nil : calendar) { $0.put($1) }
         case .predecessor: writer.walk(state.predecessors.records) { $1.encode(into: &$0) }
         case .planThreshold: writer.writeOnce(state.rebalancer.threshold) { $0.write($1) }
         }

@@ -43,6 +43,8 @@ extension MasterState {
         for pin in archive.pins { sum.add(pin.encode) }
         for set in restore.discarded { sum.add { $0.write(set.key) } }
         for predecessor in predecessors.records { sum.add(predecessor.encode) }
+        if tree.calendar != CellCalendar() { sum.add(tree.calendar.encode) }
+        for disk in restore.absent { sum.add { $0.write(disk.key) } }
         return sum.finish()
     }
 }

@@ -48,7 +48,8 @@ package struct EventLog: Sendable {
             decoding: isLong ? bytes.prefix(CellEvent.nameLength - 3) : bytes[...], as: UTF8.self)
         let known = all.indices.suffix(mergeDistance).last { index in
             all[index].kind == kind && all[index].subject == subject
-                && all[index].name == name && time - all[index].time < mergeInterval
+                && all[index].name == name
+                && (.zero..<mergeInterval).contains(time - all[index].time)
         }
         if merges, let known, !isAudit || all[(known + 1)...].allSatisfy(all[known].mayPass) {
             all[known].count = UInt32(clamping: UInt64(all[known].count) + 1)

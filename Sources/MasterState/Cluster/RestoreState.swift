@@ -57,6 +57,11 @@ struct DiscardedSet: Keyed, Sendable {
     let key: SetID
 }
 
+/// A disk that was missing when the restored sets were adopted, and has not been checked since.
+struct AbsentDisk: Keyed, Sendable {
+    let key: DiskID
+}
+
 /// The operator's order for the held sets.
 package enum Adoption: UInt8, Sendable {
     case notOrdered = 0
@@ -73,6 +78,7 @@ package struct RestoreState: Sendable {
     package private(set) var heldCount = 0
     /// They stay listed for disks that return later.
     fileprivate(set) var discarded = OrderedTable<DiscardedSet>()
+    private(set) var absent = OrderedTable<AbsentDisk>()
 
     init() {}
 
@@ -93,6 +99,10 @@ package struct RestoreState: Sendable {
     package var awaitsOperator: Bool { heldCount > 0 && adoption == .notOrdered }
     package var hasDiscardedSets: Bool { !discarded.isEmpty }
     package func isDiscarded(_ set: SetID) -> Bool { discarded.contains(set) }
+    /// The disks on which an unseen restore may have used this restore's identifiers (A9).
+    package var absentDisks: [DiskID] { absent.map(\.key) }
+    package var hasAbsentDisks: Bool { !absent.isEmpty }
+    package func isAbsent(_ disk: DiskID) -> Bool { absent.contains(disk) }
     /// Whether the set awaits adoption, and so must receive no orders.
     package func isHeld(_ set: SetID) -> Bool { loadedSets[set]?.base == Epoch.none }
 
@@ -131,6 +141,11 @@ package struct RestoreState: Sendable {
         events.note(.adoption, 0)
     }
 
+    mutating func listAbsent(_ disks: [DiskID]) {
+        absent = OrderedTable()
+        for disk in disks { absent.insert(AbsentDisk(key: disk)) }
+    }
+
     mutating func noteAdopted(_ set: SetID, base: Epoch) {
         loadedSets.update(set) { $0.base = base }
         heldCount -= 1
@@ -145,6 +160,12 @@ package struct RestoreState: Sendable {
         let set = DiscardedSet(key: try reader.read())
         guard discarded.append(set) else {
             throw .invalid(field: "discarded set", value: set.key.rawValue)
+        }
+    }
+    mutating func readAbsentDisk(_ reader: inout ByteReader) throws(DecodeError) {
+        let disk = AbsentDisk(key: try reader.read())
+        guard absent.append(disk) else {
+            throw .invalid(field: "absent disk", value: disk.key.rawValue)
         }
     }
     mutating func readSet(_ reader: inout ByteReader, of cluster: ClusterMap) throws(DecodeError) {
@@ -202,7 +223,7 @@ extension MasterState {
         let ended = sessions.records.map(\.id)
         for id in ended { endSession(id, retainsLocks: true) }
         // Held sets accept no writes, and receive the fences before they resume.
-        for session in tree.locks.awaitingFence { tree.freeLocks(of: session, at: time) }
+        for session in tree.locks.awaitingFence { tree.freeLocks(of: session, at: date) }
         freeLeases(through: .max)
         sessions.skipIdentifiers(fencing: ended)
         cluster.skipIdentifiers()
@@ -248,6 +269,8 @@ extension MasterState {
             cluster.adopt(configuration, base, incarnations, at: time)
         else { return .conflict }
         restore.noteAdopted(configuration.set, base: base)
+        // The audit of the restored files reports what the set lacks.
+        if format >= Feature.lostSets.format { cluster.waiveNumber(of: configuration.set) }
         return .set(configuration)
     }
 }

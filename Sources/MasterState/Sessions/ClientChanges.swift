@@ -22,7 +22,7 @@ extension MasterState {
             if format >= Feature.orphanOwners.format, tree.usesForeignOrphan(change, by: id) {
                 throw FileError.stale
             }
-            outcome = try perform(change, by: id, ChangeContext(time: time, format: format))
+            outcome = try perform(change, by: id, ChangeContext(time: date, format: format))
         } catch {
             outcome = .failed(error)
         }
@@ -58,7 +58,7 @@ extension MasterState {
         switch change {
         case .renewSession:
             sessions.renew(session, at: time)
-            return .orphans(orphans(of: session), time: time)
+            return .orphans(orphans(of: session), time: date)
         case .closeSession:
             if endSession(session, retainsLocks: false) { sessions.fence(session) }
             return .done
@@ -158,8 +158,9 @@ extension MasterState {
         else {
             return .failed(.notPermitted)
         }
-        let context = ChangeContext(
-            time: min(entry.time, time + Limits.journalDrift), isReplay: true, format: format)
+        // The client may not have heard of a correction yet, and has already shown this time.
+        let latest = tree.calendar.latestDate(at: time) + Limits.journalDrift
+        let context = ChangeContext(time: min(entry.time, latest), isReplay: true, format: format)
         do throws(FileError) {
             return try perform(permitted(entry.change, by: session), by: session, context)
         } catch {
@@ -172,8 +173,8 @@ extension MasterState {
     mutating func openSession(_ nonce: UInt64, _ label: String, with keyID: UInt64) -> Outcome {
         let known = sessions.session(withNonce: nonce)
         if let known, keys.keyID(of: known) != keyID { return .failed(.accessDenied) }
-        guard keyID != 0 else { return sessions.open(nonce, label, at: time) }
-        guard let key = keys.key(keyID), !key.hasEnded(at: time),
+        guard keyID != 0 else { return sessions.open(nonce, label, at: time, date: date) }
+        guard let key = keys.key(keyID), !key.hasEnded(at: date),
             key.user == SessionID.none || key.user == known
         else { return .failed(.accessDenied) }
         let held = keys.sessionCounts[Tenant(key: keyID)]
@@ -181,7 +182,7 @@ extension MasterState {
             holding: format >= Feature.sessionShares.format ? held : 0,
             total: sessions.count, limit: Limits.sessions - Limits.keptSessions)
         guard known != nil || hasRoom else { return .failed(.busy) }
-        let outcome = sessions.open(nonce, label, at: time)
+        let outcome = sessions.open(nonce, label, at: time, date: date)
         if case .session(let session, _) = outcome, known == nil {
             keys.bind(session, to: key, &events)
         }
@@ -218,7 +219,7 @@ extension MasterState {
 
     /// Frees the locks of a fenced session, unless a successor is about to claim them (K31).
     mutating func confirmFence(of session: SessionID) {
-        if !predecessors.markFenced(session) { tree.freeLocks(of: session, at: time) }
+        if !predecessors.markFenced(session) { tree.freeLocks(of: session, at: date) }
     }
 
     /// Frees the write leases of the sessions that every set fences, up to a version of the list.

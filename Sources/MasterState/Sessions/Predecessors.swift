@@ -78,7 +78,7 @@ extension MasterState {
         case .finish:
             guard !earlier.contains(where: { tree.hasLongerOrphan($0) }) else { return .retry }
             predecessors.remove(of: session)
-            for old in earlier { tree.freeLocks(of: old, at: time) }
+            for old in earlier { tree.freeLocks(of: old, at: date) }
         }
         return .done
     }

@@ -90,15 +90,17 @@ package struct SessionTable: Sendable {
     // MARK: Lifetime
 
     /// Opens a session, or returns the live one with this nonce.
-    mutating func open(_ nonce: UInt64, _ label: String, at time: Timestamp) -> Outcome {
-        if let known = nonces[nonce] { return .session(known.session, time: time) }
+    mutating func open(_ nonce: UInt64, _ label: String, at time: Timestamp, date: Timestamp)
+        -> Outcome
+    {
+        if let known = nonces[nonce] { return .session(known.session, time: date) }
         guard records.count < Limits.sessions else { return .failed(.busy) }
         lastSession += 1
         let id = SessionID(rawValue: lastSession)
         records.insert(
             Session(id: id, nonce: nonce, label: label, deadline: time + Limits.sessionTerm))
         nonces.insert(Nonce(key: nonce, session: id))
-        return .session(id, time: time)
+        return .session(id, time: date)
     }
 
     mutating func renew(_ id: SessionID, at time: Timestamp) {

@@ -85,6 +85,11 @@ extension SetReplica {
     private mutating func mergeStates() {
         let states = peers.compactMap(\.state)
         guard states.count == peers.count else { return }
+        guard states.map(\.durable).reduce(prepared, max) >= required else {
+            resign()
+            phase = .waiting
+            return effects.append(.alarm("set \(set): no member has synced record \(required)"))
+        }
         let foreign = states.flatMap(\.starts).sorted {
             $0.configuration.epoch < $1.configuration.epoch
         }

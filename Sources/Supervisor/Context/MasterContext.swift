@@ -1,6 +1,7 @@
 // The inputs and outputs that all parts of a master share. The core passes this value to each part.
 
 package import Base
+import FileTree
 package import MasterState
 package import Wire
 
@@ -45,6 +46,8 @@ package struct MasterContext: Sendable {
     package var now = Instant.zero
     /// The timestamp of the commands that the leader proposes in this turn (M14).
     package var logTime = Timestamp.zero
+    /// The cell's date at `logTime` (M23).
+    @inline(__always) package var date: Timestamp { metadata.tree.calendar.date(at: logTime) }
     /// The protocol versions of connected peers. Clients of the current release have no entry.
     package var versions: [Peer: UInt16] = [:]
     package var random: SeededRandom

@@ -9,8 +9,8 @@ package enum Purpose: Hashable, Sendable {
     case register(ServerID)
     case changeSet(SetID)
     case schedule(VolumeID)
-    case createSet, confirm, operate, seed, skipRestore
-    case tick, checkpoint, fence, event, volumeStep, archive, exemption, eviction
+    case createSet, confirm, operate, seed, skipRestore, absentDisks
+    case tick, checkpoint, fence, event, volumeStep, archive, exemption, eviction, date
 }
 
 package struct Proposals: Sendable {

@@ -64,7 +64,7 @@ struct OrderWriter {
         let isCurrent = !cluster.servers.hasUnreadReports(server)
         let disks = isCurrent ? context.metadata.cluster.disks(of: server).map(\.id) : []
         var hasUnreported = false
-        for disk in disks where withSets {
+        for disk in disks where withSets && !cluster.servers.table.absent.contains(disk) {
             let own = cluster.sets.on(disk)
             hasUnreported = hasUnreported || own.unreportedCount > 0
             if !own.unconfigured.isEmpty, cluster.servers.inventory(of: server).isSettled {
@@ -119,12 +119,14 @@ struct OrderWriter {
     ) -> [SetView] {
         let unadopted = due.filter { set in
             guard let state = cluster.sets[set] else { return false }
-            // Outdated disks may have missed the epoch, and would then serve in it (C30).
             return state.report(from: disk, context)?.epoch != state.configuration.epoch
-                && !state.configuration.members.allSatisfy { state.isOutdated($0, context) }
         }
-        return unadopted.lazy.compactMap { cluster.servers.locate($0, context) }
-            .prefix(fitting: ServerOrders.bytesPerList)
+        return unadopted.lazy.compactMap { set in
+            var view = cluster.servers.locate(set, context)
+            view?.number = context.metadata.requiredNumber(of: set)
+            return view
+        }
+        .prefix(fitting: ServerOrders.bytesPerList)
     }
 
     /// Adds backfills and deletions of stray replicas. Returns the number of examined sets.

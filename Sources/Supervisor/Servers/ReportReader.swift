@@ -95,7 +95,8 @@ struct ReportReader: Sendable {
         _ slowDisks: inout SlowDiskDetector, _ context: inout MasterContext
     ) {
         SetAdoption.collectRestores(in: report, &cluster.sets.unknown, context)
-        for set in report.sets {
+        let isForeign = cluster.servers.rejectIfForeign(report, &context)
+        for set in report.sets where !isForeign {
             guard let index = report.disks.firstIndex(where: { $0.disk == set.disk }) else {
                 continue
             }

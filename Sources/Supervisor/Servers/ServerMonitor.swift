@@ -26,6 +26,7 @@ package struct ServerMonitor: Sendable {
     init(_ context: MasterContext) {
         (since, lastRegistration) = (context.now, context.now)
         table = ServerTable(context.metadata.cluster.serverRecords.map(\.id))
+        table.absent = Set(context.metadata.restore.absentDisks)
         backlog = ReportBacklog(
             replicas: context.metadata.cluster.setCount * context.metadata.cluster.widestSet)
     }
@@ -64,6 +65,21 @@ package struct ServerMonitor: Sendable {
         if isCopy { table.update(report.server) { $0.outdated = context.now } }
         return isCopy
     }
+
+    /// Returns true if the report's sets must be ignored, because they are another restore's (A9).
+    mutating func rejectIfForeign(_ report: ServerReport, _ context: inout MasterContext) -> Bool {
+        guard report.disks.contains(where: { table.absent.contains($0.disk) }) else { return false }
+        if table.read(report.server, { $0.isRefused }) == true { return true }
+        guard AbsentDisks.isForeign(report, context) else { return false }
+        table.update(report.server) { $0.isRefused = true }
+        context.report(
+            "\(name(of: report.server, context)) is refused, because another restore of this cell "
+                + "has used its disk; keep its directory, and start it with an empty one",
+            isAlarm: true)
+        return true
+    }
+
+    mutating func listAbsent(_ disks: [DiskID]) { table.absent = Set(disks) }
 
     /// Records the server and its disks, and registers them in the log if they have changed.
     mutating func recordHeading(
@@ -150,7 +166,7 @@ package struct ServerMonitor: Sendable {
         if inventory.hasGap {
             isWanted = report > 0 && backlog.admitRefill()
         } else if inventory.askedIn == 0,
-            context.metadata.restore.heldCount > 0
+            context.metadata.restore.heldCount > 0 || !table.absent.isEmpty
                 || context.supports(.pagedReports, .server(server))
         {
             // A server does not notice that the same master was reelected, so the leader must ask.

@@ -151,6 +151,8 @@ struct ServerTable: Sendable {
     private var ids: [ServerID]
     /// The registered servers by name; nil after a registration or removal, until the next round.
     private var names: [String: [ServerID]]?
+    /// The disks that count as down until their inventory has been checked (A9).
+    var absent: Set<DiskID> = []
     /// When a server last came up; nil once all servers have registered and reported their sets.
     private var arrival: Instant?
 
@@ -201,7 +203,7 @@ struct ServerTable: Sendable {
 
     /// Whether a disk can be used now; nil if its server has not been heard yet.
     func isUp(_ disk: DiskRecord, now: Instant) -> Bool? {
-        guard let index = index(of: disk.server) else { return false }
+        guard let index = index(of: disk.server), !absent.contains(disk.id) else { return false }
         guard states[index].heard != nil else { return nil }
         return states[index].isHeard(now) && !states[index].isRefused
             && states[index].isHeard(disk.id, now)

@@ -151,9 +151,10 @@ enum Reconfiguration {
         // If all members are damaged, one may still become the primary and repair itself from the
         // others or the learner. This requires that no member leaves or lacks records.
         let isComplete =
-            old.members.allSatisfy(members.contains) && present.allSatisfy { !$0.lacksRecords }
+            old.members.allSatisfy(members.contains)
+            && !present.contains { $0.hasRot && $0.lacksRecords }
         let eligible = present.filter {
-            old.members.contains($0.disk) && !state.isOutdated($0.disk, context)
+            old.members.contains($0.disk) && !state.mayBeOutdated($0.disk, context)
         }
         let sound = eligible.filter { !$0.hasRot }
         let candidates = acceptsLoss || isComplete && sound.isEmpty ? eligible : sound

@@ -48,7 +48,11 @@ enum SetAdoption {
         let (old, order) = (state.configuration, context.metadata.restore.adoption)
         guard order != .notOrdered else { throw Obstacle(reason: .notOrdered) }
         if let unreported { throw Obstacle(reason: .notReported(unreported)) }
-        if repeatsRestore(cluster, context) { throw Obstacle(reason: .goesOn) }
+        if repeatsRestore(cluster, context) || cluster.conditions.awaitsAbsentList
+            || cluster.conditions.adoption != order
+        {
+            throw Obstacle(reason: .goesOn)
+        }
         let replicas = state.reports(context).filter { cluster.servers.isUsable($0.disk, context) }
         let best = replicas.max { $0.epoch < $1.epoch }
         let base = max(old.epoch, best?.epoch ?? .none)
@@ -115,7 +119,9 @@ enum SetAdoption {
     /// Whether new set IDs cannot collide with sets on the disks (S8). A collision is possible if
     /// the masters started on empty disks, or from a dump that was restored before.
     static func hasUnusedSetIDs(_ cluster: LiveCluster, _ context: MasterContext) -> Bool {
-        if repeatsRestore(cluster, context) || awaitsTraces(cluster.servers, context) {
+        if repeatsRestore(cluster, context) || awaitsTraces(cluster.servers, context)
+            || AbsentDisks.awaitsList(cluster.servers, context)
+        {
             return false
         }
         if context.metadata.cluster.setCount == 0 || context.metadata.restore.awaitsOperator,

@@ -79,22 +79,20 @@ extension SetState {
         } ?? false
     }
 
-    /// Whether a member has restarted without records that clients have synced (C30). A member that
-    /// has not reported the set counts as empty.
-    func isOutdated(_ disk: DiskID, _ context: MasterContext) -> Bool {
-        guard !isInSameRun(disk, context) || missedEpoch(disk, context),
-            configuration.members.contains(disk), held == nil, !configuration.isLost,
-            let logged = context.metadata.cluster.set(id), !logged.isNumberWaived
-        else { return false }
-        return report(from: disk, context)?.prepared ?? .none < logged.number
+    /// Whether a member has yet to show that it has all records that clients have synced (C30).
+    /// A member that has not reported the set counts as empty.
+    func mayBeOutdated(_ disk: DiskID, _ context: MasterContext) -> Bool {
+        guard configuration.members.contains(disk), held == nil else { return false }
+        let replica = report(from: disk, context)
+        // Reports lag behind writes, but every write waits for a member that has caught up.
+        let hasCaughtUp = replica?.epoch == configuration.epoch && replica?.lacksRecords == false
+        if isInSameRun(disk, context), hasCaughtUp || condition.isPrimaryServing { return false }
+        return replica?.prepared ?? .none < context.metadata.requiredNumber(of: id)
     }
 
-    /// Whether the primary has failed before a member started the epoch. A member that has entered
-    /// this epoch after a restart has then received none of the records that it lacked.
-    private func missedEpoch(_ disk: DiskID, _ context: MasterContext) -> Bool {
-        let primary = configuration.primary
-        return disk != primary && replica(on: disk)?.epoch ?? .none < configuration.epoch
-            && (!isInSameRun(primary, context) || context.faults.downSince(primary) != nil)
+    /// As `mayBeOutdated`, but false while a late report can be the explanation.
+    func isOutdated(_ disk: DiskID, _ context: MasterContext) -> Bool {
+        mayBeOutdated(disk, context) && (!isInSameRun(disk, context) || isBlocked(context))
     }
 
     /// Whether a replica needs another one, or an operator's consent, before its set can use it.

@@ -15,7 +15,7 @@ package struct SetReport: Hashable, Coded {
     package var prepared: RecordNumber
     /// Records that are damaged there: it must not become primary.
     package var hasRot: Bool
-    /// Of some of them nothing is known, not even which bytes of which file they had.
+    /// Some records are entirely unknown there, because of damage or until it has caught up.
     package var lacksRecords: Bool
     /// It is primary of `epoch`, has reconciled, and serves.
     package var isServing: Bool
