@@ -152,10 +152,10 @@ package struct MasterState: Sendable {
     private mutating func tick() {
         for session in sessions.expired(at: time) { expire(session) }
         tree.sealDrops(except: archive.pins.contains)
-        for server in settings.endServerMaintenance(at: time) {
+        for server in settings.endServerMaintenance(at: date) {
             cluster.note(.restEnded, of: server, &events)
         }
-        settings.endMutesAndMasterMaintenance(at: time, &events)
+        settings.endMutesAndMasterMaintenance(at: date, &events)
         if format >= Feature.keyRenewal.format {
             keys.retainExpired(at: date, format: format, &events)
         }
@@ -201,12 +201,13 @@ package struct MasterState: Sendable {
         return .done
     }
 
-    /// Keys keep their remaining time. Other deadlines are in the log's time.
+    /// Keys, maintenance and mutes keep their remaining time.
     private mutating func correctDate(to new: Timestamp) {
         let step = new - date
         tree.correctDate(to: new, by: step)
         guard step < .zero || step > Limits.clockTolerance else { return }
         keys.postponeDeadlines(by: step)
+        settings.postponeDeadlines(by: step)
         events.advance(to: new, format: format)
         let seconds = UInt64(max(step, step * -1).wholeSeconds)
         events.note(.dateCorrected, seconds, step < .zero ? "back" : "forward")
@@ -241,7 +242,7 @@ extension MasterState {
     /// The settings, maintenance windows and mutes, with the log time.
     package var cellFacts: CellFacts {
         var facts = settings.facts
-        facts.time = time
+        facts.time = date
         return facts
     }
     /// The chunk servers that are in maintenance now.

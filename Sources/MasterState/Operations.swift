@@ -45,7 +45,7 @@ extension MasterState {
                 expire(session)
             case .configure(let values): try configure(values)
             case .rest(let server, let seconds): try setMaintenance(of: server, seconds)
-            case .mute(let code, let seconds): try settings.mute(code, seconds, at: time, &events)
+            case .mute(let code, let seconds): try settings.mute(code, seconds, at: date, &events)
             case .allow(let key):
                 guard (try? tree.attributes(of: key.root))?.kind == .directory else {
                     throw Refusal(.badSetting, 0)
@@ -55,7 +55,7 @@ extension MasterState {
             case .setGoal(let goal): try settings.setGoal(goal, &events)
             case .setTrashHours(let hours): try settings.setTrashHours(hours, &events)
             case .maintainMaster(let master, let seconds):
-                try settings.setMaintenance(of: master, seconds, at: time, &events)
+                try settings.setMaintenance(of: master, seconds, at: date, &events)
             case .renewKey(let name, let seconds):
                 try keys.renew(name, seconds, at: date, format: format, &events)
             }
@@ -92,7 +92,7 @@ extension MasterState {
         try cluster.require(server)
         let wasResting = resting.contains { $0.server == server }
         settings.setMaintenance(
-            of: server, until: seconds > 0 ? time + .seconds(Int64(seconds)) : nil)
+            of: server, until: seconds > 0 ? date + .seconds(Int64(seconds)) : nil)
         if seconds > 0 || wasResting {
             cluster.note(seconds > 0 ? .resting : .restEnded, of: server, &events)
         }

@@ -91,7 +91,7 @@ private func expectNoFailure(
     @Test("Replica sets lose nothing they acknowledged and show nothing older, under any faults")
     func replicas() async throws {
         try await expectNoFailure(
-            "replicas", from: 200_144, count: 160, batch: 20,
+            "replicas", from: 200_144, count: 280, batch: 20,
             probes: [
                 "write-acknowledged", "second-epoch", "restarted", "disk-broke", "scrub-passed",
                 "scrub-found", "scrub-repaired", "copies-compared", "members-lost",

@@ -57,6 +57,15 @@ private struct Deletions {
         #expect(deleted.chosen("index.lock") == ["index.lock"])
     }
 
+    @Test("The last removal stays the last when the date is set back")
+    func correctedDate() {
+        var deleted = Deletions()
+        deleted.remove("first", removal: 1)
+        deleted.now = .zero
+        deleted.remove("second", removal: 2)
+        #expect(deleted.chosen(isLast: true) == ["second"])
+    }
+
     @Test("A journal returns only with the database that needed it")
     func journals() {
         var deleted = Deletions()

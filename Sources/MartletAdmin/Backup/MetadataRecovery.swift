@@ -81,13 +81,13 @@ package struct MetadataRecovery: PlainReport {
                 + "cell, or restore a file of martlet meta dump" + details)
     }
 
-    private var age: UInt64 { UInt64((now - recovered.state.time).wholeSeconds) }
+    private var age: UInt64 { UInt64((now - recovered.state.date).wholeSeconds) }
 
     package var text: String {
         let counts = recovered.state.counts
         let lines = [
             "recovered slot \(recovered.slot) from archive \(recovered.archive): \(file)",
-            "last change  \(Amounts.time(recovered.state.time)), \(Amounts.duration(age)) ago",
+            "last change  \(Amounts.time(recovered.state.date)), \(Amounts.duration(age)) ago",
             "files        \(counts.files), with \(Amounts.human(counts.fileBytes))",
             "directories  \(counts.directories)",
         ]
@@ -99,7 +99,7 @@ package struct MetadataRecovery: PlainReport {
     package var json: JSON {
         JSON([
             "schema": 1, "archive": "\(recovered.archive)", "slot": recovered.slot.rawValue,
-            "time": Amounts.time(recovered.state.time), "age_seconds": age,
+            "time": Amounts.time(recovered.state.date), "age_seconds": age,
             "files": recovered.state.counts.files,
             "directories": recovered.state.counts.directories, "unread": unread,
             "other_archives": others.map { "\($0.id)" }, "warnings": warnings,

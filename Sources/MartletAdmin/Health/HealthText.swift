@@ -221,7 +221,8 @@ struct HealthText {
                 + Self.lossAdvice
         case .diskUnused: return "correct that, or omit the --disk; then restart the server"
         case .noInodes: return "remove other programs' files from that file system (df -i)"
-        case .clockSkew: return "correct that clock, and enable NTP (timedatectl set-ntp true)"
+        case .clockSkew:
+            return "find the wrong clock with date, and enable NTP (timedatectl set-ntp true)"
         case .serverFlapping:
             return
                 "check that host's cable, switch port and MTU; restarting the server ends its pause"

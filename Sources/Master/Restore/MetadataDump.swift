@@ -111,7 +111,7 @@ package struct MetadataDump: Sendable {
     package var masterIDs: [MasterID] { masters.membership.members.map(\.id) }
 
     /// The timestamp of the last change in the dump.
-    package var time: Timestamp { state.time }
+    package var time: Timestamp { state.date }
     package var files: UInt64 { state.counts.files }
     package var directories: UInt64 { state.counts.directories }
     /// The total size of all files.

@@ -255,11 +255,11 @@ struct VolumeScheduler: Sendable {
     /// second, because disks report freed space late.
     mutating func finishStep(_ context: MasterContext) {
         let state = context.metadata
-        expiries.endStep(state.tree, at: state.time)
+        expiries.endStep(state.tree, at: state.date)
         let hasMore =
             state.tree.hasSteps || !expiries.isEmpty
             || state.tree.hasExpired(
-                at: state.time, format: state.format, isShortOfSpace: false, scope: expiries.scope)
+                at: state.date, format: state.format, isShortOfSpace: false, scope: expiries.scope)
         steps.end(hasMore: hasMore, now: context.now)
     }
 

@@ -97,7 +97,7 @@ package struct ClusterReport {
             let isOutdated = state.outdated.map { context.now - $0 < Limits.serverSilence } ?? false
             return ServerStatus(
                 id: record.id, name: record.name, rack: record.rack, address: record.address,
-                isUp: state.isUp, isRefused: state.isRefused || isOutdated,
+                isUp: state.isUp, isRefused: state.isRefused && state.isUp || isOutdated,
                 disks: servers.knownDisks(of: record.id, context),
                 lost: map.disks(of: record.id).filter(servers.isLost).map(\.id),
                 silence: away?.length.wholeSeconds ?? 0, isSilentLonger: away?.isLonger ?? false,

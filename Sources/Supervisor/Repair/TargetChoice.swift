@@ -172,7 +172,7 @@ extension Repairer {
                         && context.departures.wasLeaving(disk.id, at: state.record.memberLeft)
                 }
         }
-        return away.map { $0.until - context.logTime }.max() ?? .zero
+        return away.map { $0.until - context.date }.max() ?? .zero
     }
 
     /// The longest remaining maintenance time of the down servers that have no member of the set.
@@ -184,11 +184,11 @@ extension Repairer {
     {
         let homes = Set(set.members.compactMap { context.disk($0)?.server.unit })
         let away = context.metadata.resting.filter { rest in
-            rest.until > context.logTime && servers.table.read(rest.server) { $0.isUp } == false
+            rest.until > context.date && servers.table.read(rest.server) { $0.isUp } == false
                 && !homes.contains(rest.server.unit)
         }
         let possible = set.members.count + Set(away.map(\.server.unit)).count
         guard set.acceptsWrites, !context.goal(of: set).isShort(possible) else { return nil }
-        return away.map { $0.until - context.logTime }.max()
+        return away.map { $0.until - context.date }.max()
     }
 }

@@ -38,12 +38,24 @@ package struct RemovalHistory: Sendable {
     package private(set) var items: [Item]
 
     package init(_ entries: [DeletedEntry]) {
-        items = entries.sorted { ($0.file.time, $0.file.key) < ($1.file.time, $1.file.key) }.map {
+        items = Self.inOrder(entries).map {
             let names = $0.file.path.split(separator: UInt8(ascii: "/")).map(Array.init)
             return Item(entry: $0, names: names, kind: names.last.flatMap(TemporaryKind.init))
         }
         numberRemovals()
         markTemporary()
+    }
+
+    /// Sorts by date, because journals reach the log late. Where the date was set back (M23), the
+    /// order of the log counts.
+    private static func inOrder(_ entries: [DeletedEntry]) -> [DeletedEntry] {
+        var (corrections, last) = (0, Timestamp.zero)
+        let ranked = entries.sorted { $0.file.key.number < $1.file.key.number }.map { entry in
+            if entry.file.time + Limits.clockTolerance < last { corrections += 1 }
+            last = entry.file.time
+            return (rank: (corrections, last, entry.file.key), entry: entry)
+        }
+        return ranked.sorted { $0.rank < $1.rank }.map(\.entry)
     }
 
     /// Clients of older releases name no remover. Their removals end with a pause, or with a file
@@ -104,7 +116,7 @@ package struct RemovalHistory: Sendable {
     /// Whether the database needed the journal when it was removed. Any other journal corrupts it.
     private static func isJournal(_ journal: Item, of database: Item) -> Bool {
         let (origin, removed) = (journal.entry.origin, database.entry.file.time)
-        if journal.entry.file.time > removed {
+        if journal.entry.file.key.number > database.entry.file.key.number {
             return !origin.isTemporary && journal.attributes.born <= removed
         }
         guard journal.removal == database.removal else { return false }

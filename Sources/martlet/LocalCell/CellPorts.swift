@@ -46,6 +46,6 @@ enum CellPorts {
             .refusedAsUnsafe,
             "\(folder.path) is a copy of a cell that is running on this machine "
                 + "(\(member.name) answers at \(member.address)): stop that cell first, or use it "
-                + "instead")
+                + "instead. If you started that master by hand, stop it first")
     }
 }
