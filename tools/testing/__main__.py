@@ -11,7 +11,7 @@ import sys
 from typing import IO
 
 from . import quick, stages
-from .jobs import ROOT, Job, Stage
+from .jobs import PROGRAMS, ROOT, Job, Stage
 from .records import PASSED, Records, Tree
 from .runner import Runner
 
@@ -97,7 +97,7 @@ def environment() -> dict[str, str]:
     """The caller's MARTLET_CELL and similar variables must not reach a test."""
     variables = {name: text for name, text in os.environ.items() if not name.startswith("MARTLET")}
     return variables | {
-        "MARTLET": f"{BUILD}/release/martlet",
+        "MARTLET": str(ROOT / PROGRAMS / "martlet"),
         "MARTLET_PACKAGE": f"{BUILD}/package.json",
         "PATH": f"{os.environ['PATH']}:{BUILD}/prometheus/usr/bin",
         "PYTHONDONTWRITEBYTECODE": "1",

@@ -6,6 +6,9 @@ from enum import Enum
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
+# A stable link to the built programs. Each build removes the link .build/release for a moment, and
+# builds run beside tests.
+PROGRAMS = ".build/programs"
 
 # Returns the description of something that the machine lacks, or None.
 Need = Callable[[], str | None]

@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import cache
 
 from . import machine, swift
-from .jobs import ROOT, Job, Load, Stage
+from .jobs import PROGRAMS, ROOT, Job, Load, Stage
 from .records import Tree
 from .swift import CLUSTER, EVERYTHING, MANUAL, MARTLET, PRODUCT, Test, build, shell, tests_job
 
@@ -147,7 +147,7 @@ def kubernetes() -> Iterator[Job]:
         yield script(
             group,
             Load.ALONE,
-            *("env", "MARTLET_CSI_PROGRAM=.build/release/martlet-csi"),
+            *("env", f"MARTLET_CSI_PROGRAM={PROGRAMS}/martlet-csi"),
             *("tools/check-kubernetes", group),
             reads=["Sources/martlet-csi", *(f"tools/{name}" for name in tools)],
             # Package.swift declares the driver only with MARTLET_CSI.

@@ -5,11 +5,12 @@ its run reports fewer tests than were found.
 """
 
 import re
+import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
 
-from .jobs import ROOT, Job, Load
+from .jobs import PROGRAMS, ROOT, Job, Load
 
 
 def within(folder: str, but: Sequence[str]) -> tuple[str, ...]:
@@ -87,19 +88,17 @@ def shell(script: str) -> tuple[str, ...]:
     return ("bash", "-ec", script)
 
 
-def build(product: str, *variables: str) -> Job:
+def build(product: str, *variables: str, then: str = "") -> Job:
     """Without --product, SwiftPM also builds the example programs of the dependencies."""
-    return Job(product, ("env", *variables, "tools/build", "--product", product), Load.BUILD)
+    script = f"""{shlex.join(("env", *variables, "tools/build", "--product", product))}
+        [[ {PROGRAMS} -ef .build/release ]] || ln -sfT "$(readlink .build/release)" {PROGRAMS}
+        {then}"""
+    return Job(product, shell(script), Load.BUILD)
 
 
 BUNDLE = build("martletPackageTests")
 # `martlet --version` reads the commit from this file.
-MARTLET = Job(
-    "martlet",
-    shell("""tools/build --product martlet
-        git rev-parse --short HEAD >.build/release/martlet.commit || :"""),
-    Load.BUILD,
-)
+MARTLET = build("martlet", then=f"git rev-parse --short HEAD >{PROGRAMS}/martlet.commit || :")
 # StyleTests compare the imports with it.
 DESCRIPTION = Job(
     "description",
@@ -159,7 +158,7 @@ def tests_job(
     """One process for tests of one module. `pattern` selects them, instead of their names."""
     module, groups = tests[0].module, sorted({test.group for test in tests})
     pattern = pattern or "|".join(re.escape(test.name + "(") for test in tests)
-    command = ["env", *variables, ".build/release/martletPackageTests.xctest"]
+    command = ["env", *variables, f"{PROGRAMS}/martletPackageTests.xctest"]
     command += ["--testing-library", "swift-testing", "--filter", f"^({pattern})"]
     return Job(
         name,

@@ -14,6 +14,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from . import stages, swift
+from .__main__ import environment
 from .jobs import ROOT, Job, Load, Stage
 from .records import FAILED, NOT_RUN, PASSED, Records, Tree
 from .runner import Runner, can_isolate
@@ -156,6 +157,11 @@ class TableTests(unittest.TestCase):
         names = {Path(path).name for path in job.reads}
         self.assertLessEqual({"LockTests.swift", "locks.py", "Cell.swift", "support.py"}, names)
         self.assertFalse({"LookupTests.swift", "lookups.py"} & names)
+
+    def test_no_test_uses_the_link_that_builds_replace(self) -> None:
+        texts = [" ".join(job.command) for _, job in self.jobs if job.load is not Load.BUILD]
+        texts += environment().values()
+        self.assertEqual([text for text in texts if ".build/release" in text], [])
 
     def test_few_jobs_read_the_manual(self) -> None:
         readers = {j.name for _, j in self.jobs if any(p.startswith(swift.MANUAL) for p in j.reads)}
