@@ -20,6 +20,7 @@ from support import (
     eventually,
     is_invalidating,
     martlet,
+    outlast,
     pass_ticks,
     pid,
     put,
@@ -307,7 +308,8 @@ def removed_directory():
     os.mkdir(a + "/d")
     held = os.open(b + "/d", os.O_RDONLY)
     os.rmdir(a + "/d")
-    pass_ticks()
+    # Until then, the mount takes a call on the descriptor for one that used a cached name.
+    outlast("the mount's trust in the last lookup", 0.03)
     os.chmod(held, 0o700)
     os.utime(held, (1, 2))
     os.setxattr(held, "user.a", b"1")
