@@ -36,7 +36,7 @@ install_packages() { # install_packages PACKAGE...: those that are missing
 # Debian's python3 is named by path because python3-venv belongs to it.
 install_python() { # install_python FOLDER REQUIREMENT...: into a virtual environment in .build
     local folder=$root/.build/$1
-    printf '%s\n' "${@:2}" | grep -qsvxFf "$folder/requirements" || [[ ! -e $folder/requirements ]] || return 0
+    [[ ! -e $folder/requirements ]] || printf '%s\n' "${@:2}" | grep -qvxFf "$folder/requirements" || return 0
     say "installing ${*:2} in $folder"
     { /usr/bin/python3 -m venv "$folder" && "$folder/bin/pip" install -q "${@:2}"; } >&2 ||
         fail "${*:2} could not be installed; pip needs access to a package index"
