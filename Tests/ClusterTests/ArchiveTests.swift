@@ -99,6 +99,7 @@ extension Cell {
             try cell.expectExit(0, ["meta", "adopt"], saying: "martlet meta recover")
             try cell.expectExit(2, ["health"], saying: "martlet meta discard")
             try cell.expectExit(9, ["meta", "discard", "--yes"], saying: "refers to these sets")
+            try cell.expectExit(9, ["meta", "discard"], saying: "written after the dump stay")
             let discard = ["meta", "discard", "--ignore-archive"]
             try cell.expectExit(9, discard, saying: "unknown to the masters")
             try cell.expectExit(2, ["health"], saying: "MASTERS_LOST_STATE")

@@ -73,6 +73,27 @@ extension Cell {
             try cell.awaitFinding("DATA_LOST", "/v/.snapshots/one/data")
             try cell.shell("m snapshot create /v two; " + replicate)
             #expect(try cell.martlet("cat", "/w/data").output == "new\n")
+            try cell.shell("m clone /v/.snapshots/one/data /v/copy; m snapshot remove /v one")
+            try cell.expect("m fsck", 4, "/v/copy")
+        }
+    }
+
+    @Test(
+        "A switch to a mirror that has lost data names the files",
+        .enabled(if: Scenario.isChosen("lost-mirror")))
+    func lostMirror() throws {
+        try Cell.withOneReplica { cell, _ in
+            let replicate = "m volume replicate /v --to \(cell.path):/w"
+            try cell.shell("m volume create /v --goal 3 --yes; m volume create /w; m put data /v")
+            try cell.shell("m snapshot create /v one")
+            #expect(try !cell.shell(replicate + " 2>&1").contains("lost data"))
+            try cell.kill(try cell.place(of: "/w/data").primary)
+            try cell.awaitFinding("SET_UNAVAILABLE")
+            try cell.shell("m set accept-loss --all --yes; m volume demote /v")
+            for command in [replicate, "m volume promote /w"] {
+                let output = try cell.shell(command + " 2>&1")
+                #expect(output.contains("in the mirror, 1 file lost data: /w/data."), "\(output)")
+            }
         }
     }
 
@@ -264,7 +285,7 @@ extension Cell {
                 """)
             try cell.expect("echo late > mnt/v/d/late", 1, "Read-only")
             try cell.expect("head -c 500K /dev/zero > mnt/w/d/over", 1, "quota")
-            try cell.expect("m volume replicate \(there)", 9, "the target, /w in the cell at")
+            try cell.expect("m volume replicate \(there)", 9, "target, /w in the cell \(cell.path)")
             try cell.shell("rm mnt/w/d/over; m volume demote /w; m volume replicate \(back)")
             try cell.expectEqual("mnt/v", "mnt/w")
             try cell.shell("m volume promote /v; test -e mnt/v/d/.snapshots/own/gone")

@@ -13,7 +13,7 @@ private final class RestoredCell {
     private(set) var audit = RestoreAudit()
     private let (server, disk) = (ServerID(rawValue: 1), DiskID(rawValue: 1))
     private let (set, incarnation) = (SetID(rawValue: 1), Incarnation(rawValue: 1))
-    private var session = SessionID.none
+    private(set) var session = SessionID.none
     private var number = RequestNumber(rawValue: 0)
     private var now = Instant.zero
     /// What the server says about the chunks of each file.
@@ -41,7 +41,9 @@ private final class RestoredCell {
             (session, number) = (id, RequestNumber(rawValue: 0))
         }
         number = number.next
-        return apply(.client(session, number: number, firstIncomplete: number, change))
+        let outcome = apply(.client(session, number: number, firstIncomplete: number, change))
+        if case .volume(let change) = change { audit.didApply(change, outcome, metadata) }
+        return outcome
     }
 
     @discardableResult
@@ -180,6 +182,28 @@ struct RestoreAuditTests {
             try cell.metadata.tree.chain(of: deleted, index: 0).frozen.map(\.bounds.mustExist) == [
                 true
             ])
+        #expect(cell.audit.losses(after: 0, in: cell.metadata).unchecked == 1)
         #expect(try cell.run().names == ["/deleted"])
+    }
+
+    @Test("A snapshot's loss is listed while its removed file is open, and passes to its clones")
+    func clones() throws {
+        let (cell, volume) = (RestoredCell(), VolumeID(rawValue: 1))
+        let snapshot = BarrierNumber(rawValue: 1)
+        cell.convert()
+        let file = try cell.add("file", .absent)
+        #expect(cell.change(.volume(.snapshot(volume, name: "s", .manual, identity: 1))) == .done)
+        try cell.restore()
+        cell.change(.renewSession)
+        #expect(try cell.run().names == ["/file"])
+        cell.change(.unlink(parent: .root, name: Array("file".utf8), holders: [cell.session]))
+        #expect(try cell.run().names == ["/.snapshots/s/file"])
+        cell.change(.releaseOrphans([file]))
+        #expect(try cell.run().names == ["/.snapshots/s/file"])
+        let copy = CloneItem(file.inSnapshot(snapshot), .create, .root, name: Array("copy".utf8))
+        cell.change(.volume(.clone([copy])))
+        cell.change(.volume(.removeSnapshot(snapshot)))
+        #expect(cell.audit.losses(after: 0, in: cell.metadata).unchecked == 1)
+        #expect(try cell.run().names == ["/copy"])
     }
 }

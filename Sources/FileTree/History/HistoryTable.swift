@@ -184,12 +184,15 @@ package struct HistoryTable: Sendable {
     func content(of file: InodeID, in snapshot: BarrierNumber) -> RowHead? {
         Self.first(in: contents, from: RowKey(file, RowKey.content, snapshot))
     }
+    /// The inode rows of all objects that have had a slot.
+    func versions(at slot: Int) -> [InodeRow] {
+        let subject = InodeID(rawValue: UInt64(slot))
+        return inodes.elements(from: RowKey(subject, RowKey.inode, .none))
+            .prefix { $0.key.subject == subject }
+    }
     /// The content rows of all files that have had a slot.
     func contents(at slot: Int) -> [RowHead] {
-        let subject = InodeID(rawValue: UInt64(slot))
-        let versions = inodes.elements(from: RowKey(subject, RowKey.inode, .none))
-            .prefix { $0.key.subject == subject }
-        return Set(versions.map { $0.version.inode }).sorted().flatMap { file in
+        Set(versions(at: slot).map { $0.version.inode }).sorted().flatMap { file in
             contents.elements(from: RowKey(file, RowKey.content, .none))
                 .prefix { $0.key.subject == file }
         }

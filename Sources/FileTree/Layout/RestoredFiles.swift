@@ -4,6 +4,7 @@ package import Base
 
 /// An inode slot that refers to chunks from before the last restore, or in a lost set.
 package struct RestoredFile: Sendable {
+    /// For a file without a name, its number in a snapshot that shares its content.
     package var inode: InodeID
     package var size: UInt64
     package var changed: Timestamp
@@ -17,8 +18,10 @@ package struct RestoredFile: Sendable {
     package var layers: [ChunkLayer]
     /// The same for the layers that only snapshots see, each with a file in such a snapshot.
     package var historical: [(layer: ChunkLayer, file: InodeID)]
-    /// The slot has a deleted file, whose chunks count only once it is restored.
-    package var isDeleted: Bool
+    /// The number of chunks and layers that count only once the file has a name again.
+    package var hiddenCount = 0
+
+    package var isHidden: Bool { hiddenCount > 0 }
 }
 
 extension FileTree {
@@ -80,22 +83,41 @@ extension FileTree {
         var file = RestoredFile(
             inode: inode, size: record.size, changed: record.changed,
             truncation: record.truncation, isSparse: record.flags.contains(.sparse),
-            tracksHoles: record.born != .zero, chunks: [], layers: [], historical: [],
-            isDeleted: record.kind == .file && record.links == 0 && deleted.row(of: inode) != nil)
-        if record.kind == .file, record.links > 0, record.size > 0 {
+            tracksHoles: record.born != .zero, chunks: [], layers: [], historical: [])
+        if record.kind == .file, record.size > 0 {
             let count = UInt32((record.size - 1) / UInt64(Limits.chunk) + 1)
             file.chunks = layout(slot, first: 0, count: count).chunks.filter {
                 $0.chunk.version < firstTruncation || isLost($0.set)
             }
             file.layers = layers.references(of: inode).flatMap { frozenLayers(from: $0.target) }
                 .filter { $0.bounds.mustExist || isLost($0.set) }
+            if record.links == 0, let snapshot = snapshot(sharingContentOf: slot) {
+                file.inode = inode.inSnapshot(snapshot)
+            } else if record.links == 0 {
+                file.hiddenCount = file.chunks.count + file.layers.count
+                (file.chunks, file.layers) = ([], [])
+            }
         }
         if history.count > 0 {
             file.historical = historicalLayers(at: slot, besides: Set(file.layers.map { $0.chunk }))
                 .filter { $0.layer.bounds.mustExist || isLost($0.layer.set) }
         }
         let isEmpty = file.chunks.isEmpty && file.layers.isEmpty && file.historical.isEmpty
-        return isEmpty && !file.isDeleted ? nil : file
+        return isEmpty && !file.isHidden ? nil : file
+    }
+
+    /// A removed file that is still open has no content row, so snapshots read its live chunks.
+    private func snapshot(sharingContentOf slot: Int) -> BarrierNumber? {
+        let inode = inodes.id(slot)
+        return history.versions(at: slot).filter { $0.version.inode == inode }
+            .compactMap { newestSnapshot(seeing: $0.head) }
+            .first { history.content(of: inode, in: $0) == nil }
+    }
+
+    private func newestSnapshot(seeing row: RowHead) -> BarrierNumber? {
+        let next = BarrierNumber(rawValue: row.owner.rawValue + 1)
+        let snapshot = snapshots.newest(covering: row.volume, before: next, volumes)
+        return snapshot > row.from ? snapshot : nil
     }
 
     private func historicalLayers(at slot: Int, besides live: Set<ChunkID>)
@@ -103,9 +125,7 @@ extension FileTree {
     {
         var (seen, found) = (live, [(layer: ChunkLayer, file: InodeID)]())
         for row in history.contents(at: slot) {
-            let next = BarrierNumber(rawValue: row.owner.rawValue + 1)
-            let snapshot = snapshots.newest(covering: row.volume, before: next, volumes)
-            guard snapshot > row.from else { continue }
+            guard let snapshot = newestSnapshot(seeing: row) else { continue }
             for reference in layers.references(of: row.key.subject, through: row.key.through) {
                 for (chunk, length) in layers.chain(from: reference.target) {
                     guard seen.insert(chunk.key).inserted else { break }

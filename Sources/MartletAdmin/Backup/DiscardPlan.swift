@@ -16,6 +16,8 @@ package struct DiscardPlan {
     private var archives: [ArchiveCatalog.Archive] = []
     /// Archives that stay, because they may have changes that the dump lacks.
     private var kept: [ArchiveCatalog.Archive] = []
+    /// An archive may refer to the chunks that no file of the dump has, so they stay.
+    private var keepsOrphans = false
     /// Why the plan must not be carried out.
     package private(set) var obstacle: MartletError?
 
@@ -52,9 +54,9 @@ package struct DiscardPlan {
                     + "them up with --ignore-archive")
         }
         // Any archive that may have later files may also refer to these chunks.
-        if ignoresArchive || kept.isEmpty && archives.allSatisfy({ $0.id.restores == 0 }) {
-            orphans = try survey.orphans(limit: Self.orphanLimit, admin)
-        }
+        keepsOrphans =
+            !ignoresArchive && (!kept.isEmpty || archives.contains { $0.id.restores > 0 })
+        if !keepsOrphans { orphans = try survey.orphans(limit: Self.orphanLimit, admin) }
         if !ignoresArchive, !isEmpty, !survey.failures.isEmpty {
             refuse(
                 "a chunk server that does not answer may hold a newer archive ("
@@ -83,10 +85,16 @@ package struct DiscardPlan {
 
     /// One line for each set and archive.
     package var lines: [String] {
-        let chunks = orphans.isEmpty ? [] : ["\(orphans.count) chunks: in no file of the dump"]
-        return chunks + sets.map { "set \($0): unknown to the masters" }
-            + archives.map { "archive \($0.id): from before the restore, up to slot \($0.end)" }
-            + kept.map { "archive \($0.id) stays: it may have changes that the dump lacks" }
+        var lines = orphans.isEmpty ? [] : ["\(orphans.count) chunks: in no file of the dump"]
+        lines += sets.map { "set \($0): unknown to the masters" }
+        lines += archives.map { "archive \($0.id): from before the restore, up to slot \($0.end)" }
+        lines += kept.map { "archive \($0.id) stays: it may have changes that the dump lacks" }
+        if keepsOrphans {
+            lines.append(
+                "chunks that were written after the dump stay, because an archive may have their "
+                    + "files. If you will not recover those, add --ignore-archive")
+        }
+        return lines
     }
 
     /// Returns the result as text. A repetition after an interruption finds what is left.

@@ -174,6 +174,8 @@ struct HealthText {
         case .writesFail:
             return "remove files; martlet trash empty; add a chunk server, then run martlet "
                 + "rebalance plan"
+                + (overview.archive.restoredFrom == nil
+                    ? "" : "; martlet meta discard lists the data that the restore left behind")
         case .serverDown: return nextForDown(finding.servers)
         case .serverRefused:
             return
@@ -284,7 +286,7 @@ struct HealthText {
             return start + "; after the repair delay, its replicas are rebuilt on other servers"
         }
         return start
-            + "; its replicas have been rebuilt, so if it will not return, run martlet chunkserver "
+            + "; no replica set needs it, so if it will not return, run martlet chunkserver "
             + "remove \(overview.handle(of: free))"
     }
 

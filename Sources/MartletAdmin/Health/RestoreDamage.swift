@@ -2,7 +2,7 @@
 
 import Base
 import Glibc
-import MartletKit
+package import MartletKit
 import Platform
 package import Wire
 
@@ -52,6 +52,18 @@ package struct RestoreDamage {
         }
     }
 
+    /// A mirror that has lost data still receives snapshots, because those bring only changes.
+    package static func warning(forMirror path: RemotePath, _ admin: Admin) throws(MartletError)
+        -> String?
+    {
+        let files = try RestoreDamage(admin, all: true).lost.filter {
+            $0.path.split(separator: UInt8(ascii: "/")).map(Array.init).starts(with: path.names)
+        }
+        guard !files.isEmpty else { return nil }
+        return "in the mirror, \(RestoreDamage(files: files).cause). Keep the source, and run "
+            + "martlet health in the mirror's cell"
+    }
+
     var isClean: Bool { count == 0 && unchecked == 0 }
     var cause: String {
         let names = lost.prefix(20).map(\.name.printable)
@@ -64,7 +76,8 @@ package struct RestoreDamage {
             + "(martlet put --force)"
             + (lost.contains(where: \.inode.isHistorical)
                 ? "; remove the snapshots that have such files (martlet snapshot remove)" : "")
-            + "; a mirror needs a full stream (martlet snapshot send, snapshot receive --force)"
+            + "; a mirror needs a new snapshot as a full stream (martlet snapshot send, snapshot "
+            + "receive --force)"
     }
 
     var progress: String? {

@@ -175,6 +175,9 @@ extension Leader {
         supervisor.didApply(action, outcome, &context)
         if context.metadata.tree.hasVolumes {
             permits.ledger.didApply(action, &supervisor.cluster, context)
+            if context.metadata.needsAudit, case .client(_, _, _, .volume(let change)) = action {
+                audit.didApply(change, outcome, context.metadata)
+            }
         }
         guard let proposed else { return }
         switch requests.finish(proposed) {

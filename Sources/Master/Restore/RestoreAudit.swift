@@ -9,6 +9,7 @@
 //  1. At most `AuditRequest.limit` probes are in flight, and each step does bounded work.
 //  2. A file counts as unchecked until primaries have answered for it.
 //  3. A cell that was never restored sends nothing.
+//  4. Only a clone can bring a lost chunk to an intact file. Its target is then probed again.
 
 package import Base
 import FileTree
@@ -16,7 +17,7 @@ package import MasterState
 package import Wire
 
 package struct RestoreAudit: Sendable {
-    private enum Verdict { case unchecked, intact, suspect, lost, deleted }
+    private enum Verdict { case unchecked, intact, suspect, lost, hidden }
     private struct Finding {
         var slot: Int
         var verdict = Verdict.unchecked
@@ -38,6 +39,8 @@ package struct RestoreAudit: Sendable {
     private var findings: [Finding] = []
     private var counts: [Verdict: Int] = [:]
     private var recheckCursor = 0
+    /// The inode slots that join `findings` as unchecked when the next cycle begins.
+    private var revisits: Set<Int> = []
 
     /// The files being probed, each with its index in `findings` if it has one.
     private var batch: [(file: RestoredFile, finding: Int?)] = []
@@ -104,6 +107,25 @@ package struct RestoreAudit: Sendable {
         }
     }
 
+    /// Notes the files that a change has cloned or undeleted.
+    package mutating func didApply(
+        _ change: VolumeChange, _ outcome: Outcome, _ metadata: MasterState
+    ) {
+        guard let unvisited else { return }
+        let files: [InodeID] =
+            switch (change, outcome) {
+            case (.clone, .cloned(let files)): files
+            case (.cloneContent, .opened(let file, _)), (.undelete, .entry(let file)),
+                (.restoreDeleted, .entry(let file)):
+                [file.inode]
+            default: []
+            }
+        for slot in files.map({ Int($0.slot) })
+        where !unvisited.contains(slot) && metadata.auditedFile(at: slot) != nil {
+            revisits.insert(slot)
+        }
+    }
+
     // MARK: Choosing files
 
     private mutating func scan(_ metadata: MasterState) {
@@ -118,12 +140,7 @@ package struct RestoreAudit: Sendable {
     }
 
     private mutating func recheck(_ metadata: MasterState) {
-        if recheckCursor == findings.count {
-            if counts.removeValue(forKey: .intact) != nil {
-                findings.removeAll { $0.verdict == .intact }
-            }
-            recheckCursor = 0
-        }
+        if recheckCursor == findings.count { beginCycle() }
         var work = 0
         while work < Self.stride, recheckCursor < findings.count {
             let finding = findings[recheckCursor]
@@ -131,15 +148,36 @@ package struct RestoreAudit: Sendable {
             if let file,
                 finding.verdict == .unchecked || file.changed != finding.changed
                     || finding.chunk != nil && file.loss(of: finding.chunk) == nil
-                    || finding.verdict == .deleted && !file.isDeleted
+                    || finding.verdict == .hidden && !file.isHidden
             {
                 add(file, finding: recheckCursor, metadata)
             } else if file == nil {
                 record(Finding(slot: finding.slot, verdict: .intact), at: recheckCursor)
             }
-            work += 1 + (file.map { $0.chunks.count + $0.allLayers.count } ?? 0)
+            work += 1 + (file.map { $0.chunks.count + $0.allLayers.count + $0.hiddenCount } ?? 0)
             recheckCursor += 1
         }
+    }
+
+    private mutating func beginCycle() {
+        var added: [Finding] = []
+        for slot in exchange(&revisits, with: []).sorted() {
+            let index = firstFinding(after: UInt64(slot)) - 1
+            if index >= 0, findings[index].slot == slot {
+                record(Finding(slot: slot), at: index)
+            } else {
+                added.append(Finding(slot: slot))
+            }
+        }
+        if !added.isEmpty {
+            counts[.unchecked, default: 0] += added.count
+            findings += added
+            findings.sort { $0.slot < $1.slot }
+        }
+        if counts.removeValue(forKey: .intact) != nil {
+            findings.removeAll { $0.verdict == .intact }
+        }
+        recheckCursor = 0
     }
 
     private mutating func add(_ file: RestoredFile, finding: Int?, _ metadata: MasterState) {
@@ -215,10 +253,10 @@ package struct RestoreAudit: Sendable {
         let chunks = file.chunks.map(\.chunk) + file.layers.map(\.chunk)
         func finding(_ verdict: Verdict, at index: Int = 0) -> Finding {
             Finding(
-                slot: Int(file.inode.slot), verdict: verdict, changed: file.changed,
+                slot: Int(file.inode.liveSlot), verdict: verdict, changed: file.changed,
                 chunk: chunks.dropFirst(index).first)
         }
-        if chunks.isEmpty { return finding(file.isDeleted ? .deleted : .intact) }
+        if chunks.isEmpty { return finding(file.isHidden ? .hidden : .intact) }
         // A layer may be sparse but is never empty, so an absent layer is lost.
         let layers = file.layers.map { results[$0.chunk] ?? .unknown }
         if let index = layers.firstIndex(where: { $0 == .destroyed || $0 == .absent }) {
@@ -245,7 +283,7 @@ package struct RestoreAudit: Sendable {
 
     private func uncheckedCount(_ metadata: MasterState) -> Int {
         (unvisited ?? metadata.tree.inodeSlots).count + counts[.unchecked, default: 0]
-            + batch.count { $0.finding == nil }
+            + batch.count { $0.finding == nil } + revisits.count
     }
 
     private func firstFinding(after slot: UInt64) -> Int {

@@ -4,8 +4,8 @@
 //  1. The source holds a snapshot from before it is sent until the mirror has a later one.
 //  2. The holds change only under the claim on the mirror, so two runs cannot interleave.
 
-import Base
-package import Client
+package import Base
+import Client
 package import MartletKit
 import Wire
 
@@ -17,9 +17,11 @@ package struct VolumeReplicator {
         /// The volume and its cell, for messages.
         let name: String
 
-        package init(_ path: RemotePath, in target: CellTarget, _ service: VolumeService) {
-            (self.path, cell, self.service) = (path, target.cell, service)
-            name = "\(path.text) in the cell at \(target.masters.first?.address.network ?? "")"
+        package init(
+            _ path: RemotePath, in cell: CellID, called cellName: String, _ service: VolumeService
+        ) {
+            (self.path, self.cell, self.service) = (path, cell, service)
+            name = "\(path.text) in the cell \(cellName)"
         }
     }
     /// The names of snapshots.
@@ -125,9 +127,10 @@ package struct VolumeReplicator {
         let later = mirror.snapshots.reversed().prefix { $0.identity != common?.identity }
         let loss =
             common.map { "returns to '\($0.name)' and loses all later changes" }
-            ?? "loses its files, and everything is sent again"
+            ?? "loses its files"
         return "\(cause). With --force, the target, \(names.target), \(loss)"
             + (later.first.map { ", including those in '\($0.name)'" } ?? "")
+            + (common == nil ? "; everything is sent again" : "")
             + "; a snapshot keeps its present state. It becomes a read-only copy of "
             + "'\(newest.name)'. The source, \(names.source), loses nothing"
     }

@@ -54,7 +54,10 @@ struct VolumePromote: ParsableCommand {
 
     mutating func run() throws {
         let argument = try PathArgument(path)
-        let (path, base) = try cell.runTool("volume promote") { service, progress in
+        let (path, base) = try withProgress { progress in
+            let admin = try cell.admin("volume promote")
+            defer { admin.close() }
+            let service = VolumeService(admin.fileSystem)
             let path = try argument.resolve(service, .destroying)
             var mirror = try Mirror(at: path, service, progress)
             // Stored settings on a writable volume remain from an interrupted promotion.
@@ -63,6 +66,9 @@ struct VolumePromote: ParsableCommand {
             let base = try isResumed ? nil : mirror.promote()
             if !withoutSettings { try apply(settings, below: path, service) }
             if !settings.isEmpty { try service.keep([], for: mirror.volume) }
+            if let loss = try RestoreDamage.warning(forMirror: path, admin) {
+                Warnings.report(loss)
+            }
             return (path, base)
         }
         if json { return print(json: ["volume": path.text, "snapshot": base?.name]) }

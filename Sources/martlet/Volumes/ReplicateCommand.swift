@@ -35,16 +35,18 @@ struct VolumeReplicate: ParsableCommand {
     @OptionGroup var cell: CellOptions
 
     /// Hosts and ports contain colons, but no colon that a slash follows.
-    private func destination() throws(MartletError) -> (CellAddress, RemotePath) {
+    private func destination() throws(MartletError) -> (cell: String, RemotePath) {
         guard let split = to.firstRange(of: ":/"), split.lowerBound > to.startIndex else {
             throw MartletError(.usage, "--to '\(to)': expected CELL:PATH, such as backup:/home")
         }
-        let path = try RemotePath("/" + to[split.upperBound...])
-        let name = String(to[..<split.lowerBound])
-        if let toKey { return (try CellChoice(name, from: "--to", key: toKey).address, path) }
+        return (String(to[..<split.lowerBound]), try RemotePath("/" + to[split.upperBound...]))
+    }
+
+    private func address(of name: String) throws(MartletError) -> CellAddress {
+        if let toKey { return try CellChoice(name, from: "--to", key: toKey).address }
         // MARTLET_KEY is the key of the source.
         if name.hasPrefix("/") || name.hasPrefix(".") || CellFolder(name).isCell {
-            return (try CellAddress(.folder(name)), path)
+            return try CellAddress(.folder(name))
         }
         guard try CellFile.named(name) != nil else {
             throw MartletError(
@@ -52,11 +54,12 @@ struct VolumeReplicate: ParsableCommand {
                 "--to: '\(name)' is neither a cell folder nor the name of a configuration file "
                     + "(martlet config). A list of hosts needs --to-key FILE")
         }
-        return (try CellAddress(.configuration(name)), path)
+        return try CellAddress(.configuration(name))
     }
 
     mutating func run() throws {
-        let (argument, (address, mirror)) = (try PathArgument(path), try destination())
+        let (argument, (farName, mirror)) = (try PathArgument(path), try destination())
+        let address = try address(of: farName)
         let (path, summary, tag, bytes) = try withProgress { progress in
             let near = try cell.admin("volume replicate")
             defer { near.close() }
@@ -69,10 +72,15 @@ struct VolumeReplicate: ParsableCommand {
                 throw MartletError(error.status, "--to: \(error)")
             }
             defer { far.close() }
+            let nearName = try cell.choice()?.cell.value ?? "\(near.target.cell)"
+            let target = VolumeService(far.fileSystem)
             var replicator = try VolumeReplicator(
-                from: .init(path, in: near.target, service),
-                to: .init(mirror, in: far.target, VolumeService(far.fileSystem)), progress)
+                from: .init(path, in: near.target.cell, called: nearName, service),
+                to: .init(mirror, in: far.target.cell, called: farName, target), progress)
             let summary = try replicator.run(isForced: force, prunes: prune)
+            if let loss = try RestoreDamage.warning(forMirror: mirror, far) {
+                Warnings.report(loss)
+            }
             return (path, summary, replicator.tag, progress.state.bytes)
         }
         if json {
