@@ -216,7 +216,7 @@ package struct ChunkServerCore: NodeCore {
             guard let mark = try? LogMark(frame) else {
                 return alarm("invalid log mark from master \(master)")
             }
-            if let lost = witness.review(mark) { effects.append(.send(peer, lost.frame())) }
+            witness.note(mark)
         case (.permits, .master):
             if let secret = try? PermitSecret(frame) { clients.permits.learn(secret, now: now) }
         case (.keyListUpdate, .master(let master)):

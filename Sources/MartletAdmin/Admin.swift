@@ -145,6 +145,11 @@ package struct Admin: SetSource, Sendable {
             facts: try facts(), diagnostics: try diagnostics())
     }
 
+    /// Nil if the leader runs an older release.
+    package func hosts() throws(MartletError) -> HostFacts? {
+        if case .hosts(let hosts) = try reply(to: .hosts) { hosts } else { nil }
+    }
+
     private func diagnostics() throws(MartletError) -> CellDiagnostics {
         guard case .diagnostics(var diagnostics) = try reply(to: .diagnostics) else {
             return CellDiagnostics()

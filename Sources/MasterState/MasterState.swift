@@ -35,6 +35,7 @@ package struct MasterState: Sendable {
     package internal(set) var archive = ArchiveState()
     package internal(set) var settings = SettingsTable()
     package internal(set) var events = EventLog()
+    package internal(set) var elections = ElectionHistory()
 
     /// Creates the state of a new cell. Every master of a cell must be given the same mode. The
     /// owner applies until the log records the leader's.
@@ -171,6 +172,7 @@ package struct MasterState: Sendable {
 
     private mutating func begin(_ round: UInt64, _ master: MasterID, after gap: Interval) {
         leader = (round, master)
+        if format >= Feature.logMarks.format { elections.note(slot: applied, time: time) }
         if format >= Feature.sessionGrace.format {
             sessions.extendAll(by: gap, at: time)
         } else {

@@ -33,6 +33,7 @@ extension MasterState {
                 return try acceptLoss(set, epoch, members, primary)
             case .abandonSet(let set, let epoch, let chunks, let disk):
                 return try abandon(set, epoch, chunks: chunks, on: disk)
+            case .auditSet(let set): try cluster.noteLostWrites(of: set)
             case .together(let operations, _): try operateTogether(operations)
             case .emptyTrash: cluster.emptyTrash(&events)
             case .discard(let leftovers): try discard(leftovers)

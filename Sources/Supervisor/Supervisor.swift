@@ -239,12 +239,15 @@ package struct Supervisor: Sendable {
 
     /// Sends the orders of this turn. They also carry the list of masters and the permit secret.
     package mutating func sendOrders(
-        masters: @autoclosure () -> Membership, secret: PermitSecret, _ context: inout MasterContext
+        masters: @autoclosure () -> Membership, secret: PermitSecret, changesSets: Bool = true,
+        _ context: inout MasterContext
     ) {
         guard cluster.orders.hasWork else { return }
         cluster.deletions.advance(context.metadata)
-        OrderWriter(masters: masters(), secret: secret, moves: repairer.queue.moves, context)
-            .sendDue(&cluster, &context)
+        OrderWriter(
+            masters: masters(), secret: secret, moves: repairer.queue.moves,
+            changesSets: changesSets, context
+        ).sendDue(&cluster, &context)
     }
 
     /// Sends the fault history to the followers, so that its timers survive an election (C26).
@@ -413,7 +416,7 @@ extension Operation {
     /// Whether the operation may change sets that its outcome does not name.
     fileprivate var changesAnySet: Bool {
         switch self {
-        case .emptyTrash: true
+        case .emptyTrash, .auditSet: true
         case .together(let operations, _):
             operations.contains {
                 switch $0 {

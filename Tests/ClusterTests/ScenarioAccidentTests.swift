@@ -154,17 +154,31 @@ extension Cell {
     func oldImage() throws {
         try Cell.withOneReplica { cell, server in
             let disk = "\(cell.path)/\(server)/disk"
+            func put(_ file: String) throws {
+                try eventually("\(file) is on \(server)") {
+                    try cell.shell("m put --force data \(file)")
+                    return try cell.place(of: file).primary == server
+                }
+            }
+            try put("/grown")
             try cell.up(["--mount", cell.mount])
             try cell.signal(server, SIGSTOP)
             try cell.shell("cp -a \(disk) image")
             try cell.signal(server, SIGCONT)
-            try cell.shell("echo new | dd of=mnt/data conv=notrunc,fsync; m umount mnt")
+            try cell.shell("echo new | dd of=mnt/data conv=notrunc,fsync")
+            try cell.shell("cat data >> mnt/grown; m umount mnt")
+            try put("/late")
             try cell.kill(server)
             try cell.shell("rm -r \(disk); mv image \(disk)")
             try cell.startMembers()
             try cell.awaitFinding("DISK_OUTDATED: \(server)", "martlet set accept-loss --all")
             #expect(try cell.attempt(["cat", "/data", "--deadline", "2"]).output.isEmpty)
             try cell.shell("m set accept-loss --all --yes")
+            try cell.awaitFinding("DATA_LOST", "2 files lost data", "/grown", "/late")
+            for file in ["/grown", "/late"] {
+                try cell.expect("m cat \(file) > /dev/null", 1, "Input/output error")
+                try cell.martlet("rm", file)
+            }
             try cell.awaitHealth()
             try cell.expectData()
         }
@@ -180,7 +194,7 @@ extension Cell {
             try cell.startMembers()
             try cell.awaitFinding("DISK_FAILED", "copy a read-only one")
             try cell.expectData()
-            try cell.shell("m set accept-loss --all --yes")
+            try cell.expect("m set accept-loss --all --yes", 9, "can still read set")
             try cell.kill(server)
             try cell.shell("cp -a \(disk) copy; umount \(disk); rm -r \(disk); mv copy \(disk)")
             try cell.up()
@@ -238,6 +252,43 @@ extension Cell {
             try cell.killMasters()
             try cell.shell("m meta recover dump")
             try cell.restoreMasters(from: cell.folder + "/dump")
+            try cell.expectData()
+            try cell.awaitHealth()
+        }
+    }
+
+    @Test(
+        "Hosts on old images leave the only current disk alone",
+        .enabled(if: Scenario.isChosen("old-hosts")))
+    func oldHosts() throws {
+        try Cell.with(["--masters", "1"], mounted: false, repairDelay: 2) { cell in
+            let old = ["master-1", "chunkserver-1", "chunkserver-2"]
+            func forOld(_ script: String) throws {
+                try cell.shell(
+                    "for m in \(old.joined(separator: " ")); do d=\(cell.path)/$m; \(script); done")
+            }
+            try cell.shell("echo old > data; m put data /data")
+            try cell.awaitArchive()
+            for member in old { try cell.signal(member, SIGSTOP) }
+            try forOld("cp -a $d/disk $m")
+            for member in old { try cell.signal(member, SIGCONT) }
+            try cell.shell("echo new >> data; m put data /data")
+            try cell.awaitArchive()
+            try cell.signal("chunkserver-3", SIGSTOP)
+            for member in old { try cell.kill(member) }
+            try forOld("rm -rf $d/disk $d/witness; mv $m $d/disk")
+            try cell.startMembers()
+            try eventually("the old images serve on their own") {
+                try cell.attempt(["cat", "/data", "--deadline", "2"]).output == "old\n"
+                    && number("waiting", in: cell.attempt(["status", "--json"]).output) == 0
+            }
+            try cell.signal("chunkserver-3", SIGCONT)
+            try cell.awaitFinding("MASTERS_ROLLED_BACK", "each chunk server that runs on an old")
+            for member in old { try cell.kill(member) }
+            try forOld("rm -r $d/disk")
+            try cell.shell("m meta recover dump; m meta load dump")
+            try cell.startMembers()
+            try cell.shell("m meta adopt --without-missing --deadline 90")
             try cell.expectData()
             try cell.awaitHealth()
         }

@@ -83,7 +83,8 @@ private let operations: [Operation] = [
     .acceptLoss(
         SetID(rawValue: 6), Epoch(rawValue: 7), members: [DiskID(rawValue: 8)],
         primary: DiskID(rawValue: 8)),
-    .setRebalance(id: 7, .paused),
+    .abandonSet(SetID(rawValue: 6), Epoch(rawValue: 7), chunks: 2, on: DiskID(rawValue: 8)),
+    .auditSet(SetID(rawValue: 6)), .setRebalance(id: 7, .paused),
     .startBalancing(Rebalance(id: 7, bytesPerSecond: 8, moves: []), threshold: 9),
     .startRebalance(
         Rebalance(

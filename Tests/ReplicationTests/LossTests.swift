@@ -67,6 +67,33 @@ import Testing
         #expect(world.members[0].replica?.hasRot == true)
     }
 
+    @Test(
+        "A former member keeps its committed records, unless their loss was accepted (C32)",
+        arguments: [false, true])
+    func fork(acceptsLoss: Bool) {
+        let (set, primary, own) = (SetID(rawValue: 1), DiskID(rawValue: 1), DiskID(rawValue: 2))
+        let old = SetConfiguration(
+            set: set, epoch: Epoch(rawValue: 1), primary: primary, members: [primary, own])
+        var next = old
+        (next.epoch, next.members, next.acceptsLoss) = (old.epoch.next, [primary], acceptsLoss)
+        let (run, last) = (Incarnation(rawValue: 1), RecordNumber(rawValue: 4))
+        let restored = RestoredReplica(
+            starts: [EpochStart(configuration: old, keepThrough: .none)], prepared: last,
+            committed: last, damaged: [])
+        var replica = SetReplica(set: set, disk: own, incarnation: run, restored: restored)
+        let start = EpochStart(configuration: next, keepThrough: RecordNumber(rawValue: 2))
+        let bodies: [ReplicationBody] = [
+            .query(next, incarnation: run, after: old.epoch), .begin(start, missed: []),
+        ]
+        let effects = bodies.flatMap { body in
+            let message = ReplicationMessage(
+                set: set, sender: primary, receiver: own, epoch: next.epoch, body: body)
+            return replica.step(.message(message), now: .zero)
+        }
+        let isAlarmed = effects.contains { if case .alarm = $0 { true } else { false } }
+        #expect(replica.prepared == (acceptsLoss ? .none : last) && isAlarmed != acceptsLoss)
+    }
+
     @Test("What one of the members has is repaired, and only what none has is given up")
     func others() throws {
         var world = try damaged([0: Self.numbers(2, 3), 1: Self.numbers(3)])

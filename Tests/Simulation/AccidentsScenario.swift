@@ -6,6 +6,7 @@
 //  current    a read returns the last synced content, or waits, until a loss is accepted
 //  identity   a copy of a running disk is not registered (S8)
 //  outdated   the leader notices a disk or a log that has gone back in time (C30, M22)
+//  kept       masters on old images leave the only current disk alone (M22)
 //  loss       exactly the listed files fail to read; a live set is not given up (C29)
 //  recovery   each recovered file has one of its versions (A3)
 //  date       files get the date of most masters, and each change raises the ctime (M23)
@@ -23,9 +24,11 @@ import Wire
 final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
     private enum Story: String, CaseIterable {
         case movedDisk, clonedDisk, rolledBackDisk, totalLoss, replacedFiles, rolledBackMasters
-        case wrongClocks
+        case wrongClocks, rolledBackHosts
     }
     private static let numbers = 0..<6
+    /// A file that no image has.
+    private static let lateNumber = 50
 
     private let story: Story
     private var goal: UInt8 = 1
@@ -39,7 +42,9 @@ final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
     private var sets: [SetStatus] { report?.cluster.setMap(after: .none).sets ?? [] }
 
     init(seed: UInt64, random: inout SeededRandom) {
-        story = seed % 7 == 6 ? .wrongClocks : Story.allCases[Int(seed % 6)]
+        story =
+            seed % 7 == 6
+            ? .wrongClocks : seed % 11 == 10 ? .rolledBackHosts : Story.allCases[Int(seed % 6)]
         super.init(title: story.rawValue, servers: 4, random: &random) {
             $0.repairDelay = .seconds(2)
         }
@@ -51,6 +56,7 @@ final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
         for program in [writer, observer] { start(program) { $0.connect() } }
         wait(.seconds(4))
         goal = story == .totalLoss || random.chance(1, of: 2) ? 1 : 3
+        if story == .rolledBackHosts { goal = 3 }
         operate(.setGoal(goal))
         awaitWholeSets()
         overwrite()
@@ -67,6 +73,7 @@ final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
         case .wrongClocks: shiftClocks()
         case .replacedFiles: return replaceFiles()
         case .rolledBackMasters: return rollBackMasters()
+        case .rolledBackHosts: return rollBackHosts()
         }
         awaitWholeSets()
         overwrite()
@@ -100,6 +107,7 @@ final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
     private func rollBack(_ victim: SimNode) {
         let victims = random.chance(1, of: 2) ? servers : [victim]
         let images = victims.map(\.disk.onlyDurable)
+        if victims.count > 1 { perform(writer) { [self] _ in try save([1], as: Self.lateNumber) } }
         overwrite()
         for node in victims { world.crash(node, power: true) }
         for (node, image) in zip(victims, images) {
@@ -116,9 +124,19 @@ final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
         wait(.seconds(3))
         expect(!observer.isIdle, "current", "an outdated disk has served its files")
         for set in sets.filter({ !$0.isServing }).map(\.configuration) {
-            operate(.acceptLoss(set.set, set.epoch, members: set.members, primary: set.primary))
+            let loss = Operation.acceptLoss(
+                set.set, set.epoch, members: set.members, primary: set.primary)
+            operate(.together([loss, .auditSet(set.set)], isForced: false))
         }
         finish(observer)
+        perform(observer) { [self] program in
+            let late = try? program.files.lookup(.root, Program.name(Self.lateNumber)).inode
+            let lost = try lostFiles(program)
+            expect(lost == (late.map { [$0] } ?? []), "loss", "\(lost) are listed")
+            guard late != nil else { return }
+            let read = try? program.get(Self.lateNumber, in: .root)
+            expect(read == nil, "loss", "a file that no disk has was read")
+        }
         reached.insert("rollback-accepted")
         // The accepted loss must not stop the sets again.
         for node in victims { world.crash(node, power: true) }
@@ -127,16 +145,56 @@ final class AccidentsScenario: StoryScenario, Scenario, @unchecked Sendable {
     }
 
     private func rollBackMasters() {
-        let nodes = world.nodes.prefix(masters)
+        restoreImages(of: world.nodes.prefix(masters))
+        expectLostEntries()
+    }
+
+    /// The sets move on without the last server, until it returns with the only current disk.
+    private func rollBackHosts() {
+        let disk = DiskID(rawValue: 3)
+        func copies() -> [SetID: CopyStatus] {
+            let own = sets.compactMap { set in
+                set.copies.first { $0.disk == disk }.map { (set.id, $0) }
+            }
+            return Dictionary(uniqueKeysWithValues: own)
+        }
+        var before: [SetID: CopyStatus] = [:]
+        restoreImages(of: world.nodes.prefix(masters + 2)) {
+            before = copies()
+            world.pause(servers[2])
+        }
+        waitRandomly(upTo: 30_000)
+        // This leader may begin beyond every slot that the last server has seen.
+        maybeRestartMasters()
+        wait(.seconds(1))
+        let left = sets.filter { $0.isServing && !$0.configuration.members.contains(disk) }
+        if left.contains(where: { $0.chunks > 0 }) { reached.insert("sets-moved-on") }
+        world.resume(servers[2])
+        expectLostEntries()
+        let after = copies()
+        for set in left.map(\.id) {
+            let (old, new) = (before[set], after[set])
+            let isKept =
+                (old?.epoch.rawValue ?? 0) == (new?.epoch.rawValue ?? 0)
+                && (old?.prepared.rawValue ?? 0) <= (new?.prepared.rawValue ?? 0)
+            expect(isKept, "kept", "the current replica of set \(set) has changed")
+        }
+    }
+
+    private func restoreImages(of nodes: ArraySlice<SimNode>, beforeCrash: () -> Void = {}) {
         // A cell that is restored has a later time than its image, whichever master leads.
-        let latest = nodes.map(\.clock.wall).max() ?? .zero
+        let latest = nodes.prefix(masters).map(\.clock.wall).max() ?? .zero
         let images = nodes.map(\.disk.onlyDurable)
         overwrite()
+        beforeCrash()
         for node in nodes { world.crash(node, power: true) }
         for (node, image) in zip(nodes, images) {
             (node.disk, node.clock.wall) = (image, latest)
             world.start(node)
         }
+    }
+
+    private func expectLostEntries() {
         for _ in 0..<2 {
             world.expect("outdated", within: .seconds(15)) {
                 report?.hosts.hasLostEntries == true ? [] : ["the leader has noticed nothing"]

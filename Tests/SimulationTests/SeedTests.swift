@@ -105,7 +105,9 @@ private func expectNoFailure(
         arguments: [
             ("network", 26), ("network", 48), ("masters", 583), ("masters", 2_004_545),
             ("masters", 2_004_897),
-            ("full", 600_139), ("accidents", 68), ("accidents", 1004),
+            ("full", 600_139), ("accidents", 43), ("accidents", 65), ("accidents", 68),
+            ("accidents", 703),
+            ("accidents", 1004),
             ("replicas", 3_000_076), ("promises", 9_000_252),
         ])
     func once(_ scenario: String, _ seed: Int) async throws {
@@ -273,7 +275,8 @@ private func expectNoFailure(
     @Test("Moved, cloned, rolled-back and lost disks serve nothing stale (C29, C30, A3, S8)")
     func accidents() async throws {
         try await expectNoFailure(
-            "accidents", from: 0, count: 1_000, batch: 20, probes: ["rollback-accepted"])
+            "accidents", from: 0, count: 1_000, batch: 20,
+            probes: ["rollback-accepted", "sets-moved-on"])
     }
 
     @Test("A publication is atomic, has one winner, and leaks nothing (K37 to K39, V34)")

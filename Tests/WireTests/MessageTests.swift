@@ -127,8 +127,7 @@ extension Samples {
             Sample(
                 LogMark(
                     archive: ArchiveID(restores: 1, started: Timestamp(nanoseconds: 2)),
-                    elected: .init(slot: name(), time: .zero),
-                    applied: .init(slot: name(), time: .zero))),
+                    slot: name(), time: .latest)),
             Sample(ArchiveQuery.chunks(from: number())),
             Sample(ArchiveReply.chunks([LayoutChunk(chunk: chunk(), set: name())], next: 7)),
         ]
@@ -155,6 +154,20 @@ extension Samples {
         var attributes = ByteWriter()
         Attributes(inode: .root, kind: .file, mode: 0).encode(into: &attributes)
         #expect(attributes.count == 64)
+    }
+
+    @Test("A report and its heading carry a log mark, and a damaged mark is refused")
+    func markedReport() throws {
+        var samples = Samples(seed: 78)
+        var report = samples.listed(ServerReport.self)
+        report.mark = LogMark(
+            archive: ArchiveID(restores: 1, started: .zero),
+            slot: .none, time: .latest)
+        var frame = report.frame()
+        #expect(try ServerReport(frame) == report)
+        #expect(try ServerReport(headingOf: frame).mark == report.mark)
+        frame.payload[0] ^= 1
+        #expect(throws: DecodeError.self) { try ServerReport(frame) }
     }
 
     @Test("A message of another kind, cut short or with a byte too many is refused")

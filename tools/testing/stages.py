@@ -16,7 +16,7 @@ ROLLING_RELEASES = ("057c5a5", "a1e4cb6", "717aa68")
 # The stage ci omits these, because they take over a minute or tolerate no other load.
 SLOW_SCENARIOS = {
     *("many-power-cuts", "corrupt-two-logs", "clock-skew", "shifted-cell", "cut-off-writer"),
-    *("grow-and-shrink", "broken-links", "avoid-slow-disk"),
+    *("grow-and-shrink", "broken-links", "avoid-slow-disk", "old-hosts"),
 }
 # These start first, so that no job runs alone at the end.
 LONG_JOBS = re.compile(

@@ -62,6 +62,8 @@ package enum Operation: Hashable, Coded {
     /// Gives up all replicas of a set, which resumes empty on the disk (C29). Refused if the set
     /// has left this epoch, or has more chunks than the operator saw.
     case abandonSet(SetID, Epoch, chunks: UInt32, on: DiskID)
+    /// Closes a set that lacks synced writes for good. The leader then lists its lost files (C30).
+    case auditSet(SetID)
 
     package func encode(into writer: inout ByteWriter) {
         switch self {
@@ -83,6 +85,7 @@ package enum Operation: Hashable, Coded {
         case .discard(let leftovers): writer.put(tag: 23, leftovers)
         case .abandonSet(let set, let epoch, let chunks, let disk):
             writer.put(tag: 24, set, epoch, chunks, disk)
+        case .auditSet(let set): writer.put(tag: 25, set)
         case .configure(let settings): writer.put(tag: 13, settings)
         case .rest(let server, let seconds): writer.put(tag: 14, server, seconds)
         case .mute(let code, let seconds): writer.put(tag: 15, code, seconds)
@@ -135,6 +138,7 @@ package enum Operation: Hashable, Coded {
         case 24:
             self = try .abandonSet(
                 reader.get(), reader.get(), chunks: reader.get(), on: reader.get())
+        case 25: self = try .auditSet(reader.get())
         case let tag: throw .invalid(field: "operation", value: UInt64(tag))
         }
     }
@@ -148,7 +152,7 @@ extension Operation {
         case .allow(let key) where key.owner != nil: Feature.keyOwners.format
         case .allow(let key) where key.managesVolumes: Feature.volumeKeys.format
         case .allow, .revoke: Feature.clientKeys.format
-        case .abandonSet: Feature.lostSets.format
+        case .abandonSet, .auditSet: Feature.lostSets.format
         case .discard(let leftovers) where !leftovers.chunks.allSatisfy(\.chunk.isArchive):
             Feature.orphanedChunks.format
         case .discard: Feature.archive.format

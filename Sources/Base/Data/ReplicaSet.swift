@@ -328,3 +328,11 @@ package enum DiskFill: UInt8, Hashable, Comparable, Sendable {
         self = try reader.readCase("fill of a disk")
     }
 }
+
+/// What an operator has given up of a set.
+package enum SetLoss: Sendable {
+    /// The last writes, because only outdated replicas were left (C30).
+    case writes
+    /// All data (C29).
+    case replicas
+}

@@ -18,11 +18,12 @@ extension ChunkServerCore {
             sets[index].report(store, awaitsSpace: backlog.awaitsSpace(index))
         }
         let confirmed = reporter.confirmations
-        let report = ServerReport(
+        var report = ServerReport(
             server: configuration.server, name: configuration.name, rack: configuration.rack,
             address: configuration.address, disks: [diskReport], sets: page,
             dropped: confirmed.dropped, cut: confirmed.cut, connections: surroundings.connections,
             fences: fences.settled, ends: confirmed.ends)
+        report.mark = witness.last
         effects.append(.send(.master(reporter.target), report.frame(request: number)))
     }
 

@@ -1,34 +1,20 @@
-// Remembers how far the masters' log has reached, and notices when it has gone back (M22).
+// Remembers how far the masters' log has reached. The leader checks its log against that (M22).
 
 package import Base
-import Wire
+package import Wire
 
-package struct LogWitness: Equatable, Coded {
-    private var last: LogMark?
-    /// Later leaders pass `last` again, but continue the wrong history.
-    private var isContradicted = false
+package struct LogWitness: Equatable, Sendable {
+    package private(set) var last: LogMark?
 
-    package init() {}
+    package init(_ last: LogMark? = nil) { self.last = last }
 
-    /// Returns a mark whose entries the sender's history has lost.
-    mutating func review(_ mark: LogMark) -> LogMark? {
-        guard let last, last.archive == mark.archive else {
-            (self.last, isContradicted) = (mark, false)
-            return nil
-        }
-        if mark.contradicts(last) { isContradicted = true }
-        if isContradicted { return last }
-        if mark.applied.slot > last.applied.slot { self.last = mark }
-        return nil
+    mutating func note(_ mark: LogMark) {
+        if let last, last.archive == mark.archive, last.slot >= mark.slot { return }
+        last = mark
     }
 
     /// Of several witnesses, the one with the highest rank knows most.
-    package var rank: (Timestamp, Int, Slot) {
-        (last?.archive.started ?? .zero, isContradicted ? 1 : 0, last?.applied.slot ?? .none)
-    }
-
-    package func encode(into writer: inout ByteWriter) { writer.put(last, isContradicted) }
-    package init(from reader: inout ByteReader) throws(DecodeError) {
-        (last, isContradicted) = try (reader.get(), reader.get())
+    package var rank: (Timestamp, Slot) {
+        last.map { ($0.archive.started, $0.slot) } ?? (.zero, .none)
     }
 }

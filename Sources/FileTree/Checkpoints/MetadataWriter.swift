@@ -16,7 +16,7 @@ package enum MetadataItem: UInt8, Comparable {
     case archive, pinnedLayer, discardedSet
     case concurrentConversion, conversionVisit, linkConflict
     case predecessor
-    case volumeNotes, calendar, absentDisk
+    case volumeNotes, calendar, absentDisk, elections
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 }

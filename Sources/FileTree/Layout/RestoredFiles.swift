@@ -2,7 +2,7 @@
 
 package import Base
 
-/// An inode slot that refers to chunks from before the last restore, or in a lost set.
+/// An inode slot that refers to chunks from before the last restore, or in a set with a loss.
 package struct RestoredFile: Sendable {
     /// For a file without a name, its number in a snapshot that shares its content.
     package var inode: InodeID
@@ -78,7 +78,14 @@ extension FileTree {
 
     package var inodeSlots: Range<Int> { 1..<inodes.lastSlot + 1 }
 
-    package func restoredFile(at slot: Int, isLost: (SetID) -> Bool) -> RestoredFile? {
+    package func restoredFile(at slot: Int, loss: (SetID) -> SetLoss?) -> RestoredFile? {
+        func isAudited(_ layer: ChunkLayer) -> Bool {
+            switch loss(layer.set) {
+            case .replicas: true
+            case .writes: layers.frozen[layer.chunk]?.isWritten == true
+            case nil: layer.bounds.mustExist
+            }
+        }
         let (record, inode) = (inodes[slot], inodes.id(slot))
         var file = RestoredFile(
             inode: inode, size: record.size, changed: record.changed,
@@ -87,10 +94,10 @@ extension FileTree {
         if record.kind == .file, record.size > 0 {
             let count = UInt32((record.size - 1) / UInt64(Limits.chunk) + 1)
             file.chunks = layout(slot, first: 0, count: count).chunks.filter {
-                $0.chunk.version < firstTruncation || isLost($0.set)
+                $0.chunk.version < firstTruncation || loss($0.set) != nil
             }
             file.layers = layers.references(of: inode).flatMap { frozenLayers(from: $0.target) }
-                .filter { $0.bounds.mustExist || isLost($0.set) }
+                .filter(isAudited)
             if record.links == 0, let snapshot = snapshot(sharingContentOf: slot) {
                 file.inode = inode.inSnapshot(snapshot)
             } else if record.links == 0 {
@@ -100,7 +107,7 @@ extension FileTree {
         }
         if history.count > 0 {
             file.historical = historicalLayers(at: slot, besides: Set(file.layers.map { $0.chunk }))
-                .filter { $0.layer.bounds.mustExist || isLost($0.layer.set) }
+                .filter { isAudited($0.layer) }
         }
         let isEmpty = file.chunks.isEmpty && file.layers.isEmpty && file.historical.isEmpty
         return isEmpty && !file.isHidden ? nil : file

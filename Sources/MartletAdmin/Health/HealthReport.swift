@@ -50,8 +50,7 @@ package struct HealthReport: PlainReport {
         overview.archive = try admin.archiveStatus() ?? ArchiveStatus()
         if case .grayFaults(let gray) = try admin.reply(to: .grayFaults) { overview.gray = gray }
         if case .space(let space) = try admin.reply(to: .space) { overview.space = space }
-        overview.hosts =
-            if case .hosts(let hosts) = try admin.reply(to: .hosts) { hosts } else { nil }
+        overview.hosts = try admin.hosts()
         overview.listening = overview.findListeners()
         try self.init(
             overview, admin, try DamagedFile.all(overview, admin, withPaths: withPaths),

@@ -216,8 +216,9 @@ struct HealthText {
             return "restore its link to the chunk servers; otherwise the leader evicts it after "
                 + "\(Limits.sessionTerm.wholeSeconds) s, and it may lose its unsynced writes"
         case .mastersRolledBack:
-            return "stop all masters, move their directories away, and restore them with martlet "
-                + "meta recover, meta load and meta adopt"
+            return "stop all masters, and each chunk server that runs on an old image; move their "
+                + "directories away, and keep them; then run martlet meta recover, meta load and "
+                + "meta adopt (with --without-missing if you have stopped chunk servers)"
         case .diskOutdated:
             return "start the other chunk servers, or this one with its most recent disk; "
                 + Self.lossAdvice

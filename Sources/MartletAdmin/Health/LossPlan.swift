@@ -16,6 +16,8 @@ package struct LossPlan {
     let former: Epoch?
     /// No replica is left, so the set resumes empty (C29).
     let isTotal: Bool
+    /// The remaining replicas lack synced writes, and the leader can list the files (C30).
+    private let needsAudit: Bool
 
     package init(set number: UInt64, _ overview: CellOverview) throws(MartletError) {
         guard let set = overview.set(SetID(rawValue: number)) else {
@@ -27,6 +29,14 @@ package struct LossPlan {
     /// The plans for all loaded sets that have no intact replica on a running server.
     package static func all(in overview: CellOverview) -> [LossPlan] {
         overview.sets.compactMap { try? LossPlan($0, overview) }
+    }
+
+    /// Why `all` omits each set that is not serving.
+    package static func refusals(in overview: CellOverview) -> [MartletError] {
+        overview.sets.filter { !$0.isServing }.compactMap { set in
+            do throws(MartletError) { _ = try LossPlan(set, overview) } catch { return error }
+            return nil
+        }
     }
 
     /// The operations that take sets without chunks off servers that are lost. They lose no data.
@@ -66,16 +76,8 @@ package struct LossPlan {
             ($0.epoch, $0.prepared, $0.disk == configuration.primary ? 1 : 0)
                 < ($1.epoch, $1.prepared, $1.disk == configuration.primary ? 1 : 0)
         }
-        // A failed disk that still reports is readable, and a copy of it brings the set back.
-        let readable = set.copies.first {
-            configuration.members.contains($0.disk) && !$0.hasRot
-                && overview.server(of: $0.disk)?.isUp == true
-        }
-        if isFormer, let readable {
-            throw MartletError(
-                .refusedAsUnsafe,
-                "\(overview.name(of: readable.disk)) can still read set \(set.id): copy its "
-                    + "directory to a new disk, or stop that server first")
+        if isFormer, let rescue = Self.rescue(of: set, overview) {
+            throw MartletError(.refusedAsUnsafe, rescue + ". To give it up, stop that server first")
         }
         let isBlocked = set.isFrozen && (set.held != .noSoundCopy || best != nil)
         guard !isBlocked, let primary = best?.disk ?? Self.newHome(of: set, overview) else {
@@ -88,8 +90,24 @@ package struct LossPlan {
         members = isEnough ? there.map(\.disk).sorted() : [primary]
         (self.primary, isTotal) = (primary, best == nil)
         former = isFormer ? best?.epoch : nil
+        needsAudit =
+            (isFormer || overview.hosts?.outdatedDisks.contains(primary) == true)
+            && overview.facts.format >= Feature.lostSets.format
         absent = configuration.members.filter { member in
             isFormer || !there.contains { $0.disk == member }
+        }
+    }
+
+    /// A failed disk that still reports is readable, and a copy of it brings the set back.
+    private static func rescue(of set: SetStatus, _ overview: CellOverview) -> String? {
+        let readable = set.copies.first { copy in
+            guard let server = overview.server(of: copy.disk), server.isUp else { return false }
+            return set.configuration.members.contains(copy.disk) && !copy.hasRot
+                && server.disks.contains { $0.disk == copy.disk && $0.hasFailed }
+        }
+        return readable.map {
+            "\(overview.name(of: $0.disk)) can still read set \(set.id), and may have its last "
+                + "replica: copy its directory to a new disk (cp -a), and restart the server"
         }
     }
 
@@ -101,7 +119,9 @@ package struct LossPlan {
 
     /// The remedy for a set without an intact available replica; nil for other sets.
     static func advice(for set: SetStatus, _ overview: CellOverview) -> String? {
-        guard let plan = try? LossPlan(set, overview) else { return nil }
+        guard let plan = try? LossPlan(set, overview) else {
+            return set.isServing ? nil : rescue(of: set, overview)
+        }
         if plan.former != nil {
             return
                 "a stray replica is on \(overview.name(of: plan.primary)): start the servers of "
@@ -115,9 +135,10 @@ package struct LossPlan {
     package var id: SetID { self.set.id }
 
     package var operation: Operation {
-        isTotal
-            ? .abandonSet(id, set.configuration.epoch, chunks: set.chunks, on: primary)
-            : .acceptLoss(id, set.configuration.epoch, members: members, primary: primary)
+        let epoch = set.configuration.epoch
+        if isTotal { return .abandonSet(id, epoch, chunks: set.chunks, on: primary) }
+        let loss = Operation.acceptLoss(id, epoch, members: members, primary: primary)
+        return needsAudit ? .together([loss, .auditSet(id)], isForced: false) : loss
     }
 
     package func text(_ overview: CellOverview) -> String {
@@ -147,7 +168,9 @@ package struct LossPlan {
                 + "; if the position of a damaged record is unknown, its blocks may read as older "
                 + "data (martlet verify lists the affected files, and the servers log each record)")
         if former == nil {
-            lines.append("writes that an outdated disk lacks read as older data or zeros")
+            lines.append(
+                "martlet fsck lists the files with missing blocks; overwritten ranges "
+                    + "read as older data")
         }
         return lines.joined(separator: "\n")
     }

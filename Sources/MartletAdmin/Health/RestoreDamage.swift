@@ -94,8 +94,8 @@ extension RestoreLoss {
     var name: String { path.isEmpty ? "inode \(inode)" : path.name }
     var problem: String {
         isCertain
-            ? "data was deleted after the metadata dump, or was in a lost replica set"
-            : "has holes that may have held data at the time of the metadata dump"
+            ? "data was deleted after the metadata dump, or was lost with its replicas"
+            : "has holes that may have held data before a restore or an accepted loss"
     }
     /// Has the fields of `DamagedFile.json`.
     var json: JSON {

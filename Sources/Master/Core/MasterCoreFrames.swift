@@ -42,7 +42,6 @@ extension MasterCore {
         case (.pathProbe, _):
             try local.reach.receiveProbe(frame, from: peer, leader: otherLeader, &context)
         case (.hostReport, .master(let master)): clocks.note(try HostReport(frame).wall, of: master)
-        case (.logMark, .server): leader?.rollback.receive(try LogMark(frame), &context)
         case (.linkProbe, .master(let follower)):
             receiveCutOff(try LinkProbe(frame), from: follower)
         case (.linkProbe, .server(let server)), (.volumeReceipt, .server(let server)),
@@ -93,6 +92,7 @@ extension MasterCore {
                     + "\(report.server) as its sender", isAlarm: true)
         }
         local.reach.noteReport(of: server, at: report.address, leader: otherLeader, &context)
+        if let mark = report.mark { leader?.rollback.receive(mark, &context) }
         leader?.supervisor.receive(report, in: frame, &context)
         guard !isLeading else { return }
         let redirection = ServerOrders(

@@ -184,7 +184,9 @@ struct Leader: Sendable {
             context.reply(
                 sharing.answerPoll(of: session, volumeRecalls: recalls, context), to: address)
         }
-        supervisor.sendOrders(masters: local.masters, secret: permits.secret, &context)
+        supervisor.sendOrders(
+            masters: local.masters, secret: permits.secret, changesSets: !rollback.hasLostEntries,
+            &context)
         guard context.metadata.needsAudit else { return }
         for (peer, frame) in audit.step(
             context.metadata, versions: context.versions, now: context.now)

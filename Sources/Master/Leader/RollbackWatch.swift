@@ -12,39 +12,40 @@ struct RollbackWatch: Sendable {
     /// The pause before a mark with news, and before the repetition of one.
     private static let pause = (news: Interval.milliseconds(500), repetition: Interval.seconds(10))
 
-    private let elected: LogMark.Position
     /// It ignores the commands of an idle cell, because the witnesses store each new position.
-    private var applied: LogMark.Position
+    private var applied: (slot: Slot, time: Timestamp)
     private var sent: (to: [ServerID], at: Instant)?
-    /// The leader then serves no files and leaves the archive alone, until a restore.
+    /// The leader then serves no files, and leaves the sets and the archive alone until a restore.
     private(set) var hasLostEntries = false
 
-    init(_ metadata: MasterState) { (elected, applied) = (metadata.position, metadata.position) }
+    init(_ metadata: MasterState) { applied = (metadata.applied, metadata.time) }
 
     mutating func sendMarks(_ cluster: LiveCluster, _ context: inout MasterContext) {
         let waited = sent.map { context.now - $0.at } ?? Self.pause.repetition
-        guard waited >= Self.pause.news, let archive = context.metadata.archive.id else { return }
+        // A witness reports its mark to any master, so none may run an older release.
+        guard waited >= Self.pause.news, !hasLostEntries, context.isEnabled(.logMarks),
+            let archive = context.metadata.archive.id
+        else { return }
+        // A new mark replaces the server's last one, which its report must have brought first.
         let servers = cluster.servers.up.prefix(Self.witnesses).filter {
-            context.supports(.logMarks, .server($0))
+            context.supports(.logMarks, .server($0)) && cluster.servers.hasReported($0)
         }
         let hasNews = context.metadata.archive.changed > applied.slot
         guard !servers.isEmpty, hasNews || servers != sent?.to || waited >= Self.pause.repetition
         else { return }
-        if hasNews { applied = context.metadata.position }
-        let mark = LogMark(archive: archive, elected: elected, applied: applied)
+        if hasNews { applied = (context.metadata.applied, context.metadata.time) }
+        let mark = LogMark(archive: archive, slot: applied.slot, time: applied.time)
         for server in servers { context.send(.server(server), mark.frame()) }
         sent = (servers, context.now)
     }
 
-    mutating func receive(_ lost: LogMark, _ context: inout MasterContext) {
-        guard lost.archive == context.metadata.archive.id, !hasLostEntries else { return }
+    mutating func receive(_ mark: LogMark, _ context: inout MasterContext) {
+        guard mark.archive == context.metadata.archive.id, !hasLostEntries,
+            context.metadata.elections.contradicts(slot: mark.slot, time: mark.time)
+        else { return }
         hasLostEntries = true
         context.report(
-            "the masters have lost entries up to slot \(lost.applied.slot), so one of them runs "
+            "the masters have lost entries up to slot \(mark.slot), so one of them runs "
                 + "on an old image; no files are served; see martlet health", isAlarm: true)
     }
-}
-
-extension MasterState {
-    fileprivate var position: LogMark.Position { LogMark.Position(slot: applied, time: time) }
 }

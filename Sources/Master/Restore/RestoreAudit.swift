@@ -1,5 +1,5 @@
 // Finds the files whose data was deleted between a metadata dump and its restore (decision 0014),
-// and those with data in a lost set (C29).
+// and those whose data was given up with a set (C29, C30).
 //
 // The leader walks the inode table once and asks the primaries' indexes about every chunk that
 // predates the restore. It then cycles over the files that were not found intact, and probes those
@@ -8,7 +8,7 @@
 // Invariants:
 //  1. At most `AuditRequest.limit` probes are in flight, and each step does bounded work.
 //  2. A file counts as unchecked until primaries have answered for it.
-//  3. A cell that was never restored sends nothing.
+//  3. A cell without a restore or an accepted loss sends nothing.
 //  4. Only a clone can bring a lost chunk to an intact file. Its target is then probed again.
 
 package import Base
@@ -49,20 +49,18 @@ package struct RestoreAudit: Sendable {
     private var results: [ChunkID: ChunkPresence] = [:]
     private var sentAt = Instant.zero
 
-    /// The number of lost sets when the walk began. A further loss starts it again.
-    private let lostSets: Int
+    /// `ClusterMap.losses` when the walk began. A further loss starts it again.
+    private let setLosses: Int
 
-    package init(lostSets: Int = 0) { self.lostSets = lostSets }
+    package init(setLosses: Int = 0) { self.setLosses = setLosses }
 
-    private func isCurrent(_ metadata: MasterState) -> Bool {
-        lostSets == metadata.cluster.lostSetCount
-    }
+    private func isCurrent(_ metadata: MasterState) -> Bool { setLosses == metadata.cluster.losses }
 
     /// Returns the requests to send. `versions` has the protocol versions of connected peers.
     package mutating func step(
         _ metadata: MasterState, versions: [Peer: UInt16], now: Instant
     ) -> [(Peer, Frame)] {
-        if !isCurrent(metadata) { self = RestoreAudit(lostSets: metadata.cluster.lostSetCount) }
+        if !isCurrent(metadata) { self = RestoreAudit(setLosses: metadata.cluster.losses) }
         guard metadata.needsAudit, inFlight.isEmpty || now - sentAt >= Self.timeout
         else { return [] }
         inFlight = []
@@ -77,7 +75,7 @@ package struct RestoreAudit: Sendable {
         sentAt = now
         var requests: [ServerID: [ChunkProbe]] = [:]
         for probe in unsent.prefix(AuditRequest.limit) where !metadata.restore.isHeld(probe.set) {
-            if metadata.cluster.isLost(probe.set) {
+            if metadata.cluster.loss(of: probe.set) == .replicas {
                 results[probe.chunk] = .destroyed
                 continue
             }
@@ -204,6 +202,12 @@ package struct RestoreAudit: Sendable {
         guard !batch.isEmpty else { return }
         for (file, index) in batch {
             var finding = judge(file)
+            // An outdated set has lost the end of a file that grew after the disk's image.
+            if finding.verdict == .suspect, file.isDense, let loss = file.loss(of: finding.chunk),
+                metadata.cluster.loss(of: loss.set) == .writes
+            {
+                finding.verdict = .lost
+            }
             // The results are void if the file was truncated or merged during the probes.
             let now =
                 finding.verdict == .intact ? file : metadata.auditedFile(at: finding.slot)
@@ -331,10 +335,10 @@ package struct RestoreAudit: Sendable {
 
 extension MasterState {
     /// A metadata restore makes `firstTruncation` positive.
-    var needsAudit: Bool { tree.firstTruncation > 0 || cluster.lostSetCount > 0 }
+    var needsAudit: Bool { tree.firstTruncation > 0 || cluster.losses > 0 }
 
     fileprivate func auditedFile(at slot: Int) -> RestoredFile? {
-        tree.restoredFile(at: slot) { cluster.isLost($0) }
+        tree.restoredFile(at: slot) { cluster.loss(of: $0) }
     }
 }
 

@@ -105,6 +105,7 @@ package struct CheckpointDecoder: Sendable {
         case .pinnedLayer: try state.archive.readPin(&reader)
         case .discardedSet: try state.restore.readDiscardedSet(&reader)
         case .absentDisk: try state.restore.readAbsentDisk(&reader)
+        case .elections: state.elections = try reader.get()
         case .calendar: state.tree.calendar = try reader.get()
         case .predecessor: try state.predecessors.read(&reader, state.sessions)
         case .planThreshold: try state.rebalancer.readThreshold(&reader)

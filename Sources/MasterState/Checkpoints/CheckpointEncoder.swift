@@ -104,6 +104,8 @@ package struct CheckpointEncoder: Sendable {
         case .pinnedLayer: writer.walk(state.archive.pins) { $1.encode(into: &$0) }
         case .discardedSet: writer.walk(state.restore.discarded) { $0.write($1.key) }
         case .absentDisk: writer.walk(state.restore.absent) { $0.write($1.key) }
+        case .elections:
+            writer.writeOnce(state.elections.isEmpty ? nil : state.elections) { $0.put($1) }
         case .calendar:
             let calendar = state.tree.calendar
             writer.writeOnce(calendar == CellCalendar() ? nil : calendar) { $0.put($1) }

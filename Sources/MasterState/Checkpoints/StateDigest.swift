@@ -45,6 +45,7 @@ extension MasterState {
         for predecessor in predecessors.records { sum.add(predecessor.encode) }
         if tree.calendar != CellCalendar() { sum.add(tree.calendar.encode) }
         for disk in restore.absent { sum.add { $0.write(disk.key) } }
+        if !elections.isEmpty { sum.add(elections.encode) }
         return sum.finish()
     }
 }

@@ -30,7 +30,7 @@ package struct ClusterMap: Sendable {
     package var serverCount: Int { servers.count }
     package var diskCount: Int { disks.count }
     package var setCount: Int { setTable.count }
-    package var lostSetCount: Int { setTable.lostCount }
+    package var losses: Int { setTable.losses }
     /// The highest number of members or of required members of any set; 0 without sets.
     package var widestSet: Int { setTable.widest }
 
@@ -55,9 +55,10 @@ package struct ClusterMap: Sendable {
 
     package func set(_ id: SetID) -> SetRecord? { setTable[id] }
 
-    /// Whether an operator has given up all replicas of the set (C29).
-    package func isLost(_ id: SetID) -> Bool {
-        lostSetCount > 0 && set(id)?.configuration.isLost == true
+    /// What an operator has given up of a set.
+    package func loss(of id: SetID) -> SetLoss? {
+        guard losses > 0, let record = set(id) else { return nil }
+        return record.configuration.isLost ? .replicas : record.lacksWrites ? .writes : nil
     }
 
     /// The disks of a server, in ascending order.
@@ -328,6 +329,13 @@ package struct ClusterMap: Sendable {
         return next
     }
 
+    mutating func noteLostWrites(of set: SetID) throws(Refusal) {
+        guard var record = setTable[set] else { throw Refusal(.unknownSet, set.rawValue) }
+        (record.lacksWrites, record.isFull) = (true, true)
+        setTable.put(record)
+        setTable.losses += 1
+    }
+
     mutating func waiveNumber(of set: SetID) {
         guard var record = setTable[set] else { return }
         record.isNumberWaived = true
@@ -339,7 +347,7 @@ package struct ClusterMap: Sendable {
     }
 
     mutating func reopen(_ set: SetID) -> Outcome {
-        guard !isLost(set), setTable.setFull(set, false), let record = setTable[set] else {
+        guard loss(of: set) == nil, setTable.setFull(set, false), let record = setTable[set] else {
             return .conflict
         }
         return .set(record.configuration)
@@ -390,10 +398,11 @@ package struct ClusterMap: Sendable {
         let configuration = try SetConfiguration(from: &reader)
         let incarnations: [Incarnation] = try reader.get(atMost: Limits.members)
         let flags = try reader.read(UInt8.self)
-        guard flags < 4 else { throw .invalid(field: "flags of a set", value: UInt64(flags)) }
+        guard flags < 8 else { throw .invalid(field: "flags of a set", value: UInt64(flags)) }
         var record = SetRecord(
             configuration: configuration, incarnations: incarnations, isFull: flags & 1 != 0,
-            chunks: try reader.read(), number: try reader.read(), isNumberWaived: flags & 2 != 0)
+            chunks: try reader.read(), number: try reader.read(), isNumberWaived: flags & 2 != 0,
+            lacksWrites: flags & 4 != 0)
         record.memberLeft = try reader.readTimestamp()
         let isAscending = setTable.packed.last.map { $0.key < record.key } ?? true
         guard record.key.rawValue <= lastSet, isAscending else {

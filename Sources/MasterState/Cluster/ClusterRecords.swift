@@ -48,6 +48,8 @@ package struct SetRecord: Hashable, Sendable, Keyed {
     package var number = RecordNumber.none
     /// An operator has accepted that the replicas may end before `number` (C30).
     package var isNumberWaived = false
+    /// The set has resumed from outdated replicas. It stays closed, and its files are audited.
+    package var lacksWrites = false
     /// When a member last left without a replacement, or zero. Its replica may be needed (C14).
     package var memberLeft = Timestamp.zero
 
@@ -56,7 +58,7 @@ package struct SetRecord: Hashable, Sendable, Keyed {
     func encode(into writer: inout ByteWriter) {
         configuration.encode(into: &writer)
         writer.writeList(incarnations) { $0.write($1) }
-        writer.write(UInt8((isFull ? 1 : 0) | (isNumberWaived ? 2 : 0)))
+        writer.write(UInt8((isFull ? 1 : 0) | (isNumberWaived ? 2 : 0) | (lacksWrites ? 4 : 0)))
         writer.write(chunks)
         writer.write(number)
         writer.write(memberLeft)

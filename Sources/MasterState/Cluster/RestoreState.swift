@@ -187,6 +187,7 @@ extension MasterState {
         rebalancer.cancel()
         // The goal may have been raised after the dump.
         settings.unconfirmGoal()
+        elections = ElectionHistory()
         archive.startOver(from: HistoryPosition(restores: restore.count, slot: slot ?? applied))
         let isUnused = unusedRestore != nil && format >= Feature.repeatedRestores.format
         restore = RestoreState(

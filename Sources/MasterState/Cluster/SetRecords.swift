@@ -47,6 +47,7 @@ struct SetRecords: Sendable {
         fileprivate let sizes: UInt8
         fileprivate let acceptsLoss: Bool
         fileprivate let isLost: Bool
+        fileprivate let lacksWrites: Bool
         fileprivate var isNumberWaived: Bool
         fileprivate var isFull: Bool
 
@@ -81,8 +82,8 @@ struct SetRecords: Sendable {
         var sets = OrderedTable<Entry>()
     }
 
-    /// The number of lost sets, which never falls.
-    private(set) var lostCount = 0
+    /// Rises whenever a set loses data. Masters agree only on whether it is zero.
+    var losses = 0
     private(set) var packed = OrderedTable<Packed>()
     private var copysets = OrderedTable<Copyset>()
     private var copysetsByDisk: [DiskID: [[DiskID]]] = [:]
@@ -116,6 +117,7 @@ struct SetRecords: Sendable {
         return SetRecord(
             configuration: configuration, incarnations: set.incarnations, isFull: set.isFull,
             chunks: set.chunks, number: set.number, isNumberWaived: set.isNumberWaived,
+            lacksWrites: set.lacksWrites,
             memberLeft: set.trashGeneration == trashGeneration ? set.memberLeft : .zero)
     }
 
@@ -158,9 +160,10 @@ struct SetRecords: Sendable {
             primaryIndex: UInt8(primaryIndex),
             sizes: configuration.minMembers & 0x0F | configuration.goal << 4,
             acceptsLoss: configuration.acceptsLoss, isLost: configuration.isLost,
-            isNumberWaived: record.isNumberWaived, isFull: record.isFull)
+            lacksWrites: record.lacksWrites, isNumberWaived: record.isNumberWaived,
+            isFull: record.isFull)
         packed.insert(new)
-        if new.isLost, old?.isLost != true { lostCount += 1 }
+        if new.isLost && old?.isLost != true || new.lacksWrites && old == nil { losses += 1 }
         widths[new.width] += 1
         index(id, isFull: record.isFull)
     }

@@ -44,6 +44,9 @@ extension SetReplica {
             guard starts.last?.configuration.epoch ?? .none < epoch else { return }
             configuration = start.configuration
             phase = .joining
+            if !isMember, let fork = firstCutOfCommitted(in: missed + [start]) {
+                return leaveHistory(at: fork, for: start)
+            }
             for older in missed
             where older.configuration.epoch > starts.last?.configuration.epoch ?? .none {
                 appendStart(older)
@@ -51,6 +54,29 @@ extension SetReplica {
             appendStart(start)
         default: break
         }
+    }
+
+    /// A set that has resumed from outdated disks lacks records that a former member has committed.
+    private func firstCutOfCommitted(in later: [EpochStart]) -> EpochStart? {
+        let known = max(starts.last?.configuration.epoch ?? .none, recordEpoch)
+        return later.first {
+            $0.configuration.epoch > known && !$0.startsOver && $0.keepThrough < committed
+        }
+    }
+
+    /// Gives up the committed records only if an operator has accepted their loss (C32).
+    private mutating func leaveHistory(at fork: EpochStart, for start: EpochStart) {
+        guard !fork.configuration.acceptsLoss else {
+            return appendStart(
+                EpochStart(
+                    configuration: start.configuration, keepThrough: start.keepThrough,
+                    startsOver: true))
+        }
+        phase = .waiting
+        effects.append(
+            .alarm(
+                "set \(set): this disk has synced writes that the members lack, so they run on old "
+                    + "images. Copy its directory now, because stray replicas expire"))
     }
 
     mutating func acknowledge() {

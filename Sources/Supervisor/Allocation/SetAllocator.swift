@@ -107,7 +107,7 @@ struct SetAllocator: Sendable {
     ) -> [ClusterView.Disk] {
         view.disks.filter { disk in
             view.obstacle(disk.id) == nil
-                && cluster.servers.table.read(disk.server) { $0.heard != nil } == true
+                && cluster.servers.hasReported(disk.server)
         }.preferring { !view.isIsolated($0.server) }.preferring {
             !LinkFaults.awaitsProbe($0.server, goal, cluster.links, context)
         }
@@ -140,7 +140,8 @@ struct SetAllocator: Sendable {
         for id in reusable.next(on: disk, limit: Self.reuseCandidates) {
             context.work.sets += 1
             guard let state = sets[id], state.record.isFull, state.isHalfEmpty(context),
-                state.configuration.members.contains(disk), !state.configuration.isLost
+                state.configuration.members.contains(disk),
+                context.metadata.cluster.loss(of: id) == nil
             else {
                 reusable.note(id, on: [disk], isReusable: false)
                 continue

@@ -5,6 +5,7 @@
 //  2. A configuration is sent until the member reports its epoch.
 //  3. A server gets no orders for its sets while some of its reports are unprocessed. Those may
 //     show that the masters have lost state (C10, S6).
+//  4. No server gets orders for its sets once the masters have lost entries (M22).
 
 import Base
 import FileTree
@@ -22,12 +23,13 @@ struct OrderWriter {
     private let secret: PermitSecret
     private let moves: [SetID: ReplicaMove]
     private let fenceVersion: UInt64
+    private let changesSets: Bool
 
     init(
-        masters: Membership, secret: PermitSecret, moves: [SetID: ReplicaMove],
+        masters: Membership, secret: PermitSecret, moves: [SetID: ReplicaMove], changesSets: Bool,
         _ context: MasterContext
     ) {
-        (self.masters, self.moves) = (masters, moves)
+        (self.masters, self.moves, self.changesSets) = (masters, moves, changesSets)
         self.secret = PermitSecret(
             number: secret.number, bytes: secret.bytes, time: context.logTime, keys: [])
         fenceVersion = context.metadata.sessions.fenceVersion
@@ -62,7 +64,8 @@ struct OrderWriter {
             fences: FenceList(version: fenceVersion, sessions: sessions),
             masters: masters, isRemoved: context.metadata.cluster.hasRemoved(server))
         let isCurrent = !cluster.servers.hasUnreadReports(server)
-        let disks = isCurrent ? context.metadata.cluster.disks(of: server).map(\.id) : []
+        let disks =
+            isCurrent && changesSets ? context.metadata.cluster.disks(of: server).map(\.id) : []
         var hasUnreported = false
         for disk in disks where withSets && !cluster.servers.table.absent.contains(disk) {
             let own = cluster.sets.on(disk)
@@ -140,7 +143,9 @@ struct OrderWriter {
         for set in own.filling {
             guard let state = cluster.sets[set], let target = state.fill, !state.isFrozen,
                 !state.isChanging, state.primaryReport(context)?.learner?.disk != target,
+                // A disk that this leader has not heard may know of a later history (M22).
                 let record = context.disk(target),
+                cluster.servers.hasReported(record.server),
                 let address = context.metadata.cluster.server(record.server)?.address
             else { continue }
             let learner = DiskLocation(

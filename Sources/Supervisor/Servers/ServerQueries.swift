@@ -13,6 +13,10 @@ extension ServerMonitor {
     package var up: [ServerID] { table.states.filter(\.isUp).map(\.id) }
 
     package func isUp(_ server: ServerID) -> Bool { table.read(server) { $0.isUp } ?? false }
+    /// Whether this leader has had a report from the server.
+    package func hasReported(_ server: ServerID) -> Bool {
+        table.read(server) { $0.heard != nil } ?? false
+    }
 
     /// The time of the server's last report, or else the start of the leadership.
     package func lastContact(with server: ServerID) -> Instant { table[server]?.reported ?? since }

@@ -2,34 +2,34 @@
 
 package import Base
 
-/// From the leader to a chunk server. The server answers only with a mark that the leader lacks.
+/// From the leader to a chunk server, which attaches its last mark to each report.
 package struct LogMark: Message, Listed {
     package static let kind = FrameKind.logMark
 
-    /// An applied slot with its log time. Within one history, both rise together.
-    package struct Position: Hashable, Listed {
-        package var slot: Slot
-        package var time: Timestamp
-
-        package init(slot: Slot, time: Timestamp) { (self.slot, self.time) = (slot, time) }
-        package static let fields = Fields(Self.init, Field(\.slot), Field(\.time))
-    }
-
     /// Identifies the history: each restore starts a new archive.
     package var archive: ArchiveID
-    /// The leader's position at its election, and now.
-    package var elected: Position
-    package var applied: Position
+    /// An applied slot, and its log time.
+    package var slot: Slot
+    package var time: Timestamp
 
-    package init(archive: ArchiveID, elected: Position, applied: Position) {
-        (self.archive, self.elected, self.applied) = (archive, elected, applied)
+    package init(archive: ArchiveID, slot: Slot, time: Timestamp) {
+        (self.archive, self.slot, self.time) = (archive, slot, time)
     }
-    package static let fields = Fields(
-        Self.init, Field(\.archive), Field(\.elected), Field(\.applied))
+    package static let fields = Fields(Self.init, Field(\.archive), Field(\.slot), Field(\.time))
+}
 
-    /// Whether this leader was elected after `earlier`, but without entries that it had applied.
-    package func contradicts(_ earlier: LogMark) -> Bool {
-        archive == earlier.archive && elected.time > earlier.applied.time
-            && elected.slot <= earlier.applied.slot
+extension LogMark {
+    /// The mark and its CRC, for a file or the payload of a frame.
+    package var sealed: [UInt8] {
+        var writer = ByteWriter()
+        writer.put(self)
+        writer.write(Checksum(of: writer.bytes).value)
+        return writer.bytes
+    }
+
+    package init(sealed bytes: ArraySlice<UInt8>) throws(DecodeError) {
+        var reader = ByteReader(bytes)
+        self = try reader.get()
+        guard bytes.elementsEqual(sealed) else { throw .checksum("log mark") }
     }
 }

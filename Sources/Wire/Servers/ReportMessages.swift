@@ -164,6 +164,8 @@ package struct ServerReport: Message, Listed {
     package var connections: ConnectionCounts
     /// The version of the fence list that it keeps to.
     package var fences: UInt64
+    /// What a witness knows of the masters' log (M22). It is the payload of the frame.
+    package var mark: LogMark?
 
     /// All fields at once.
     package init(
@@ -197,7 +199,14 @@ package struct ServerReport: Message, Listed {
         Field("version of its fences", \.fences, .integer),
         Field("ends of files that it found", \.ends, .list(.other("cut order"), atMost: 4_096)))
 
-    /// Decodes only the fields before the list of sets.
+    package var payloads: [ArraySlice<UInt8>] { mark.map { [$0.sealed[...]] } ?? [] }
+
+    package init(from reader: inout ByteReader, payload: inout ByteReader) throws(DecodeError) {
+        try self.init(from: &reader)
+        if payload.remaining > 0 { mark = try LogMark(sealed: payload.take(payload.remaining)) }
+    }
+
+    /// Decodes only the fields before the list of sets, and the mark.
     package init(headingOf frame: Frame) throws(DecodeError) {
         var reader = ByteReader(frame.head)
         self.init(
@@ -205,6 +214,7 @@ package struct ServerReport: Message, Listed {
             rack: try reader.readString(bound: 300), address: try PeerAddress(from: &reader),
             disks: try reader.readList(bound: 64, DiskReport.init(from:)), sets: [], dropped: [],
             cut: [])
+        if frame.payloadLength > 0 { mark = try LogMark(sealed: frame.payload) }
     }
 }
 

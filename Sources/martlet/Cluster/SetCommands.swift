@@ -41,10 +41,16 @@ struct SetAcceptLoss: ParsableCommand {
     mutating func run() throws {
         let admin = try cell.admin("set accept-loss")
         defer { admin.close() }
-        let overview = try admin.overview(
+        var overview = try admin.overview(
             with: set.map { .named([SetID(rawValue: $0)]) } ?? [.irregular])
+        overview.hosts = try admin.hosts()
         let plans = try set.map { [try LossPlan(set: $0, overview)] } ?? LossPlan.all(in: overview)
-        guard !plans.isEmpty else { return print("there is no loss to accept (martlet health)") }
+        let refusals = abridged(LossPlan.refusals(in: overview).map(\.message), separator: "\n")
+        guard !plans.isEmpty else {
+            guard refusals.isEmpty else { throw MartletError(.refusedAsUnsafe, refusals) }
+            return print("there is no loss to accept (martlet health)")
+        }
+        if all, !refusals.isEmpty { Warnings.report(refusals) }
         for plan in plans { print((all ? "set \(plan.id): " : "") + plan.text(overview)) }
         guard yes else {
             throw MartletError(

@@ -6,6 +6,7 @@ import ChunkServer
 import Logging
 import MartletKit
 import Platform
+import Wire
 
 struct WitnessFile {
     private let path: String
@@ -16,19 +17,8 @@ struct WitnessFile {
         (path, self.logger) = (folder + "/witness", logger)
         guard LocalFile.exists(path) else { return }
         do {
-            let bytes = try LocalFile.read(path, bound: 4_096)
-            var reader = ByteReader(bytes)
-            let witness = try LogWitness(from: &reader)
-            guard bytes == Self.bytes(of: witness) else { throw DecodeError.checksum("witness") }
-            stored = witness
+            stored = LogWitness(try LogMark(sealed: LocalFile.read(path, bound: 4_096)[...]))
         } catch { logger.warning("ignoring \(path): \(error)") }
-    }
-
-    private static func bytes(of witness: LogWitness) -> [UInt8] {
-        var writer = ByteWriter()
-        writer.put(witness)
-        writer.write(Checksum(of: writer.bytes).value)
-        return writer.bytes
     }
 
     /// Stores the news of the disks once a second, until the process ends.
@@ -38,9 +28,9 @@ struct WitnessFile {
             while true {
                 BootClock.sleep(.seconds(1))
                 let best = disks.running.servers.map(\.witness).max { $0.rank < $1.rank }
-                guard let best, best != last else { continue }
+                guard let best, best != last, let mark = best.last else { continue }
                 do throws(MartletError) {
-                    try LocalFile.write(Self.bytes(of: best), to: path)
+                    try LocalFile.write(mark.sealed, to: path)
                     (last, hasFailed) = (best, false)
                 } catch {
                     if !exchange(&hasFailed, with: true) { logger.warning("\(error)") }
