@@ -33,7 +33,8 @@ import Testing
                 before = try share("even\(round)")
                 return before >= files / 2
             }
-            try cell.tellDisk(of: "chunkserver-4", "rate 5000000")
+            // With a limited rate, the delay would depend on the size of the workload's batches.
+            try cell.tellDisk(of: "chunkserver-4", "delay sync 150")
             try scenario.workload.progress(syncs: 20, limit: 60)
             // The leader must first learn of the delay, and the mount must renew its reserved sets.
             try eventually("the placement reacts", limit: 120) {
@@ -42,7 +43,7 @@ import Testing
             }
             let slow = try share("slow")
             #expect(slow * 2 < before)
-            try cell.tellDisk(of: "chunkserver-4", "rate 0")
+            try cell.tellDisk(of: "chunkserver-4", "delay sync 0")
         }
     }
 
