@@ -89,6 +89,16 @@ import Wire
         #expect(kept?.content(size: data.count) == data)
     }
 
+    @Test("A lost set refuses to read a chunk that it lacks, which is no hole (C29)")
+    func lostSet() {
+        var cell = TestCell()
+        #expect(cell.read(cell.primary)?.status == .done)
+        cell.raiseEpoch()
+        cell.configuration?.isLost = true
+        cell.run(.seconds(1))
+        #expect(cell.read(cell.primary)?.status == .damaged)
+    }
+
     @Test("A cut that the primary has not seen is logged before the write that carries it")
     func cutBeforeWrite() throws {
         var cell = TestCell()
