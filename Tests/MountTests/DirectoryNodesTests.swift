@@ -9,20 +9,14 @@ import Testing
     private let old = DirectoryNodes.Place(1, [1])
     private let new = DirectoryNodes.Place(5, [1])
 
-    @Test("A moved directory has an alias only if the kernel may be unable to move its dentry")
+    @Test("A moved directory has an alias until the kernel forgets it")
     func alias() {
         var nodes = DirectoryNodes()
         nodes.add(directory.rawValue, at: old)
         #expect(nodes.number(of: directory, at: .init(1, [2])) == directory.rawValue)
         #expect(nodes.number(of: directory, at: new) == nil)
-        #expect(
-            nodes.number(ofMoved: directory, callerMayRename: false, now: .zero)
-                == directory.rawValue)
-        let alias = nodes.number(ofMoved: directory, callerMayRename: true, now: .zero)
+        let alias = nodes.number(ofMoved: directory)
         #expect(alias != directory.rawValue && DirectoryNodes.inode(of: alias) == directory)
-        nodes.noteCall(by: 10, now: .zero)
-        nodes.noteCall(by: 11, now: .zero)
-        #expect(nodes.number(ofMoved: directory, callerMayRename: false, now: .zero) == alias)
         for _ in 0..<2 { nodes.add(alias, at: new) }
         _ = nodes.forget(alias, count: 1)
         #expect(nodes.hasAlias(directory) && nodes.number(of: directory, at: new) == alias)

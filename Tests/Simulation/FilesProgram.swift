@@ -194,14 +194,9 @@ final class FilesProgram: SimProgram, @unchecked Sendable {
     ) throws(FileError) -> (file: OpenFile, size: UInt64) {
         while true {
             let options = OpenOptions(read: true, write: write, append: append)
-            // Half of the clients open a file with its lookup.
-            var intent = LookupIntent { [process] in
-                process.number % 2 == 0 ? .open(options) : .attributes
-            }
-            let found = try files.lookupName(file.directory, file.name, &intent).attributes
+            let found = try files.lookup(file.directory, file.name)
             do throws(FileError) {
-                let (file, attributes) = try files.open(
-                    found.inode, options: options, begun: intent.opened)
+                let (file, attributes) = try files.open(found.inode, options: options)
                 files.prefetchIfSmall(file)
                 return (file, attributes.size)
             } catch {

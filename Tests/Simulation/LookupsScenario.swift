@@ -1,11 +1,11 @@
-// Scenario "lookups": name leases (K27), and lookups that open a file (K28). Each seed runs one
-// story.
+// Scenario "lookups": paths through leased directories (K17), and opens by name. Each seed runs
+// one story.
 //
 //  check        what holds
 //  queries      an operation sends no more queries than its design needs
 //  current      a lookup or a permission check shows every change that was complete before it
-//  open-file    a file that a lookup has opened is current, and survives its removal (K13, K20)
-//  prompt       a lookup does not wait for the whole term of a silent writer
+//  open-file    an opened file is current, and survives its removal (K13, K20)
+//  prompt       a lookup does not wait for a silent writer
 
 import Base
 import Client
@@ -15,12 +15,10 @@ import Wire
 
 final class LookupsScenario: StoryScenario, Scenario, @unchecked Sendable {
     private enum Story: String, CaseIterable {
-        case busyPath, changedPath, racingChange, delegation, series
+        case changedPath, racingChange, delegation
         case open, replacedFile, silentWriter, frequentFlushes
     }
-    private static let queries = [
-        "lookup", "lease", "resolve", "attributes", "open", "openForWriting",
-    ]
+    private static let queries = ["lookup", "lease", "attributes", "open", "openForWriting"]
 
     private let story: Story
     private var (top, inner) = (InodeID.root, InodeID.root)
@@ -46,12 +44,10 @@ final class LookupsScenario: StoryScenario, Scenario, @unchecked Sendable {
             try program.put(2, in: top)
         }
         switch story {
-        case .busyPath: walkBusyPath(other)
         case .changedPath: changePath(other)
         case .racingChange: raceWithGrants(other)
         case .delegation: delegateLeasedDirectory()
-        case .series: createSeries(other)
-        case .open: openWithLookup(other)
+        case .open: openBesideWriter(other)
         case .replacedFile: openReplacedFiles(other)
         case .frequentFlushes: renewBetweenFlushes(other)
         case .silentWriter: openBesideSilentWriter()
@@ -73,34 +69,21 @@ final class LookupsScenario: StoryScenario, Scenario, @unchecked Sendable {
             world.block(node, place, isIsolated)
         }
     }
-    /// Gives the observer name leases of `top` and a subdirectory, but no lease of either.
-    private func leaseNames(_ number: Int = 1) {
+    /// Gives the observer leases of `top` and its subdirectory `inner`, which has this number.
+    private func leasePath(_ number: Int = 1) {
         perform(observer) { [self] program in
-            try program.forgoLease(of: top)
-            _ = try program.traverse(number, in: top)
-        }
-    }
-
-    // MARK: Name leases
-
-    private func walkBusyPath(_ other: Program) {
-        leaseNames()
-        perform(other) { [self] program in
-            for directory in [top, inner] { try program.put(5, [1], in: directory) }
-            try program.files.rename(top, Program.name(5), inner, Program.name(6), flags: [])
-        }
-        perform(observer) { [self] program in
-            try expectQueries(0, of: program) {
-                expect(try program.traverse(1, in: top)?.inode == inner, "current", "no directory")
-                expect(try program.mode(of: top) == 0o755, "current", "wrong permissions")
+            // After its own change, a client makes a few lookups before it requests a lease.
+            for _ in 0..<8 {
+                _ = try program.traverse(number, in: top)
+                _ = try program.traverse(0, in: inner)
             }
-            let found = try program.files.lookupName(top, Program.name(1))
-            expect(found.isCurrent && found.attributes.size == 2, "current", "stat is outdated")
         }
     }
+
+    // MARK: Leases
 
     private func renewBetweenFlushes(_ other: Program) {
-        leaseNames()
+        leasePath()
         perform(observer) { [self] in handles.append(try $0.openByName(2, in: top)) }
         for _ in 0..<30 {
             perform(other) { [self] in $0.files.release(try $0.openByName(2, in: top)) }
@@ -115,7 +98,7 @@ final class LookupsScenario: StoryScenario, Scenario, @unchecked Sendable {
         for step in 0..<4 {
             let (number, fault) = (10 * (step + 1), random.below(4))
             perform(other) { [self] in inner = try $0.makeDirectory(number, in: top) }
-            leaseNames(number)
+            leasePath(number)
             if fault == 1 {
                 isolate(observer, true)
                 reached.insert("silent-holder")
@@ -154,7 +137,6 @@ final class LookupsScenario: StoryScenario, Scenario, @unchecked Sendable {
     private func raceWithGrants(_ other: Program) {
         for number in 10..<30 {
             perform(other) { [self] in inner = try $0.makeDirectory(number, in: .root) }
-            perform(observer) { try $0.forgoLease(of: .root) }
             start(other) { [self] in try $0.setMode(0o700, of: inner) }
             perform(observer) { program in
                 program.pause(500)
@@ -168,11 +150,11 @@ final class LookupsScenario: StoryScenario, Scenario, @unchecked Sendable {
     }
 
     private func delegateLeasedDirectory() {
-        leaseNames()
+        leasePath()
         perform(writer) { [self] program in
             for number in 0..<10 { try program.makeEmptyFile(2 * number, in: inner) }
             expect(
-                program.files.isDelegated(inner), "queries", "a name lease prevents a delegation")
+                program.files.isDelegated(inner), "queries", "a lease prevents a delegation")
         }
         for mode in [0o700, 0o750] as [UInt16] {
             perform(writer) { [self] in try $0.setMode(mode, of: inner) }
@@ -181,33 +163,6 @@ final class LookupsScenario: StoryScenario, Scenario, @unchecked Sendable {
                 expect(
                     try program.mode(of: inner) == mode, "current", "a local change is invisible")
             }
-        }
-    }
-
-    private func createSeries(_ other: Program) {
-        perform(other) { try $0.makeEmptyFile(205, in: .root) }
-        perform(observer) { [self] program in
-            func create(_ numbers: Range<Int>) throws {
-                for number in numbers {
-                    expect(try program.traverse(number, in: .root) == nil, "current", "it exists")
-                    try program.makeEmptyFile(number, in: .root)
-                }
-            }
-            try create(200..<205)
-            expect(try program.traverse(205, in: .root) != nil, "current", "an old file is absent")
-            try create(90..<93)
-            try expectQueries(3, of: program) { try create(93..<140) }
-            expect(try program.traverse(139, in: .root) != nil, "current", "an own file is absent")
-        }
-        let (isRename, creator) = (
-            random.chance(1, of: 2), random.chance(1, of: 3) ? observer : other
-        )
-        perform(creator) { [self] program in
-            guard isRename else { return try program.makeEmptyFile(145, in: .root) }
-            try program.files.rename(top, Program.name(2), .root, Program.name(145), flags: [])
-        }
-        perform(observer) { [self] in
-            expect(try $0.traverse(145, in: .root) != nil, "current", "a new file is absent")
         }
     }
 
@@ -220,11 +175,12 @@ final class LookupsScenario: StoryScenario, Scenario, @unchecked Sendable {
         }
     }
 
-    private func openWithLookup(_ other: Program) {
+    private func openBesideWriter(_ other: Program) {
         leaveBufferedWrite()
+        perform(observer) { [self] in try $0.forgoLease(of: top) }
         let expected = [0] + Program.content(2).dropFirst()
         perform(observer) { [self] program in
-            try expectQueries(1, of: program) { handles.append(try program.openByName(2, in: top)) }
+            try expectQueries(2, of: program) { handles.append(try program.openByName(2, in: top)) }
             expect(try program.read(handles[1]) == expected, "open-file", "a write is not flushed")
         }
         perform(writer) { [self] in $0.files.release(handles[0]) }
@@ -260,10 +216,9 @@ final class LookupsScenario: StoryScenario, Scenario, @unchecked Sendable {
         isolate(writer, true)
         perform(observer) { [self] program in
             let (start, options) = (world.now, OpenOptions(write: true))
-            var intent = LookupIntent { .open(options) }
-            let found = try program.files.lookupName(top, Program.name(2), &intent).attributes
+            let found = try program.files.lookup(top, Program.name(2))
             expect(world.now - start < Self.second, "prompt", "\(world.now - start)")
-            _ = try program.files.open(found.inode, options: options, begun: intent.opened)
+            _ = try program.files.open(found.inode, options: options)
             expect(world.now - start >= Limits.shareTerm, "open-file", "the open has not waited")
         }
     }
@@ -272,21 +227,18 @@ final class LookupsScenario: StoryScenario, Scenario, @unchecked Sendable {
 // The requests of a kernel that walks a path.
 extension PromisesProgram {
     fileprivate func traverse(_ number: Int, in directory: InodeID) throws -> Attributes? {
-        var intent = LookupIntent { .traversal }
         do {
-            return try files.lookupName(directory, Self.name(number), &intent).attributes
+            return try files.lookupName(directory, Self.name(number)).attributes
         } catch FileError.notFound {
             return nil
         }
     }
     fileprivate func mode(of directory: InodeID) throws -> UInt16 {
-        try (files.permissions(of: directory) ?? files.attributes(directory)).mode
+        try files.attributes(directory).mode
     }
     fileprivate func openByName(_ number: Int, in directory: InodeID) throws -> OpenFile {
-        let options = OpenOptions(read: true, write: true)
-        var intent = LookupIntent { .open(options) }
-        let found = try files.lookupName(directory, Self.name(number), &intent).attributes
-        return try files.open(found.inode, options: options, begun: intent.opened).0
+        let found = try files.lookup(directory, Self.name(number))
+        return try files.open(found.inode, options: OpenOptions(read: true, write: true)).0
     }
     fileprivate func setMode(_ mode: UInt16, of inode: InodeID) throws {
         var changes = AttributeChanges()

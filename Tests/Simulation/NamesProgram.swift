@@ -134,12 +134,11 @@ final class NamesProgram: SimProgram, @unchecked Sendable {
         }
         let found: Result<Attributes?, FileError>
         do throws(FileError) {
-            // Half of the clients walk paths, and so use name leases.
-            var intent = LookupIntent { .traversal }
+            // Half of the clients do not wait for the attributes of a delegated directory.
             found = .success(
                 try process.number % 2 == 0
                     ? files.lookup(place.directory, place.name)
-                    : files.lookupName(place.directory, place.name, &intent).attributes)
+                    : files.lookupName(place.directory, place.name).attributes)
         } catch { found = .failure(error) }
         files.kernelCache.withCacheTTL(place.directory) { belief in
             guard let belief else { return }

@@ -32,7 +32,7 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case promises
     /// The round trips and the hazards of clients that share files.
     case sharing
-    /// Name leases, and lookups that open a file.
+    /// Paths through leased directories, and opens by name.
     case lookups
     /// A page cache that outlives the opens of its file. The seed selects a story.
     case pages

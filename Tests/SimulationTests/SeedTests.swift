@@ -198,7 +198,7 @@ private func expectNoFailure(
             probes: ["leader-restarted", "interrupted", "granted-despite-interrupt"])
     }
 
-    @Test("Name leases and lookups that open save their queries, and show no stale state")
+    @Test("A path through leased directories needs no query, and shows no stale state")
     func lookups() async throws {
         try await expectNoFailure(
             "lookups", from: 0, count: 40, probes: ["leader-restarted", "silent-holder"])

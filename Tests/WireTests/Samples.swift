@@ -159,21 +159,6 @@ struct Samples {
     mutating func cuts() -> [Cut] {
         list(Limits.cuts) { Cut(truncation: $0.number(), size: $0.number()) }
     }
-    mutating func nameRequest() -> NameRequest {
-        let lease = LeaseRequest(
-            directory: name(), name: bytes(), number: number(), leader: number(), names: number(),
-            isWalk: false)
-        var request = NameRequest(lease, nextChange: name())
-        (request.wantsDirectory, request.access) = (flag(), flag() ? .read : .write)
-        request.following = list { Array($0.bytes().prefix(Limits.nameLength)) }
-        return request
-    }
-    mutating func nameGrant() -> NameGrant {
-        var grant = NameGrant()
-        (grant.parent, grant.child) = (flag() ? attributes() : nil, flag() ? attributes() : nil)
-        (grant.isChildLeased, grant.isChildDelegated) = (flag(), flag())
-        return grant
-    }
     mutating func content() -> DirectoryContent {
         let names = list { samples in
             KnownName(
@@ -299,7 +284,7 @@ extension Samples {
                 list { KernelLease(directory: $0.name(), remaining: .seconds(1)) }, leader: number()
             ),
             .withdraw(name()), .format, .checksums(name(), after: number()),
-            .entries(name(), from: bytes()), .abandoned(since: number()), .resolve(nameRequest()),
+            .entries(name(), from: bytes()), .abandoned(since: number()),
             .awaitLock(lock(), atMost: Interval(nanoseconds: Int64(random.below(9)))),
             describeQuery(),
         ]
@@ -384,7 +369,6 @@ extension Samples {
             .abandoned(
                 AbandonedFiles(
                     fenceVersion: number(), inodes: list { $0.name() }, isComplete: flag())),
-            .named(nameGrant()),
             .checksums(
                 NameChecksums(checksums: list { $0.number() }, next: flag() ? number() : nil)),
         ]

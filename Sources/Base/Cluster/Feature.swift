@@ -18,8 +18,7 @@ package enum Feature: Sendable {
     case archive, deletedOrigins, eventAuthors, relay, reachSurvey, faultHistory, pathProbes
     case mirrorClaims, retention, goalChecks, spaceReserve, cloneFlags, futureTimes, volumeKeys
     case sessionGrace, orphanHandover, repeatedRestores, metadataLimits, keyLists, sessionShares
-    case leaderLease, keptPages, nameLeases, overlays, snapshotListings, footprints,
-        checkpointRequests
+    case leaderLease, keptPages, overlays, snapshotListings, footprints, checkpointRequests
     case concurrentConversions, successions, publications, keyOwners, fencedGrants
     // Protocol 8, log format 5.
     case hostFacts, logMarks, lostSets, orphanedChunks, keptIdentities, volumeNotes
@@ -42,7 +41,7 @@ package enum Feature: Sendable {
             .sessionShares:
             4
         case .checkpointRequests, .volumeKeys: 4
-        case .leaderLease, .keptPages, .nameLeases, .overlays, .snapshotListings, .footprints: 4
+        case .leaderLease, .keptPages, .overlays, .snapshotListings, .footprints: 4
         case .concurrentConversions, .successions, .publications, .keyOwners, .fencedGrants: 4
         case .hostFacts, .logMarks, .lostSets, .orphanedChunks, .keptIdentities, .volumeNotes: 5
         case .correctedDates, .absentDisks: 5

@@ -1,5 +1,4 @@
-// The shared directories that a client caches under leases (K17) and name leases (K27). Both
-// leases of a directory are returned together.
+// The shared directories that a client caches under leases (K17).
 //
 //   a lease     event                                                next
 //   (none)      granted, and not recalled since it was requested     held
@@ -14,12 +13,9 @@ package import FileTree
 
 package struct DirectoryCopies: KnownNames, Sendable {
     private struct Request: Sendable {
-        /// Nil if it asks only for name leases.
-        let directory: InodeID?
+        let directory: InodeID
         /// The directories that were returned while it was in flight. Its reply may contain them.
         var returned: Set<InodeID> = []
-        /// The names that this client began to create meanwhile, which ends their leases.
-        var created: [NamePlace] = []
     }
     /// An unused lease is returned after this time.
     private static let idle = Interval.seconds(5)
@@ -28,7 +24,6 @@ package struct DirectoryCopies: KnownNames, Sendable {
     private var part = FileTree.partial
     /// The time of each lease's last use.
     private var used: [InodeID: Instant] = [:]
-    private var names: [InodeID: NameLease] = [:]
     private var requests: [UInt64: Request] = [:]
     /// The number of the last request.
     package private(set) var number: UInt64 = 0
@@ -50,8 +45,7 @@ package struct DirectoryCopies: KnownNames, Sendable {
             self = DirectoryCopies(of: session)
             (self.leader, self.number) = (leader, number)
         }
-        let uses = used.merging(names.mapValues(\.used), uniquingKeysWith: max)
-        let unused = uses.filter { now - $0.value > Self.idle }.keys.sorted()
+        let unused = used.filter { now - $0.value > Self.idle }.keys.sorted()
         drop(wanted + unused)
         until = max(until, asked + Limits.shareTerm)
         return Array((wanted + unused).prefix(Limits.copies))
@@ -67,31 +61,13 @@ package struct DirectoryCopies: KnownNames, Sendable {
         return number
     }
 
-    /// Returns the number of a new request for name leases, or nil if no leader grants any.
-    package mutating func beginNameRequest() -> UInt64? {
-        guard leader != 0 else { return nil }
-        number += 1
-        requests[number] = Request(directory: nil)
-        return number
-    }
-
     /// Ends a request. Returns the leases to return: those that were recalled meanwhile, and the
     /// least recently used ones if the cache is nearly full.
     package mutating func endRequest(
-        _ number: UInt64, _ granted: [(Attributes, DirectoryContent)],
-        names leased: [NameLease] = [],
-        now: Instant
+        _ number: UInt64, _ granted: [(Attributes, DirectoryContent)], now: Instant
     ) -> [InodeID] {
         guard let request = requests.removeValue(forKey: number) else { return [] }
         var gone: [InodeID] = []
-        for var lease in leased {
-            let directory = lease.attributes.inode
-            if request.returned.contains(directory) { gone.append(directory) }
-            for place in request.created where place.parent == directory {
-                lease.remove(place.name)
-            }
-            names[directory, default: lease].merge(lease)
-        }
         for (attributes, content) in granted {
             if request.returned.contains(attributes.inode) {
                 gone.append(attributes.inode)
@@ -111,41 +87,18 @@ package struct DirectoryCopies: KnownNames, Sendable {
 
     private mutating func drop(_ directories: [InodeID]) {
         for number in requests.keys.sorted() { requests[number]?.returned.formUnion(directories) }
-        for directory in directories { names[directory] = nil }
         for directory in directories where used.removeValue(forKey: directory) != nil {
             part.forget(directory, of: session)
         }
     }
     /// Drops the leases that a change of this client ends, and returns them.
     package mutating func drop(touchedBy change: Change) -> [InodeID] {
-        guard !used.isEmpty || !names.isEmpty else { return [] }
+        guard !used.isEmpty else { return [] }
         var touched = part.leasable(touchedBy: change)
         if case .delegate(let directories, _) = change { touched = directories }
-        let gone = Set(touched.compactMap { part.home(of: $0) }.filter { used[$0] != nil })
-            .union(nameLeases(endedBy: change, touched)).sorted()
+        let gone = Set(touched.compactMap { part.home(of: $0) }.filter { used[$0] != nil }).sorted()
         drop(gone)
         return gone
-    }
-    /// The leader recalls any name lease that is missing here.
-    private func nameLeases(endedBy change: Change, _ touched: [InodeID]) -> [InodeID] {
-        if case .create = change { return [] }
-        let places = change.places
-        var ended = touched.filter { inode in !places.contains { $0.parent == inode } }
-        for place in places where names[place.parent]?.covers(place.name) == true {
-            ended += [place.parent, names[place.parent]?.child(place.name)].compactMap(\.self)
-        }
-        return ended.filter { names[$0] != nil }
-    }
-    /// Gives up the lease of one name. The create has its change number, and is not sent yet.
-    package mutating func willCreate(_ place: NamePlace) {
-        names[place.parent]?.remove(place.name)
-        for number in requests.keys.sorted() {
-            if requests[number]?.created.count ?? 0 < Limits.directoryPage {
-                requests[number]?.created.append(place)
-            } else {
-                requests[number]?.returned.insert(place.parent)
-            }
-        }
     }
 
     // MARK: Queries
@@ -153,17 +106,6 @@ package struct DirectoryCopies: KnownNames, Sendable {
     package func serves(_ inode: InodeID) -> Bool { part.isHeld(inode, by: session) }
     package func lacks(_ name: [UInt8]?, in directory: InodeID) -> Bool { false }
     package func home(of inode: InodeID) -> InodeID? { part.home(of: inode) }
-
-    /// Answers from the name lease of a directory.
-    package mutating func askNames<Value>(
-        in directory: InodeID, now: Instant, _ body: (inout NameLease) -> Value?
-    ) -> Value? {
-        guard now < until, let index = names.index(forKey: directory),
-            let value = body(&names.values[index])
-        else { return nil }
-        names.values[index].used = now
-        return value
-    }
 
     package mutating func ask<Value>(
         about inode: InodeID, now: Instant, _ body: (FileTree) throws(FileError) -> Value

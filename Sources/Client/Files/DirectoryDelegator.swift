@@ -55,51 +55,12 @@ final class DirectoryDelegator: Sendable {
         guard case .granted(let grants, let sets) = reply else {
             return request.name.isEmpty ? .none : .answered(reply)
         }
-        leases = accept(grants, sets, session, deadline)
+        data.routes.learn(sets)
+        // A lease whose content cannot be read stays unused until the leader recalls it.
+        leases = grants.compactMap { try? complete($0, session, deadline) }
+        let directories = leases.map(\.attributes.inode)
+        metadata.policy.withLock { $0.noteLeases(directories, now: BootClock.now()) }
         return .granted
-    }
-
-    /// Looks a name up, with a request for leases and name leases (K27). A regular file is opened
-    /// with `access`, unless that is empty (K28). Errors: those of the lookup.
-    func resolve(
-        _ place: NamePlace, access: Rights, following: [[UInt8]], in session: ClientSession,
-        _ deadline: Deadline
-    ) throws(FileError) -> LeaseResult {
-        let whole =
-            following.isEmpty
-            ? beginLease(place.parent, for: .lookup(place.name), in: session) : nil
-        let partial =
-            whole == nil && delegations.isEnabled
-            ? metadata.leases.beginNameRequest(in: session) : nil
-        let lease =
-            whole
-            ?? LeaseRequest(
-                directory: place.parent, name: place.name, number: partial?.number ?? 0,
-                leader: partial?.leader ?? 0, names: 0, isWalk: false)
-        var request = NameRequest(lease, nextChange: session.window.withLock { $0.next })
-        (request.wantsDirectory, request.access, request.following) = (
-            whole != nil, access, following
-        )
-        var (leases, names) = ([DirectoryGrant](), [NameLease]())
-        defer { metadata.leases.endRequest(lease.number, leases, names: names, in: session) }
-        let reply: MetadataReply
-        do throws(FileError) {
-            reply = try metadata.query(.resolve(request), session: session, deadline)
-        } catch {
-            // A leader of an older release does not know this query.
-            if session.isDead || error == .notSupported { return .none }
-            throw error
-        }
-        switch reply {
-        case .granted(let grants, let sets):
-            leases = accept(grants, sets, session, deadline)
-            return .granted
-        case .named(let grant):
-            names = grant.leases(for: request, now: BootClock.now())
-            guard let child = grant.child else { throw .notFound }
-            return .answered(grant.isChildDelegated ? .delegated(child) : .outcome(.entry(child)))
-        default: return .answered(reply)
-        }
     }
 
     private func beginLease(
@@ -116,19 +77,6 @@ final class DirectoryDelegator: Sendable {
         return LeaseRequest(
             directory: directory, name: name, number: number, leader: leader, names: UInt32(names),
             isWalk: isWalk)
-    }
-
-    /// Returns the granted directories with all their entries.
-    private func accept(
-        _ grants: [DirectoryGrant], _ sets: [SetView], _ session: ClientSession,
-        _ deadline: Deadline
-    ) -> [DirectoryGrant] {
-        data.routes.learn(sets)
-        // A lease whose content cannot be read stays unused until the leader recalls it.
-        let leases = grants.compactMap { try? complete($0, session, deadline) }
-        let directories = leases.map(\.attributes.inode)
-        metadata.policy.withLock { $0.noteLeases(directories, now: BootClock.now()) }
-        return leases
     }
 
     /// Reads the remaining entries of a granted directory.
@@ -304,17 +252,5 @@ final class DirectoryDelegator: Sendable {
             let open = Set(table.nodes.map(\.inode))
             delegations.update(in: session) { core, _ in core.evict(from: directory, open: open) }
         }
-    }
-}
-
-extension NameGrant {
-    fileprivate func leases(for request: NameRequest, now: Instant) -> [NameLease] {
-        guard let child else {
-            return parent.map { [NameLease($0, absent: request.following, now: now)] } ?? []
-        }
-        return [
-            parent.map { NameLease($0, child: (request.lease.name, child.inode), now: now) },
-            isChildLeased ? NameLease(child, now: now) : nil,
-        ].compactMap(\.self)
     }
 }

@@ -6,6 +6,8 @@ import Platform
 import Wire
 
 extension FileSystem {
+    private static let reading = OpenOptions(read: true)
+
     /// Describes entries of a directory; nil for a missing one. Errors: stale, notDirectory.
     package func describe(
         _ names: [[UInt8]], in directory: InodeID, attribute: [UInt8],
@@ -39,15 +41,29 @@ extension FileSystem {
                 last.kind == .file
             else { return (trail, nil) }
             do throws(FileError) {
-                let options = OpenOptions(read: true)
-                (file, trail[path.count].attributes) = try open(
-                    last.inode, options: options, begun: file, cancellation)
+                (file, trail[path.count].attributes) = try finishOpen(
+                    of: last.inode, file, cancellation)
                 return (trail, file)
             } catch {
                 // The query could not open the file, and it was removed before the second request.
                 guard error == .stale else { throw error }
                 try deadline.check()
             }
+        }
+    }
+
+    /// Checks the handle that a description has brought, or opens the file if there is none.
+    private func finishOpen(of inode: InodeID, _ file: OpenFile?, _ cancellation: Cancellation?)
+        throws(FileError) -> (OpenFile, Attributes)
+    {
+        guard let file else { return try open(inode, options: Self.reading, cancellation) }
+        do throws(FileError) {
+            let shown = attributes(of: file)
+            try admit(file, shown)
+            return (file, shown)
+        } catch {
+            release(file)
+            throw error
         }
     }
 
@@ -88,15 +104,29 @@ extension FileSystem {
                     guard let layout = reply.layout, case let last?? = reply.items.last else {
                         return (reply, nil)
                     }
-                    let file = try adopt(
-                        (last.attributes, layout, false), since: mark, OpenOptions(read: true),
-                        session, epoch, deadline)
-                    return (reply, file)
+                    return (reply, adopt(last.attributes, layout, since: mark, session, epoch))
                 }
             } catch {
                 // Retry in a new session.
                 guard error == .io, session.isDead else { throw error }
             }
+        }
+    }
+
+    /// Makes the handle of a file that the leader has opened. Closes the file instead if this
+    /// client has learned of a newer state since `mark`, or a session has ended.
+    private func adopt(
+        _ file: Attributes, _ layout: Layout, since mark: OpenTable.Mark, _ session: ClientSession,
+        _ epoch: Int
+    ) -> OpenFile? {
+        table.keeping(file.inode) { () -> OpenFile? in
+            guard !table.isOutdated(file, since: mark), !session.isDead,
+                table.node(file.inode)?.session.isDead != true
+            else {
+                metadata.leases.close(file.inode, in: session)
+                return nil
+            }
+            return handle(file, layout, Self.reading, session, epoch, isLocal: false).0
         }
     }
 

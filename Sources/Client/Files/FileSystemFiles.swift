@@ -77,28 +77,17 @@ extension FileSystem {
         }
     }
 
-    /// Opens a file, or completes the open that the caller's lookup has `begun` with the same
-    /// options (K28). Errors: isDirectory, stale.
+    /// Opens a file. Errors: isDirectory, stale.
     package func open(
-        _ inode: InodeID, options: OpenOptions, begun: OpenFile? = nil,
-        _ cancellation: Cancellation? = nil
+        _ inode: InodeID, options: OpenOptions, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> (OpenFile, Attributes) {
         if inode.isHistorical, options.write || options.truncate { throw .readOnly }
         let deadline = deadline(cancellation)
         let (file, shown) = try table.keeping(inode) { () throws(FileError) in
-            if let begun {
-                if begun.options == options, !begun.node.session.isDead {
-                    return (begun, attributes(of: begun))
-                }
-                release(begun)
-            }
-            return try open(inode, options, deadline)
+            try open(inode, options, deadline)
         }
         do throws(FileError) {
-            if shown.flags.forbids(options) { throw FileError.notPermitted }
-            if let key = ownKey, !key.rights(on: shown).contains(options.rights) {
-                throw key.isReadOnly && options.write ? FileError.readOnly : .accessDenied
-            }
+            try admit(file, shown)
             if options.write {
                 try file.node.state.wait(deadline) { $0.pages.prefills > 0 ? nil : () }
             }
@@ -107,6 +96,15 @@ extension FileSystem {
         } catch {
             release(file)
             throw error
+        }
+    }
+
+    /// Checks a new handle against the file's flags and the client's key.
+    func admit(_ file: OpenFile, _ shown: Attributes) throws(FileError) {
+        let options = file.options
+        if shown.flags.forbids(options) { throw .notPermitted }
+        if let key = ownKey, !key.rights(on: shown).contains(options.rights) {
+            throw key.isReadOnly && options.write ? .readOnly : .accessDenied
         }
     }
 
@@ -147,9 +145,14 @@ extension FileSystem {
                 let opened = try delegations.remotely(deadline) {
                     () throws(FileError) -> (OpenFile, Attributes)? in
                     if delegations.serves(inode) { return nil }
-                    let reply = try metadata.open(
+                    let (attributes, layout, lacksCapability) = try metadata.open(
                         inode, forWriting: options.write, session: session, deadline)
-                    return handle(reply, options, session, epoch)
+                    let opened = handle(attributes, layout, options, session, epoch, isLocal: false)
+                    opened.0.node.state.withLock { state in
+                        guard lacksCapability, state.attributes == attributes else { return }
+                        state.validity.noteCapability(isAbsent: true)
+                    }
+                    return opened
                 }
                 if let opened { return opened }
                 // The file is delegated to this client, but the session awaits its renewal.
@@ -166,39 +169,7 @@ extension FileSystem {
         accesses.overlaid(file.node.state.withLock { $0.shown })
     }
 
-    /// Makes the handle of a file that the leader has opened with a lookup. Closes the file instead
-    /// if this client has learned of a newer state since `mark`, or may change the file locally.
-    func adopt(
-        _ reply: MetadataClient.OpenReply, since mark: OpenTable.Mark, _ options: OpenOptions,
-        _ session: ClientSession, _ epoch: Int, _ deadline: Deadline
-    ) throws(FileError) -> OpenFile? {
-        let inode = reply.attributes.inode
-        var file: OpenFile?
-        defer { if file == nil { metadata.leases.close(inode, in: session) } }
-        try table.keeping(inode) { () throws(FileError) in
-            try delegations.remotely(deadline) {
-                if table.isOutdated(reply.attributes, since: mark) { return }
-                if delegations.knows(inode) || table.node(inode)?.session.isDead == true { return }
-                file = handle(reply, options, session, epoch).0
-            }
-        }
-        return file
-    }
-
-    private func handle(
-        _ reply: MetadataClient.OpenReply, _ options: OpenOptions, _ session: ClientSession,
-        _ epoch: Int
-    ) -> (OpenFile, Attributes) {
-        let (attributes, layout, lacksCapability) = reply
-        let opened = handle(attributes, layout, options, session, epoch, isLocal: false)
-        opened.0.node.state.withLock { state in
-            guard lacksCapability, state.attributes == attributes else { return }
-            state.validity.noteCapability(isAbsent: true)
-        }
-        return opened
-    }
-
-    private func handle(
+    func handle(
         _ attributes: Attributes, _ layout: Layout, _ options: OpenOptions,
         _ session: ClientSession, _ epoch: Int, isLocal: Bool
     ) -> (OpenFile, Attributes) {

@@ -106,15 +106,6 @@ extension FileSystem {
     package func lookupName(
         _ parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation? = nil
     ) throws(FileError) -> (attributes: Attributes, isCurrent: Bool) {
-        var intent = LookupIntent { .attributes }
-        return try lookupName(parent, name, &intent, cancellation)
-    }
-
-    /// The same, with fewer queries for a caller that walks a path or opens the file.
-    package func lookupName(
-        _ parent: InodeID, _ name: [UInt8], _ intent: inout LookupIntent,
-        _ cancellation: Cancellation? = nil
-    ) throws(FileError) -> (attributes: Attributes, isCurrent: Bool) {
         try check(name)
         if parent.isHistorical,
             let entry = try metadata.snapshots.ask(
@@ -124,15 +115,11 @@ extension FileSystem {
         }
         do throws(FileError) {
             return try table.querying { (mark) throws(FileError) in
-                if let file = intent.opened.take() { release(file) }
-                return try lookupEntry(parent, name, &intent, mark, cancellation)
+                try lookupEntry(parent, name, mark, deadline(cancellation))
             }
         } catch {
-            if let file = intent.opened.take() { release(file) }
             // The masters have answered unless the directory is cached.
-            guard error == .notFound,
-                let volume = cachedVolume(of: parent) ?? leasedAttributes(of: parent)?.volume,
-                volume != .none,
+            guard error == .notFound, let volume = cachedVolume(of: parent), volume != .none,
                 try metadata.snapshotDirectories.name(in: volume, deadline(cancellation)) == name
             else { throw error }
             let query = MetadataQuery.lookup(parent: parent, name: name)
@@ -158,8 +145,7 @@ extension FileSystem {
     }
 
     private func lookupEntry(
-        _ parent: InodeID, _ name: [UInt8], _ intent: inout LookupIntent, _ mark: OpenTable.Mark,
-        _ cancellation: Cancellation?
+        _ parent: InodeID, _ name: [UInt8], _ mark: OpenTable.Mark, _ deadline: Deadline
     ) throws(FileError) -> (attributes: Attributes, isCurrent: Bool) {
         if let own = try delegations.ask({ $0.lookup(parent, name, now: $1) }) {
             data.names.record(own, in: parent, name)
@@ -167,26 +153,22 @@ extension FileSystem {
         }
         var result: Attributes?
         defer { data.names.recordLookup(result, in: parent, name) }
-        let found = try lookupShared(parent, name, &intent, mark, deadline(cancellation))
+        let found = try lookupShared(parent, name, mark, deadline)
         result = found.attributes
         data.names.record(found.attributes, in: parent, name)
         return found
     }
 
     private func lookupShared(
-        _ parent: InodeID, _ name: [UInt8], _ intent: inout LookupIntent, _ mark: OpenTable.Mark,
-        _ deadline: Deadline
-    )
-        throws(FileError) -> (attributes: Attributes, isCurrent: Bool)
-    {
+        _ parent: InodeID, _ name: [UInt8], _ mark: OpenTable.Mark, _ deadline: Deadline
+    ) throws(FileError) -> (attributes: Attributes, isCurrent: Bool) {
         if let known = try lookupCached(parent, name, mark) { return (known, true) }
         if delegator.load(name, into: parent), let known = try lookupCached(parent, name, mark) {
             return (known, true)
         }
         var first: MetadataReply?
         if name != [0x2E, 0x2E] {
-            if let known = try lookupLeasedName(parent, name, &intent, mark) { return known }
-            switch try resolve(NamePlace(parent: parent, name: name), &intent, deadline) {
+            switch try delegator.lease(parent, for: .lookup(name), deadline) {
             case .granted:
                 if let known = try lookupCached(parent, name, mark) { return (known, true) }
             case .answered(let reply): first = reply
@@ -211,69 +193,8 @@ extension FileSystem {
             if let amended = delegations.amended([found])[0] {
                 return (amended == found ? found : overlaid(amended, mark, isOwn: true), true)
             }
-            if let file = intent.opened.take() { release(file) }
             try delegations.confirm(found.inode, deadline)
         }
-    }
-
-    /// Sends a lookup that brings a lease or opens the file, if either is useful.
-    private func resolve(_ place: NamePlace, _ intent: inout LookupIntent, _ deadline: Deadline)
-        throws(FileError) -> DirectoryDelegator.LeaseResult
-    {
-        let following = metadata.series.withLock {
-            $0.names(after: place, atMost: NameRequest.maxFollowing)
-        }
-        if !place.parent.isHistorical, let session = masters.liveSession,
-            intent.purpose != .attributes || !following.isEmpty
-        {
-            let options =
-                if case .open(let options) = intent.purpose { options } else { OpenOptions() }
-            let access = OpenOptions(read: options.read, write: options.write).rights
-            let epoch = metadata.writeLeases.epoch
-            let result = try table.watching {
-                (mark) throws(FileError) -> DirectoryDelegator.LeaseResult in
-                let result = try delegator.resolve(
-                    place, access: access, following: following, in: session, deadline)
-                guard case .answered(let reply) = result,
-                    case (.opened(let file, let layout), let notes)? = try? reply.annotatedOutcome()
-                else { return result }
-                intent.opened = try adopt(
-                    (file, layout, notes.lacksCapability), since: mark, options, session, epoch,
-                    deadline)
-                return .answered(.outcome(.entry(file)))
-            }
-            guard case .none = result else { return result }
-        }
-        return try delegator.lease(place.parent, for: .lookup(place.name), deadline)
-    }
-
-    /// Resolves an absent name, or a subdirectory in a path, with the help of name leases (K27).
-    private func lookupLeasedName(
-        _ parent: InodeID, _ name: [UInt8], _ intent: inout LookupIntent, _ mark: OpenTable.Mark
-    ) throws(FileError) -> (attributes: Attributes, isCurrent: Bool)? {
-        let leases = metadata.leases
-        if leases.askNames(in: parent, { lease, _ in lease.isAbsent(name) ? true : nil }) == true {
-            throw .notFound
-        }
-        var child = leases.askNames(in: parent) { $0.subdirectory(name, now: $1) }
-        if child == nil { child = try cachedChild(parent, name) }
-        guard let child, intent.purpose != .attributes else { return nil }
-        if let known = try cachedAttributes(of: child, mark) { return (known, true) }
-        return permissions(of: child).map { ($0, false) }
-    }
-
-    /// The attributes of a busy directory for a permission check, if they need no query. The times,
-    /// the size and the link count may be outdated. Returns nil if all attributes are cached.
-    package func permissions(of directory: InodeID) -> Attributes? {
-        let leased = metadata.leases.askNames(in: directory) { $0.permissions(now: $1) }
-        return leased != nil && cachedVolume(of: directory) == nil ? leased : nil
-    }
-    /// Whether a name lease shows that a directory has no ACL.
-    package func lacksAccessList(_ directory: InodeID) -> Bool {
-        leasedAttributes(of: directory)?.flags.contains(.accessList) == false
-    }
-    private func leasedAttributes(of directory: InodeID) -> Attributes? {
-        metadata.leases.askNames(in: directory) { lease, _ in lease.attributes }
     }
 
     /// Resolves a name from delegations and leases. The name and its attributes may come from
@@ -281,15 +202,13 @@ extension FileSystem {
     private func lookupCached(_ parent: InodeID, _ name: [UInt8], _ mark: OpenTable.Mark)
         throws(FileError) -> Attributes?
     {
-        guard let child = try cachedChild(parent, name) else { return nil }
-        return try cachedAttributes(of: child, mark)
-    }
-    private func cachedChild(_ parent: InodeID, _ name: [UInt8]) throws(FileError) -> InodeID? {
         guard name != [0x2E, 0x2E], delegations.inspect({ $0.lacks(name, in: parent) }) != true
         else { return nil }
-        return try known(about: parent) { (part) throws(FileError) in
+        let child = try known(about: parent) { (part) throws(FileError) in
             try part.lookup(parent, name).inode
         }
+        guard let child else { return nil }
+        return try cachedAttributes(of: child, mark)
     }
     private func cachedAttributes(of inode: InodeID, _ mark: OpenTable.Mark) throws(FileError)
         -> Attributes?

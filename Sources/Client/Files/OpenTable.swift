@@ -22,8 +22,8 @@ final class OpenTable: Sendable {
         var nodes: [InodeID: OpenInode] = [:]
         /// The number of `keeping` calls in progress for each file.
         var kept: [InodeID: Int] = [:]
-        /// The number of lookups in progress that may open a file.
-        var lookups = 0
+        /// The number of descriptions in progress that may open a file.
+        var watchers = 0
         /// Closed files with an unreported loss, oldest first.
         var lost: LostFiles
     }
@@ -145,9 +145,9 @@ final class OpenTable: Sendable {
     }
     /// Runs `body`, which opens or changes a file. The file's entry is kept meanwhile, because the
     /// reply may be older than the cached state.
-    func keeping<Value>(
-        _ inode: InodeID, _ body: () throws(FileError) -> Value
-    ) throws(FileError) -> Value {
+    func keeping<Value, Failure>(
+        _ inode: InodeID, _ body: () throws(Failure) -> Value
+    ) throws(Failure) -> Value {
         known.withLock { $0.kept[inode, default: 0] += 1 }
         defer {
             let node = known.withLock { known -> OpenInode? in
@@ -159,12 +159,12 @@ final class OpenTable: Sendable {
         }
         return try body()
     }
-    /// Runs a lookup that may open a file. It cannot use `keeping` before it knows the file, so the
+    /// Runs a query that may open a file. It cannot use `keeping` before it knows the file, so the
     /// table remembers all files that leave meanwhile.
-    func watching<Value>(_ lookup: (Mark) throws(FileError) -> Value) throws(FileError) -> Value {
-        known.withLock { $0.lookups += 1 }
-        defer { known.withLock { $0.lookups -= 1 } }
-        return try lookup(mark)
+    func watching<Value>(_ query: (Mark) throws(FileError) -> Value) throws(FileError) -> Value {
+        known.withLock { $0.watchers += 1 }
+        defer { known.withLock { $0.watchers -= 1 } }
+        return try query(mark)
     }
     /// Whether the file may have left the table with a newer state since `start`.
     func isOutdated(_ reply: Attributes, since start: Mark) -> Bool {
@@ -220,7 +220,7 @@ final class OpenTable: Sendable {
                 if known.nodes[node.inode] === node {
                     known.nodes[node.inode] = nil
                     known.pages.save(node.inode, state)
-                    if state.writes.hasCommitted || known.lookups > 0 {
+                    if state.writes.hasCommitted || known.watchers > 0 {
                         let number = departures.add(1, ordering: .releasing).newValue
                         known.departed.set(node.inode, to: (number, state.attributes))
                     }

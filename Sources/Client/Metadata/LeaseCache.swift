@@ -1,4 +1,4 @@
-// The shared directories that this client caches under leases (K17) and name leases (K27).
+// The shared directories that this client caches under leases (K17).
 //
 // Invariants:
 //  1. The leader knows every file that is open from a lease before that lease is returned (K13). A
@@ -41,16 +41,6 @@ final class LeaseCache: Sendable {
     func ask<Value>(
         about inode: InodeID, _ body: (FileTree) throws(FileError) -> Value
     ) throws(FileError) -> Value? { try ask { $0.ask(about: inode, now: $1, body) } }
-    /// Answers from the name lease of a directory.
-    func askNames<Value>(in directory: InodeID, _ body: (inout NameLease, Instant) -> Value?)
-        -> Value?
-    {
-        let now = BootClock.now()
-        return state.withLock { state in
-            guard state.session?.isDead == false else { return nil }
-            return state.copies.askNames(in: directory, now: now) { body(&$0, now) }
-        }
-    }
     func home(of inode: InodeID) -> InodeID? { state.withLock { $0.copies.home(of: inode) } }
 
     // MARK: Open files
@@ -121,21 +111,9 @@ final class LeaseCache: Sendable {
             return state.copies.beginRequest(for: directory).map { ($0, state.copies.leader) }
         }
     }
-    /// Starts a request for name leases only. `endRequest` must follow.
-    func beginNameRequest(in session: ClientSession) -> (number: UInt64, leader: UInt64)? {
-        state.withLock { state in
-            guard state.session === session else { return nil }
-            return state.copies.beginNameRequest().map { ($0, state.copies.leader) }
-        }
-    }
-    func willCreate(_ place: NamePlace) { state.withLock { $0.copies.willCreate(place) } }
-    func endRequest(
-        _ number: UInt64, _ grants: [DirectoryGrant], names: [NameLease] = [],
-        in session: ClientSession
-    ) {
+    func endRequest(_ number: UInt64, _ grants: [DirectoryGrant], in session: ClientSession) {
         returnLeases(session) { state, now in
-            state.copies.endRequest(
-                number, grants.map { ($0.attributes, $0.content) }, names: names, now: now)
+            state.copies.endRequest(number, grants.map { ($0.attributes, $0.content) }, now: now)
         }
     }
 

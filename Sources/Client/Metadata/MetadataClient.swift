@@ -19,7 +19,6 @@ final class MetadataClient: Sendable {
     let snapshots: SnapshotCache
     let fileDelegations = FileDelegations()
     let policy = Mutex(GrantPolicy())
-    let series = Mutex(NameSeries())
     let changedDirectories = ChangedDirectories()
     var writeLeases: WriteLeases { delegations.writeLeases }
 
@@ -57,10 +56,6 @@ final class MetadataClient: Sendable {
             for directory in leases.returnLeases(touchedBy: change) {
                 policy.withLock { $0.noteChange(in: directory, now: BootClock.now()) }
             }
-        } willSend: {
-            guard case .create = change, let place = change.places.first else { return }
-            leases.willCreate(place)
-            if delegations.isEnabled { series.withLock { $0.noteCreation(of: place) } }
         }
         if case .annotated(_, let notes) = reply { parent = notes.parent }
         return reply

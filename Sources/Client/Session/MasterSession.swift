@@ -155,10 +155,10 @@ final class MasterSession: Sendable {
     }
 
     /// Sends a change in `session`, or in the live session. `prepare` runs before the change gets
-    /// its sequence number, and `willSend` after that.
+    /// its sequence number.
     func sendChange(
         _ change: Change, session wanted: ClientSession?, _ deadline: Deadline,
-        prepare: () throws(FileError) -> Void, willSend: () -> Void = {}
+        prepare: () throws(FileError) -> Void
     ) throws(FileError) -> MetadataReply {
         while true {
             let session: ClientSession
@@ -167,7 +167,6 @@ final class MasterSession: Sendable {
             try prepare()
             let number = try session.window.wait(deadline) { $0.take() }
             defer { session.window.update { $0.finish(number) } }
-            willSend()
             let request = MetadataRequest(
                 session: session.id, number: number,
                 firstIncomplete: session.window.withLock { $0.first }, change: change)

@@ -138,9 +138,7 @@ extension Leader {
                 return requests.hold(queued.request, hold, &context)
             }
             reply = described
-        } else if let grant = sharing.grantNames(of: queued, context) {
-            reply = .named(grant)
-        } else if let hold = recallConflicts(with: &queued, context) {
+        } else if let hold = recallConflicts(with: queued, context) {
             sharing.cancelOpen(queued)
             return requests.hold(queued.request, hold, &context)
         } else {
@@ -196,7 +194,7 @@ extension Leader {
 
     /// Recalls the delegations and buffered writes of other clients that conflict with the query.
     /// Returns nil if the query can be answered now.
-    private mutating func recallConflicts(with queued: inout QueuedQuery, _ context: MasterContext)
+    private mutating func recallConflicts(with queued: QueuedQuery, _ context: MasterContext)
         -> Hold?
     {
         if let conflict = sharing.recallConflict(to: queued.query, for: queued.session, context)
@@ -209,10 +207,6 @@ extension Leader {
             !sharing.knowsLeases(now: context.now)
         {
             return .refuse(.retry)
-        }
-        if case .open(let file, _)? = queued.resolution {
-            return permits.ledger.conflict(reading: [file], context).map(Hold.park)
-                ?? sharing.admitOpen(of: &queued, context)
         }
         guard case .openForWriting(let file) = queued.query else { return nil }
         return sharing.awaitWriters(

@@ -57,12 +57,9 @@ struct QueuedQuery: Sendable {
     var hasUnknownKey = false
     /// The directories whose leases the reply grants.
     var leases: [InodeID] = []
-    var resolution: Resolution?
-
     /// The file whose open was registered when the query arrived.
-    var openedFile: InodeID? {
-        if case .open(let file, _)? = resolution { file } else { query.openedFile }
-    }
+    var openedFile: InodeID?
+
     var address: ReplyAddress { request.address }
     var session: SessionID { request.session }
 }

@@ -183,12 +183,6 @@ extension MasterState {
         return refusal(of: .content(directory, after: 0), with: key, session) == nil
     }
 
-    /// Whether the session may look names up in a directory.
-    func maySearch(_ directory: InodeID, _ session: SessionID) -> Bool {
-        guard let key = keys.key(of: session) else { return sessions.contains(session) }
-        return tree.rights(on: directory, with: key, by: session)?.contains(.search) ?? false
-    }
-
     func reaches(_ inode: InodeID, _ session: SessionID) -> Bool {
         guard let key = keys.key(of: session) else { return sessions.contains(session) }
         return tree.reaches(inode, with: key, by: session)
@@ -233,7 +227,7 @@ extension MasterState {
             return .accessDenied
         case .volume(.space(let inode)):
             return tree.rights(on: inode, with: key, by: session) == nil ? .stale : nil
-        case .lookup, .resolve: wanted = .search
+        case .lookup: wanted = .search
         case .lease(let lease): wanted = lease.name.isEmpty ? .read : .search
         case .readDirectory, .checksums: wanted = .read
         // `describe` checks each directory of a path.

@@ -14,8 +14,6 @@
 //     before it relies on a lease again.
 //  2. A new leader knows no leases. It delays all changes until every older session has confirmed
 //     that it has none from an earlier leader, or until those have expired.
-//  3. A recall or a return of a directory applies to both its lease and its name lease (K27). No
-//     grant cancels the recall of a name lease.
 
 import Base
 import Wire
@@ -44,7 +42,6 @@ struct DirectoryLeases: Sendable {
     let term: UInt64
     private var leases: [InodeID: [Lease]] = [:]
     private var holders: [SessionID: Holder] = [:]
-    private(set) var names = NameLeases()
     private var kernelLeases: [InodeID: (session: SessionID, until: Instant)] = [:]
     private var nextSweep = Instant.zero
     /// A counter that rises whenever a lease may have ended.
@@ -91,8 +88,8 @@ struct DirectoryLeases: Sendable {
     /// Registers a lease. Returns false if the session has not polled, has too many leases, or has
     /// a newer lease of the directory.
     mutating func add(_ directory: InodeID, number: UInt64, of session: SessionID) -> Bool {
-        guard hasRoom(session), !has(session, directory, newerThan: number),
-            names.number(of: directory, session) == nil || !isRecalled(directory, from: session)
+        guard let count = holders[session]?.directories.count, count < Limits.copies,
+            !has(session, directory, newerThan: number)
         else { return false }
         remove(session, from: directory)
         leases[directory, default: []].append(Lease(session: session, number: number))
@@ -103,21 +100,12 @@ struct DirectoryLeases: Sendable {
     /// Removes the session's leases up to a sequence number. An empty list means all directories.
     mutating func remove(_ directories: [InodeID], through number: UInt64, of session: SessionID) {
         let all = directories.isEmpty ? holders[session]?.directories : nil
-        for directory in all?.union(names.directories(of: session)).sorted() ?? directories {
-            if has(session, directory, newerThan: number) { continue }
-            if names.number(of: directory, session) ?? 0 > number { continue }
-            names.remove(directory, of: session)
+        for directory in all?.sorted() ?? directories
+        where !has(session, directory, newerThan: number) {
             remove(session, from: directory)
             holders[session]?.directories.remove(directory)
             holders[session]?.recalled.remove(directory)
         }
-    }
-    private func hasRoom(_ session: SessionID) -> Bool {
-        guard let count = holders[session]?.directories.count else { return false }
-        return count + names.directories(of: session).count < Limits.copies
-    }
-    private func isRecalled(_ directory: InodeID, from session: SessionID) -> Bool {
-        holders[session]?.recalled.contains(directory) ?? false
     }
     private func has(
         _ session: SessionID, _ directory: InodeID, newerThan number: UInt64
@@ -138,9 +126,6 @@ struct DirectoryLeases: Sendable {
     /// Whether any client may rely on a lease of the directory.
     func isLeased(_ directory: InodeID, now: Instant) -> Bool {
         leases[directory]?.contains { now < holders[$0.session]?.until ?? now } ?? false
-            || names.sessions(in: directory).contains {
-                now < expiry(of: $0) || !isRecalled(directory, from: $0)
-            }
     }
     /// Whether a client may still rely on a recalled lease. A newer lease needs its own recall.
     func isRecalling(_ directory: InodeID, now: Instant) -> Bool {
@@ -148,24 +133,6 @@ struct DirectoryLeases: Sendable {
             holders[lease.session].map { now < $0.until && $0.recalled.contains(directory) }
                 ?? false
         } ?? false
-            || names.sessions(in: directory).contains {
-                now < expiry(of: $0) && isRecalled(directory, from: $0)
-            }
-    }
-    /// The time at which a session's leases expire unless it polls again.
-    func expiry(of session: SessionID) -> Instant { holders[session]?.until ?? .zero }
-
-    /// Creates or extends a name lease. Returns false if it is recalled, or there is no room.
-    mutating func add(
-        _ added: [[UInt8]], in directory: InodeID, for request: NameRequest, of session: SessionID
-    ) -> Bool {
-        guard hasRoom(session), !isRecalled(directory, from: session) else { return false }
-        return names.add(
-            added, in: directory, number: request.lease.number, nextChange: request.nextChange,
-            of: session)
-    }
-    mutating func consume(_ place: NamePlace, by change: RequestNumber, of session: SessionID) {
-        names.consume(place, by: change, of: session)
     }
 
     /// Registers a kernel lease. Its duration is capped at `Limits.kernelTTL` plus a margin.
@@ -200,14 +167,13 @@ struct DirectoryLeases: Sendable {
     }
     /// Recalls one lease. Returns false if it is recalled already, or does not exist.
     mutating func recall(_ directory: InodeID, from session: SessionID) -> Bool {
-        (isLeased(directory, to: session) || names.number(of: directory, session) != nil)
+        isLeased(directory, to: session)
             && holders[session]?.recalled.insert(directory).inserted ?? false
     }
 
     func directories(of session: SessionID) -> Set<InodeID> { holders[session]?.directories ?? [] }
     func hasLeases(_ session: SessionID) -> Bool {
         holders[session].map { !$0.directories.isEmpty } ?? false
-            || !names.directories(of: session).isEmpty
     }
     /// The directories whose leases the session must return, in ascending order.
     func recalled(of session: SessionID) -> [InodeID] { holders[session]?.recalled.sorted() ?? [] }

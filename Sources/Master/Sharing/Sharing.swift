@@ -2,7 +2,6 @@
 //
 //   Sharing.swift          open files (K13) and buffered writes (K20, K21)
 //   SharingGrants.swift    leases, to cache (K17), and delegations, to change (K1, K22)
-//   SharingNames.swift     lookups that open a file (K28) or lease names (K27)
 //   SharingRecalls.swift   recalls of these grants
 //   SharingLocks.swift     waiting for file locks (K8)
 //
@@ -20,7 +19,6 @@ struct Sharing: Sendable {
     var leases: DirectoryLeases
     var leasePauses: GrantPauses
     var delegationPauses: GrantPauses
-    var namePauses: GrantPauses
     var recalls = RecallQueue()
     var locks = LockQueue()
     private var lookups = RecentLookups()
@@ -34,7 +32,6 @@ struct Sharing: Sendable {
         (leasePauses, delegationPauses) = (
             GrantPauses(unit: grantPause), GrantPauses(unit: grantPause)
         )
-        namePauses = GrantPauses(unit: grantPause)
         writes = RecentWrites(since: context.metadata.tree.calendar.latestDate(at: context.logTime))
         lost = LostWriters(older: older, fenceVersion: context.metadata.sessions.fenceVersion)
     }
@@ -79,10 +76,6 @@ struct Sharing: Sendable {
         -> Hold?
     {
         let (session, now) = (queued.session, context.now)
-        let asked = queued.query
-        if case .resolve(let request) = asked {
-            queued.query = request.query(in: context.metadata.tree)
-        }
         if case .lease(let lease) = queued.query {
             if let conflict = beginLeases(lease, for: &queued, context) { return .park(conflict) }
             if !lease.name.isEmpty {
@@ -99,15 +92,14 @@ struct Sharing: Sendable {
             if requests.isChanging(place) { queued.awaitedEntry = requests.lastRemoval }
         case .open(let file), .openForWriting(let file):
             files.open(file, by: session)
-            queued.awaitedEntry = requests.lastRemoval
+            (queued.openedFile, queued.awaitedEntry) = (file, requests.lastRemoval)
         case .describe(let request):
             guard context.isEnabled(.publications) else { return .refuse(.failed(.notSupported)) }
             guard let (file, place) = request.openedFile(in: context.metadata.tree) else { break }
             // If the name is about to change, the client opens the new file with a second query.
             if requests.isChanging(place) { lookups.record(.name(place), by: session, now: now) }
             files.open(file, by: session)
-            queued.resolution = .open(file, forWriting: false)
-            queued.awaitedEntry = requests.lastRemoval
+            (queued.openedFile, queued.awaitedEntry) = (file, requests.lastRemoval)
         case .wanted(_, let term):
             leases.renew(session, term: term, now: now)
             let peer = queued.address.peer
@@ -119,9 +111,6 @@ struct Sharing: Sendable {
             else { return .refuse(.held(.none, .names(of: directory))) }
             queued.awaitedEntry = requests.lastProposed
         default: break
-        }
-        if case .resolve(let request) = asked, queued.leases.isEmpty {
-            beginResolution(request, for: &queued, requests, context)
         }
         // Wait for the changes already proposed, because they cannot recall these new leases.
         if !queued.leases.isEmpty { queued.awaitedEntry = requests.lastProposed }

@@ -139,9 +139,6 @@ extension Sharing {
             for directory in delegable(wanted, names: Int(names), to: session, context) {
                 let found = recallLeases(of: directory, for: session, now: context.now)
                 if case .leases? = found { conflict = found }
-                let holders = leases.names.sessions(in: directory)
-                conflict =
-                    recallNames(in: directory, from: holders, now: context.now).conflict ?? conflict
             }
             if let conflict { return .park(conflict) }
         }
@@ -150,9 +147,7 @@ extension Sharing {
         } else if !queued.isSettled(context) {
             return .refuse(.held(.none, .names(of: .root)))
         }
-        let conflict = recallConflict(to: queued.change, for: session, context)
-        let named = recallNames(before: queued, context)
-        return (conflict ?? named).map(Hold.park)
+        return recallConflict(to: queued.change, for: session, context).map(Hold.park)
     }
 
     /// Removes ungrantable delegations from a change. Returns nil if nothing of the change remains.

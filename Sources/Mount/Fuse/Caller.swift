@@ -93,9 +93,6 @@ struct Caller: @unchecked Sendable {
         thread = fuse_req_ctx(request)!.pointee.pid
     }
 
-    /// False only if the caller is known to be in a system call other than a rename.
-    var mayBeRenaming: Bool { SystemCall(of: thread)?.isRename ?? true }
-
     /// Whether the caller has stopped waiting. For a thread in another pid namespace, the mount
     /// knows only that some signal arrived. That ends a lock wait, but no other call.
     var hasLeft: Bool {

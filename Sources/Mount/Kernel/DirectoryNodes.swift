@@ -3,8 +3,8 @@
 // A directory inode has one dentry in the kernel. When a lookup finds it under a new parent,
 // `d_splice_alias` moves the dentry. That fails with ESTALE while the mount's rename mutex or the
 // old parent is locked (`__d_unalias` in fs/dcache.c), and `rename` holds the mutex during its own
-// lookups. In that situation a directory that another client has moved gets an alias: a second
-// node number for the same inode. `st_ino` does not change.
+// lookups. FUSE does not show these locks, so a directory that another client has moved gets an
+// alias: a second node number for the same inode. `st_ino` does not change.
 
 package import Base
 
@@ -28,16 +28,11 @@ package struct DirectoryNodes: Sendable {
     /// Aliases use the top six bits of the slot number; no master can hold 2^34 inodes.
     private static let aliasShift: UInt64 = 34
     private static let aliasCount: UInt64 = 63
-    /// A thread may hold kernel locks for this long after its last call.
-    private static let busyTime = Interval.seconds(1)
 
     private var nodes: [UInt64: Node] = [1: Node(lookups: .max / 2)]
     private var numbers: [Place: UInt64] = [:]
     private var aliases: [InodeID: [UInt64]] = [:]
     private var changedAliases: [UInt64] = []
-    private var lastCall: (thread: Int32, time: Instant)?
-    /// The time of the last call by a thread other than that of `lastCall`.
-    private var otherCallAt: Instant?
 
     /// The kernel knows only the root.
     package init() {}
@@ -58,12 +53,9 @@ package struct DirectoryNodes: Sendable {
     }
 
     /// The node number for a directory that the kernel knows under another parent.
-    package func number(ofMoved inode: InodeID, callerMayRename: Bool, now: Instant) -> UInt64 {
-        let known = knownNumbers(of: inode).last ?? inode.rawValue
-        let isBusy = otherCallAt.map { now - $0 < Self.busyTime } ?? false
-        guard callerMayRename || isBusy else { return known }
+    package func number(ofMoved inode: InodeID) -> UInt64 {
         let candidates = (0...Self.aliasCount).map { inode.rawValue | $0 << Self.aliasShift }
-        return candidates.first { nodes[$0] == nil } ?? known
+        return candidates.first { nodes[$0] == nil } ?? inode.rawValue
     }
 
     /// Counts a reply that gives the node to the kernel.
@@ -89,12 +81,6 @@ package struct DirectoryNodes: Sendable {
         aliases[inode]?.removeAll { $0 == number }
         if aliases[inode]?.isEmpty == true { aliases[inode] = nil }
         return true
-    }
-
-    /// A lookup or a rename has arrived.
-    package mutating func noteCall(by thread: Int32, now: Instant) {
-        if lastCall?.thread != thread { otherCallAt = lastCall?.time }
-        lastCall = (thread, now)
     }
 
     /// Follows a rename through this mount, after which the kernel moves the dentries itself.

@@ -37,10 +37,10 @@ final class KnownDirectories: Sendable {
     func find(_ inode: InodeID) -> Known? {
         known.withLock { $0[inode] }
     }
-    /// Keeps leased attributes from replacing newer ones that the kernel has received (K24).
-    func newest(_ leased: Attributes) -> Attributes {
-        guard let last = find(leased.inode)?.attributes else { return leased }
-        return last.changed > leased.changed ? last : leased
+    /// Keeps outdated attributes from replacing newer ones that the kernel has received (K24).
+    func newest(_ found: Attributes) -> Attributes {
+        guard let last = find(found.inode)?.attributes else { return found }
+        return last.changed > found.changed ? last : found
     }
     /// The attributes of a directory, if the kernel has just received them.
     func findNews(of inode: InodeID) -> Attributes? {
@@ -96,7 +96,6 @@ extension FuseOperations {
             while true {
                 BootClock.sleep(.milliseconds(500))
                 contended.expire()
-                begun.expire()
                 fileSystem.kernelCache.takeNamesOfRemoved().forEach(dropStaleName)
             }
         }
@@ -132,19 +131,12 @@ extension FuseOperations {
                 found, named: place.map { NamePlace(parent: inode($0.parent), name: $0.name) })
             return found.inode.rawValue
         }
-        var number = nodes.withLock { $0.number(of: found.inode, at: place) }
-        if number == nil, let request {
-            // Several paths lead to a directory in a snapshot, and each keeps its own node.
-            let mayRename =
-                found.inode.isHistorical || Caller(of: request.raw, .untilKilled).mayBeRenaming
-            number = nodes.withLock {
-                $0.number(of: found.inode, at: place)
-                    ?? $0.number(
-                        ofMoved: found.inode, callerMayRename: mayRename, now: BootClock.now())
-            }
+        return nodes.withLock { nodes in
+            var number = nodes.number(of: found.inode, at: place)
+            if number == nil, request != nil { number = nodes.number(ofMoved: found.inode) }
+            if let number { nodes.add(number, at: place) }
+            return number
         }
-        if let number { nodes.withLock { $0.add(number, at: place) } }
-        return number
     }
 
     func forget(_ number: fuse_ino_t, count: UInt64) {
@@ -166,12 +158,6 @@ extension FuseOperations {
         let stored = fileSystem.storedBytes(of: file, cancellation)
         return stored == 0 && file.size > 0 && fileSystem.kernelCache.mayBeMapped(file.inode)
             ? 1 : stored
-    }
-
-    /// Records a call during which the kernel may hold a directory lock or the rename mutex.
-    func noteCall(_ request: FuseRequest) {
-        let thread = request.thread
-        nodes.withLock { $0.noteCall(by: thread, now: BootClock.now()) }
     }
 
     /// Whether the error means that a directory was removed, and was therefore empty. A directory

@@ -24,6 +24,15 @@ extension FuseRequest {
     }
 }
 
+extension OpenOptions {
+    fileprivate init(flags: Int32) {
+        let access = flags & O_ACCMODE
+        self.init(
+            read: access != O_WRONLY, write: access != O_RDONLY, append: flags & O_APPEND != 0,
+            truncate: flags & O_TRUNC != 0)
+    }
+}
+
 extension FuseOperations {
     var keeper: PageKeeper { fileSystem.kernelCache.keeper }
 
@@ -80,8 +89,7 @@ extension FuseOperations {
             try require(options.rights, on: number, request, cancellation)
             let inode = inode(number)
             let (file, attributes) = try contended.watching(inode) { () throws(FileError) in
-                try fileSystem.open(
-                    inode, options: options, begun: begun.take(inode, for: request), cancellation)
+                try fileSystem.open(inode, options: options, cancellation)
             }
             keeper.confirm(file, cancellation)
             guard options.truncate else { return file }

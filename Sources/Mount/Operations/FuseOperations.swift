@@ -42,7 +42,6 @@ final class FuseOperations: Sendable {
     let races = LostRaces()
     let order: ReplyOrder
     let contended: ContendedNames
-    let begun: BegunOpens
     let removals: RemovalTracker
     let options: SystemOptions
     /// The key maps this host's root user to nobody (SquashedRoot.swift).
@@ -55,7 +54,6 @@ final class FuseOperations: Sendable {
         nodes = RecordedNodes(fileSystem.recovery)
         order = ReplyOrder(fileSystem, pages)
         contended = ContendedNames(fileSystem)
-        begun = BegunOpens(fileSystem, term: Self.tick * 2)
         removals = RemovalTracker(fileSystem)
         squashesRoot = fileSystem.ownKey?.squashesRoot ?? false
     }
@@ -72,7 +70,6 @@ final class FuseOperations: Sendable {
     }
 
     func lookup(_ request: FuseRequest, _ parent: fuse_ino_t, _ name: UnsafePointer<CChar>) {
-        noteCall(request)
         let found = request.attempt { (cancellation) throws(FileError) -> Entry? in
             do throws(FileError) {
                 return try inDirectory(parent, cancellation) { (_) throws(FileError) in
@@ -97,15 +94,8 @@ final class FuseOperations: Sendable {
         _ name: [UInt8], in parent: fuse_ino_t, _ request: FuseRequest, _ cancellation: Cancellation
     ) throws(FileError) -> Entry {
         let place = NamePlace(parent: inode(parent), name: name)
-        var call: SystemCall?
-        var intent = LookupIntent {
-            call = SystemCall(of: request.thread)
-            return call?.purpose ?? .attributes
-        }
         while true {
-            let (reply, isCurrent) = try fileSystem.lookupName(
-                place.parent, name, &intent, cancellation)
-            begun.replace(with: intent.opened.take(), in: call, request)
+            let (reply, isCurrent) = try fileSystem.lookupName(place.parent, name, cancellation)
             let found = isCurrent ? reply : directories.newest(reply)
             directories.note(found, place.parent, name)
             let number = retain(found, at: .init(parent, name), for: request) ?? 0
@@ -141,15 +131,8 @@ final class FuseOperations: Sendable {
             directories.note(found)
             return request.reply(found, stored: found.size, ttl: .zero)
         }
-        // A `stat` must not find these attributes in the kernel's cache (K27).
-        if let leased = fileSystem.permissions(of: inode(number)),
-            SystemCall(of: request.thread)?.ignoresTimes == true
-        {
-            return request.reply(leased, stored: leased.size, ttl: .zero)
-        }
         let found = request.attempt { (cancellation) throws(FileError) in
-            let known = begun.attributes(of: inode(number), for: request)
-            let found = if let known { known } else { try attributes(number, cancellation) }
+            let found = try attributes(number, cancellation)
             return (found, storedBytes(of: found, cancellation))
         }
         if let (found, stored) = found {
@@ -303,7 +286,6 @@ final class FuseOperations: Sendable {
         _ newParent: fuse_ino_t, _ newName: UnsafePointer<CChar>, flags: UInt32
     ) {
         request.perform { (cancellation) throws(FileError) in
-            noteCall(request)
             // `RenameFlags` uses the kernel's bit values.
             guard let bits = UInt8(exactly: flags) else { throw .invalid }
             let flags = RenameFlags(rawValue: bits)
@@ -395,8 +377,7 @@ extension FuseOperations {
     /// Answers from recent attributes. The kernel requests the ACL of each directory in a path,
     /// right after its lookup.
     private func hasNoAccessList(_ number: fuse_ino_t) -> Bool {
-        directories.findNews(of: inode(number)).map { !$0.flags.contains(.accessList) }
-            ?? fileSystem.lacksAccessList(inode(number))
+        directories.findNews(of: inode(number))?.flags.contains(.accessList) == false
     }
 
     func listxattr(_ request: FuseRequest, _ number: fuse_ino_t, _ room: Int) {

@@ -99,19 +99,10 @@ package enum MetadataQuery: Hashable, Sendable {
     /// -> content: the entry with this name and a few that follow it; none if the name is absent
     case entries(InodeID, from: [UInt8])
     indirect case volume(VolumeQuery)
-    /// -> opened, granted or named; or else the result of the lookup
-    indirect case resolve(NameRequest)
     /// -> abandoned: of the silent sessions, and of those that expired after this fence version
     case abandoned(since: UInt64)
     /// -> described
     indirect case describe(DescribeRequest)
-
-    package var openedFile: InodeID? {
-        switch self {
-        case .open(let inode), .openForWriting(let inode): inode
-        default: nil
-        }
-    }
 
     /// The inodes that it is about, or the directory of a name.
     package var subjects: [InodeID] {
@@ -124,7 +115,6 @@ package enum MetadataQuery: Hashable, Sendable {
             [inode]
         case .lease(let request): [request.directory]
         case .describe(let request): [request.directory]
-        case .resolve(let request): [request.lease.directory]
         case .volume(.listings(let directories, _, _)): directories
         case .look(let files): files.map(\.inode)
         case .obstacle(let lock), .awaitLock(let lock, _): [lock.inode]
@@ -176,7 +166,6 @@ package struct MetadataRequest: Message {
             .query(.checksums), .query(.entries), .change(.delegate):
             Feature.fileDelegations.version
         case .query(.volume(let query)): query.version
-        case .query(.resolve): Feature.nameLeases.version
         case .query(.describe), .change(.publish), .change(.remove): Feature.publications.version
         case .change(.succeed): Feature.successions.version
         case .change(.volume(let change)): Feature.version(ofFormat: change.format)
@@ -252,7 +241,6 @@ package enum MetadataReply: Message {
     case format(UInt16)
     case checksums(NameChecksums)
     indirect case volume(VolumeReply)
-    indirect case named(NameGrant)
     case abandoned(AbandonedFiles)
     indirect case described(DescribeReply)
     /// The reply to a request for a lock or a delegation, with the version of the fence list that

@@ -65,7 +65,6 @@ extension MetadataReply {
         case .format(let format): writer.put(tag: 42, format)
         case .checksums(let page): writer.put(tag: 43, page)
         case .volume(let reply): writer.put(tag: 44, reply)
-        case .named(let grant): writer.put(tag: 46, grant)
         case .abandoned(let files): writer.put(tag: 45, files)
         case .fenced(let version, let reply):
             writer.put(tag: 48, version)
@@ -139,7 +138,6 @@ extension MetadataReply {
         case 43: self = try .checksums(reader.get())
         case 44: self = try .volume(reader.get())
         case 45: self = try .abandoned(reader.get())
-        case 46: self = try .named(reader.get())
         case 47: self = .described(try DescribeReply(from: &reader))
         default: throw .invalid(field: "metadata reply", value: UInt64(tag))
         }

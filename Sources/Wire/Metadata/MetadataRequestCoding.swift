@@ -102,7 +102,6 @@ extension MetadataQuery {
         case .checksums(let inode, let cookie): writer.put(tag: 41, inode, cookie)
         case .entries(let inode, let name): writer.put(tag: 42, inode, name)
         case .volume(let query): writer.put(tag: 43, query)
-        case .resolve(let request): writer.put(tag: 45, request)
         case .statistics: writer.write(11 as UInt8)
         case .status: writer.write(12 as UInt8)
         case .map(let after): writer.put(tag: 13, after)
@@ -190,9 +189,23 @@ extension MetadataQuery {
         case 42: self = try .entries(reader.get(), from: reader.readName())
         case 43: self = try .volume(reader.get())
         case 44: self = try .abandoned(since: reader.get())
-        case 45: self = try .resolve(reader.get())
+        case 45: self = try Self(resolving: &reader)
         case 46: self = .describe(try DescribeRequest(from: &reader))
         default: throw .invalid(field: "metadata query", value: UInt64(tag))
         }
+    }
+
+    /// Decodes the query `resolve` of protocol 7 as a lookup. The sender also requests an open and
+    /// leases of single names, but accepts a reply without them.
+    private init(resolving reader: inout ByteReader) throws(DecodeError) {
+        let lease = try LeaseRequest(from: &reader)
+        let wantsLease = try reader.readBool()
+        let access = Rights(rawValue: try reader.read())
+        _ = try reader.readList(bound: 32) { (reader) throws(DecodeError) in try reader.readName() }
+        _ = try reader.read(UInt64.self)
+        // A writer would soon recall its own lease of the directory.
+        self =
+            wantsLease && !access.contains(.write)
+            ? .lease(lease) : .lookup(parent: lease.directory, name: lease.name)
     }
 }

@@ -1,0 +1,57 @@
+// Lookups of mounts with protocol 7, and registered opens (K13) that are resent.
+
+import Base
+import Master
+import Node
+import Testing
+import Wire
+
+@Suite struct LookupTests {
+    private let group: MasterGroup
+    private let sessions: [SessionID]
+    private let file: InodeID
+    private let term: UInt64
+
+    init() throws {
+        (group, sessions, file) = try MasterGroup.withFile()
+        term = try group.watch(sessions[1], id: 1_000_009)
+    }
+
+    @Test("The query `resolve` of protocol 7 is a lookup, which can bring a lease")
+    func resolve() throws {
+        let lease = LeaseRequest(
+            directory: .root, name: Array("file".utf8), number: 1, leader: term, names: 128,
+            isWalk: false)
+        func decode(wantsLease: Bool, _ access: Rights) throws -> MetadataRequest {
+            var writer = ByteWriter()
+            for _ in 0..<3 { writer.write(UInt64(0)) }
+            writer.write(UInt8(45))
+            lease.encode(into: &writer)
+            writer.write(wantsLease)
+            writer.write(access.rawValue)
+            writer.writeList([[0x31], [0x32]] as [[UInt8]]) { $0.writeBytes($1) }
+            writer.write(UInt64(5))
+            return try MetadataRequest(
+                Frame(kind: .metadataRequest, head: writer.bytes, payload: []))
+        }
+        let lookup = MetadataQuery.lookup(parent: .root, name: lease.name)
+        #expect(try decode(wantsLease: true, .read).body == .query(.lease(lease)))
+        #expect(try decode(wantsLease: true, .write).body == .query(lookup))
+        #expect(try decode(wantsLease: false, []).body == .query(lookup))
+    }
+
+    @Test("An open that is resent after a disconnect counts once")
+    func resentOpen() throws {
+        let (leader, peer) = (try #require(group.leader), Peer.client(ConnectionID(rawValue: 77)))
+        _ = group.query(.close(file), sessions[0])
+        let request = MetadataRequest(session: sessions[1], query: .open(file))
+        group.deliver(request.frame(request: 1_000_001), from: peer, to: leader)
+        group.deliver(.disconnected(peer), to: leader)
+        for query in [MetadataQuery.open(file), .close(file)] {
+            _ = group.query(query, sessions[1])
+        }
+        let removal = Change.unlink(parent: .root, name: Array("file".utf8), holders: [])
+        #expect(group.change(sessions[0], 2, removal) == .done)
+        #expect(group.query(.attributes(file), sessions[1]) == .outcome(.failed(.stale)))
+    }
+}
