@@ -1,4 +1,4 @@
-// Lookups of mounts with protocol 7, and registered opens (K13) that are resent.
+// Queries of mounts with protocol 7, and registered opens (K13) that are resent.
 
 import Base
 import Master
@@ -38,6 +38,15 @@ import Wire
         #expect(try decode(wantsLease: true, .read).body == .query(.lease(lease)))
         #expect(try decode(wantsLease: true, .write).body == .query(lookup))
         #expect(try decode(wantsLease: false, []).body == .query(lookup))
+    }
+
+    @Test("A new leader tells a mount of protocol 7 that a silent session may be writing")
+    func silentWriter() throws {
+        group.crash(try #require(group.leader))
+        let reader = try #require(group.openSession(4))
+        group.run(milliseconds: 3_000)
+        let mark = FileEnd(inode: file, end: FileEnd.findsWriters, truncation: 0, modified: .zero)
+        #expect(group.query(.look([mark]), reader) == .outcome(.extended([.failed(.busy)])))
     }
 
     @Test("An open that is resent after a disconnect counts once")

@@ -178,7 +178,9 @@ def killed_writer():
     for name in sizes:
         put(a + name, noise(sizes[name]))
         warm(b + name)
+    # A sole writer would get the files' delegations, which last until its session has ended.
     held = os.open(b + "/large", os.O_RDONLY)
+    os.open(b + "/small", os.O_RDONLY)
     for f in [os.open(a + name, os.O_WRONLY) for name in ("/small", "/large")]:
         os.write(f, b"new!")
         os.fdatasync(f)

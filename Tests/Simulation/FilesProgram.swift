@@ -211,7 +211,6 @@ final class FilesProgram: SimProgram, @unchecked Sendable {
         let number = all[random.below(all.count)]
         let file = try open(history.files[number], write: true).file
         defer { files.release(file) }
-        var synced: [(stamp: UInt64, cells: [CellPlace])] = []
         for _ in 0...random.below(3) {
             let first = random.below(Self.pageCells)
             let count = 1 + random.below(min(6, Self.pageCells - first))
@@ -223,13 +222,12 @@ final class FilesProgram: SimProgram, @unchecked Sendable {
             try write(Array(repeating: stamp, count: count), to: file, at: first)
         }
         if random.chance(1, of: 2) {
-            synced = unsynced[number] ?? []
-            try files.sync(file, dataOnly: random.chance(1, of: 2))
+            let synced = unsynced[number] ?? []
+            try files.sync(file)
             say("synced \(synced.map(\.stamp)) of file \(number)")
+            acknowledge([number: synced])
         }
-        // Others see what fdatasync made safe when the file is closed, or a second later.
         try files.close(file, by: 0)
-        acknowledge([number: synced])
     }
 
     /// Appends to the file that all processes append to.
@@ -245,7 +243,7 @@ final class FilesProgram: SimProgram, @unchecked Sendable {
             stamps.append(stamp)
         }
         if random.chance(1, of: 2) {
-            try files.sync(file, dataOnly: random.chance(1, of: 2))
+            try files.sync(file)
             history.files[number].synced.formUnion(stamps)
             reached.insert("noted")
         }
@@ -285,7 +283,7 @@ final class FilesProgram: SimProgram, @unchecked Sendable {
             try write(Array(length + 1...length + count), to: file, at: Int(length))
             length += count
             guard random.chance(1, of: 2) else { continue }
-            try files.sync(file, dataOnly: random.chance(1, of: 2))
+            try files.sync(file)
             history.files[number].safe = max(history.files[number].safe, length)
             reached.insert("synced")
         }

@@ -136,7 +136,7 @@ final class OverlaysScenario: StoryScenario, Scenario, @unchecked Sendable {
         expected += [UInt8](repeating: 0, count: max(0, offset + Self.page - expected.count))
         expected.replaceSubrange(offset..<offset + Self.page, with: bytes)
         try program.write(bytes, to: file, at: offset)
-        try program.files.sync(file, dataOnly: true)
+        try program.files.sync(file)
     }
 
     private func readPage(at offset: Int, _ file: OpenFile, by program: Program) throws {

@@ -56,7 +56,7 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
         case .hiddenWrite: hideWrite()
         case .prefill: rewriteDuringPrefill()
         case .killedWriter, .silentWriter, .lostDelegation, .lostLeader: loseWriter()
-        case .activeWriter, .lostWithLeader: openAfterDataSync()
+        case .activeWriter, .lostWithLeader: openAfterSync()
         case .resized: allocateAfterResize()
         case .lostWrite: loseOwnWrite()
         case .lostSession: loseSession()
@@ -198,7 +198,7 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
             perform(observer) { [self] program in
                 try program.files.allocate(
                     written[0], 20..<50, isZeroed: isPunch, keepsSize: isPunch)
-                try program.files.sync(written[0], dataOnly: false)
+                try program.files.sync(written[0])
                 expect(try program.get(0, in: directory) == content, "stale-size", "fallocate")
             }
         }
@@ -285,7 +285,7 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
     }
 
     /// The writer keeps a large file open. Reads cover the first 512 KiB.
-    private func openAfterDataSync() {
+    private func openAfterSync() {
         let zeros = [UInt8](repeating: 0, count: (1 << 19) - length)
         perform(writer) { [self] program in
             written.append(try program.open(0, in: directory))
@@ -296,7 +296,7 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
         let content = block + version(0)[Limits.block...] + zeros
         perform(writer) { [self] program in
             try program.write(block, to: written[0])
-            try program.files.sync(written[0], dataOnly: true)
+            try program.files.sync(written[0])
         }
         if story == .lostWithLeader {
             writer.process.die()
@@ -320,12 +320,7 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
     private func loseWriter() {
         if story == .lostDelegation { delegateDirectory() }
         if story == .silentWriter { openHandle() }
-        perform(writer) { [self] program in
-            let file = try program.open(0, in: directory)
-            try program.write(version(1), to: file)
-            try program.files.sync(file, dataOnly: true)
-        }
-        writer.process.die()
+        killWriter { [self] in try $0.write(version(1), to: $0.open(0, in: directory)) }
         switch story {
         case .killedWriter:
             for master in 0..<masters { world.breakLink(master, world.nodes.count, isTold: true) }

@@ -229,7 +229,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
             expect((try? server.files.sync(file)) == nil, "silent-loss", "the sync has succeeded")
             expect((try? server.files.syncAll()) == nil, "silent-loss", "the mount reports nothing")
             expect((try? server.program.write([3], to: file)) != nil, "errors", "write")
-            expect((try? server.files.sync(file, dataOnly: true)) != nil, "errors", "sync")
+            expect((try? server.files.sync(file)) != nil, "errors", "sync")
             for disk in disks {
                 world.block(place, disk, false)
                 world.send(late[0], fromClient: place, to: disk)

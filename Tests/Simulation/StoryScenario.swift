@@ -97,6 +97,16 @@ class StoryScenario: WorldObserver, @unchecked Sendable {
         }
     }
 
+    /// The writer dies once write-back has stored the data of `write`, but before its commit.
+    func killWriter(during write: @escaping @Sendable (Program) throws -> Void) {
+        writer.process.losesRequest = {
+            ["extend", "journal"].contains(RequestNames.all[RequestNames.number(of: $0)])
+        }
+        perform(writer, write)
+        wait(.milliseconds(900))
+        writer.process.die()
+    }
+
     func wait(_ interval: Interval) { world.run(until: world.now + interval) }
     func waitRandomly(upTo milliseconds: Int) {
         wait(.milliseconds(Int64(random.below(milliseconds))))

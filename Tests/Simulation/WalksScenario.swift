@@ -211,10 +211,7 @@ final class WalksScenario: StoryScenario, Scenario, @unchecked Sendable {
         case .rewritten: perform(writer) { [self] in try rewrite(files[4], by: $0) }
         case .ownWrite: perform(observer) { [self] in try rewrite(files[4], by: $0) }
         case .lostWriter:
-            perform(writer) { [self] in
-                try $0.files.sync(overwrite(files[4], by: $0), dataOnly: true)
-            }
-            writer.process.die()
+            killWriter { [self] in _ = try overwrite(files[4], by: $0) }
             for master in 0..<masters { world.breakLink(master, world.nodes.count, isTold: true) }
             wait(Self.second)
         default: break

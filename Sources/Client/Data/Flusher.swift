@@ -13,14 +13,12 @@ import Logging
 import Platform
 import Wire
 
-/// What a call makes durable.
-enum SyncScope {
-    /// Everything (fsync).
-    case all
-    /// Everything except times (fdatasync).
-    case data
-    /// Everything, without relying on the journal (close).
-    case shared
+/// A call that may leave the size and mtime uncommitted, if the masters can recover them.
+enum SyncCall {
+    /// `fsync` and `fdatasync`. Other clients detect an overwrite only by its mtime (K11).
+    case sync
+    /// It does not wait for the journal, and so cannot rely on it.
+    case close
 }
 
 /// Settles the writes of open files.
@@ -77,7 +75,7 @@ final class Flusher: Sendable {
     /// With `sync`, a size and mtime that the masters can recover after a crash of this client are
     /// left to write-back, which commits them within a second.
     func settle(
-        _ node: OpenInode, for sync: SyncScope? = nil, _ deadline: Deadline
+        _ node: OpenInode, for sync: SyncCall? = nil, _ deadline: Deadline
     ) throws(FileError) {
         while true {
             do throws(FileError) {
@@ -90,7 +88,7 @@ final class Flusher: Sendable {
             let (last, blocks) = node.change { $0.demandAll() }
             let hasArrived = try node.session.extends.expecting { () throws(FileError) in
                 try writer.send(blocks, of: node, isAwaited: true, deadline)
-                if let sync { try delegateFile(node, for: sync, through: last, deadline) }
+                if sync != nil { try delegateFile(node, through: last, deadline) }
                 return try arrive(node, through: last, deadline)
             }
             guard hasArrived else { continue }
@@ -316,27 +314,22 @@ final class Flusher: Sendable {
     /// Announces, while a sync sends its data, that a delegated file may be newer or longer than
     /// the masters know. Returns the journal position that includes the announcement, or nil if the
     /// size and mtime must be committed after the data.
-    func announceSync(
-        _ node: OpenInode, _ what: SyncScope, _ deadline: Deadline
-    ) throws(FileError) -> UInt64? {
+    func announceSync(_ node: OpenInode, _ deadline: Deadline) throws(FileError) -> UInt64? {
         let isLonger = node.state.withLock { state -> Bool? in
             guard !state.buffer.isStranded, state.buffer.modified != nil, state.hasPlainEnd else {
                 return nil
             }
             return state.size > state.attributes.size
         }
-        guard let isLonger, delegations.serves(node.inode) else { return nil }
-        if isLonger || what == .all {
-            guard try delegations.openEnd(of: node.inode, isLonger: isLonger, deadline) else {
-                return nil
-            }
-        }
+        guard let isLonger, delegations.serves(node.inode),
+            try delegations.openEnd(of: node.inode, isLonger: isLonger, deadline)
+        else { return nil }
         return delegations.hurry()
     }
     /// Requests the delegation of a shared file while its data is in flight (K22). That saves the
     /// commit after the data.
     private func delegateFile(
-        _ node: OpenInode, for what: SyncScope, through last: UInt64, _ deadline: Deadline
+        _ node: OpenInode, through last: UInt64, _ deadline: Deadline
     ) throws(FileError) {
         let (inode, held) = (node.inode, metadata.fileDelegations)
         guard let session = delegations.grantSession, !delegations.knows(inode) else { return }
@@ -346,7 +339,7 @@ final class Flusher: Sendable {
             guard state.session === session, state.buffer.isPending(through: last),
                 !state.buffer.isStranded, state.buffer.failures == 0, state.hasPlainEnd
             else { return nil }
-            guard state.size > state.attributes.size else { return what == .data ? nil : false }
+            guard state.size > state.attributes.size else { return false }
             return state.writes.tailCheckedAt == nil ? nil : true
         }
         guard let isLonger, !held.covers(inode, isLonger: isLonger, in: session),
@@ -366,16 +359,15 @@ final class Flusher: Sendable {
 
     /// Whether the masters know of the acknowledged data, or can recover it if this client dies.
     private func isRecoverable(
-        _ what: SyncScope, of node: OpenInode, _ deadline: Deadline
+        _ call: SyncCall, of node: OpenInode, _ deadline: Deadline
     ) throws(FileError) -> Bool {
         let (isSizeKnown, hasPlainEnd) = node.state.withLock { ($0.isSizeKnown, $0.hasPlainEnd) }
-        if isSizeKnown, what == .data { return true }
         guard hasPlainEnd else { return false }
         // A commit in progress does not cover this data, and withdraws the announcement.
         try node.beginExtend(deadline)
         defer { node.endExtend() }
         return metadata.fileDelegations.covers(node.inode, isLonger: !isSizeKnown, in: node.session)
-            || what != .shared && delegations.isEndOpen(of: node.inode, isLonger: !isSizeKnown)
+            || call == .sync && delegations.isEndOpen(of: node.inode, isLonger: !isSizeKnown)
     }
 
     private func extend(

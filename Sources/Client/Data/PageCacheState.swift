@@ -11,8 +11,6 @@ import Platform
 struct PageCacheState {
     var order: InvalidationOrder
     var retention = PageRetention()
-    /// The kernel has written pages of a shared mapping.
-    private(set) var hasMappedWrites = false
     /// The kernel may have current pages of the file.
     private(set) var isCached = false
     /// The last change that has outdated some pages.
@@ -35,7 +33,6 @@ struct PageCacheState {
         isCached = true
         retention.markCached()
     }
-    mutating func noteMappedWrite() { hasMappedWrites = true }
     /// The kernel still has pages from an earlier open that had the same tag.
     mutating func inherit(_ trust: PageRetention.Trust) {
         (retention, isCached) = (PageRetention(trust), true)

@@ -428,7 +428,7 @@ extension FileSystem {
         if size > 0, size <= ReadAhead.smallest { prefetch(file, count: Int(size)) }
     }
     private func flush(
-        _ file: OpenFile, for sync: SyncScope?, _ deadline: Deadline
+        _ file: OpenFile, for sync: SyncCall?, _ deadline: Deadline
     ) throws(FileError) {
         if !file.node.state.withLock({ $0.buffer.isClean }) {
             try data.flusher.settle(file.node, for: sync, deadline)
@@ -444,16 +444,13 @@ extension FileSystem {
         }
         if data.locks.hasLost(file) { throw .io }
     }
-    /// fsync. Unlike `flush`, it may leave the size and mtime uncommitted if the masters can
-    /// recover them. With `dataOnly` (fdatasync), the mtime of an overwrite may be lost.
-    package func sync(
-        _ file: OpenFile, dataOnly: Bool = false, _ cancellation: Cancellation? = nil
-    ) throws(FileError) {
+    /// fsync and fdatasync. Unlike `flush`, it may leave the size and mtime uncommitted if the
+    /// masters can recover them.
+    package func sync(_ file: OpenFile, _ cancellation: Cancellation? = nil) throws(FileError) {
         let deadline = deadline(cancellation)
-        let what = dataOnly ? SyncScope.data : .all
         let last = file.node.state.withLock { $0.buffer.tick }
-        let reported = try data.flusher.announceSync(file.node, what, deadline)
-        try flush(file, for: what, deadline)
+        let reported = try data.flusher.announceSync(file.node, deadline)
+        try flush(file, for: .sync, deadline)
         try delegations.confirm(file.inode, deadline, after: reported)
         // Uncommitted changes may have been lost with the session meanwhile.
         try reportFailures(file)
@@ -508,7 +505,7 @@ extension FileSystem {
         }
         if !deferWrites(of: file), !file.node.state.withLock({ $0.buffer.isClean }) {
             let last = file.node.state.withLock { $0.buffer.tick }
-            try data.flusher.settle(file.node, for: .shared, deadline(cancellation))
+            try data.flusher.settle(file.node, for: .close, deadline(cancellation))
             if metadata.fileDelegations.contains(file.inode) {
                 file.node.change { $0.buffer.markSynced(through: last) }
             }

@@ -106,13 +106,6 @@ package final class KernelCache: Sendable {
         data.invalidations.request(file.node)
     }
 
-    package func noteMappedWrite(_ file: OpenFile) {
-        file.node.state.withLock { $0.pages.noteMappedWrite() }
-    }
-    /// Whether the kernel has written mapped pages since the file was opened.
-    package func hasMappedWrites(_ file: OpenFile) -> Bool {
-        file.node.state.withLock { $0.pages.hasMappedWrites }
-    }
     /// Whether the kernel may have dirty mapped pages of the file, which this client has not seen.
     package func mayBeMapped(_ inode: InodeID) -> Bool {
         table.node(inode)?.state.withLock { $0.handles.mappers > 0 } ?? false

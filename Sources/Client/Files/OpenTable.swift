@@ -230,11 +230,6 @@ final class OpenTable: Sendable {
                 return state.handles.takeOpens()
             }
         }
-        guard opens > 0 else { return }
-        // Other mounts drop their pages of a large file while the leader lists a writer (K11).
-        let isUrgent =
-            isUrgent
-            || node.state.withLock { $0.writes.hasCommitted && $0.size > PageKeeper.largeFile }
         for _ in 0..<opens { leases.close(node.inode, in: node.session, isUrgent: isUrgent) }
     }
 }

@@ -18,10 +18,6 @@ package final class PageKeeper: Sendable {
         package var keepsPages: Bool { drop == nil }
     }
 
-    /// An open of a larger cached file asks the leader for other writers, so that it sees their
-    /// `fdatasync` at once. For smaller files, that query would cost much more than the read.
-    static let largeFile: UInt64 = 1 << 20
-
     private let metadata: MetadataClient
     private let data: DataPath
     private let abandoned: AbandonedFileCheck
@@ -56,20 +52,12 @@ package final class PageKeeper: Sendable {
         }
     }
 
-    /// Asks whether a change of this client has hidden another client's write (K2), and whether
-    /// another client may be writing to a large file.
+    /// Asks whether a change of this client has hidden another client's write (K2).
     private func findHiddenWrites(to node: OpenInode, _ deadline: Deadline) throws(FileError) {
         let mark = node.state.withLock { state -> FileEnd? in
-            let isLarge = state.size > Self.largeFile
-            var since = state.validity.validatedChange
-            switch state.pageTrust {
-            case .unconfirmed(let time): since = time
-            case .current where isLarge && state.pages.retention.hasPages: break
-            default: return nil
-            }
+            guard case .unconfirmed(let since) = state.pageTrust else { return nil }
             return FileEnd(
-                inode: node.inode, end: isLarge ? FileEnd.findsWriters : 1,
-                truncation: state.map.truncation, modified: since)
+                inode: node.inode, end: 1, truncation: state.map.truncation, modified: since)
         }
         guard let mark else { return }
         let asked = BootClock.now()

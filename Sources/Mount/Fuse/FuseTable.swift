@@ -76,8 +76,8 @@ extension FuseOperations {
                 offset, info!)
         }
         table.flush = { request, _, info in of(request).flush(FuseRequest(raw: request!), info!) }
-        table.fsync = { request, _, dataOnly, info in
-            of(request).fsync(FuseRequest(raw: request!), dataOnly: dataOnly != 0, info!)
+        table.fsync = { request, _, _, info in
+            of(request).fsync(FuseRequest(raw: request!), info!)
         }
         table.fsyncdir = { request, number, _, _ in
             of(request).fsyncdir(FuseRequest(raw: request!), number)

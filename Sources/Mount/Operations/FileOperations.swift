@@ -223,11 +223,7 @@ extension FuseOperations {
         // A mapped page is written through any open file of the inode, with no flags.
         let flags = info.pointee.writepage != 0 ? 0 : info.pointee.flags
         let appends = flags & O_APPEND != 0
-        if info.pointee.writepage == 0 {
-            keeper.didUse(handle.file, handle.pages)
-        } else {
-            fileSystem.kernelCache.noteMappedWrite(handle.file)
-        }
+        if info.pointee.writepage == 0 { keeper.didUse(handle.file, handle.pages) }
         let taken = change(handle.file, request) { (cancellation) throws(FileError) in
             if handle.isDirect { try fileSystem.dropCapability(handle.file.inode, cancellation) }
             try dropPrivileges(request, handle.file.inode, nil, cancellation)
@@ -371,14 +367,11 @@ extension FuseOperations {
         if done != nil { request.replyDone() }
     }
 
-    func fsync(
-        _ request: FuseRequest, dataOnly: Bool, _ info: UnsafePointer<fuse_file_info>
-    ) {
+    /// Also serves `fdatasync` and `msync`.
+    func fsync(_ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) {
         guard let file = handle(of: request, info)?.file else { return }
         let done: Void? = reporting(file, request) { (cancellation) throws(FileError) in
-            // msync arrives as fdatasync, and no `close` may follow that would publish the change.
-            let dataOnly = dataOnly && !fileSystem.kernelCache.hasMappedWrites(file)
-            try fileSystem.sync(file, dataOnly: dataOnly, cancellation)
+            try fileSystem.sync(file, cancellation)
         }
         if done != nil { request.replyDone() }
     }

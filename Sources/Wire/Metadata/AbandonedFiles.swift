@@ -25,6 +25,6 @@ package struct AbandonedFiles: Hashable, Listed {
 
 extension FileEnd {
     /// With this `end`, a `look` fails as busy while another session has the file open for
-    /// writing. Such a session may have stored data that it has not committed yet.
+    /// writing. Only clients of protocol 7 send it.
     package static let findsWriters: UInt64 = 2
 }
