@@ -15,7 +15,7 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
     private enum Story: String, CaseIterable {
         case unchanged, ownWrite, rewrite, keptOpen, splitCommit, twoOpens, hiddenWrite, prefill
         case killedWriter, silentWriter, lostDelegation, lostLeader, lostWrite, lostSession
-        case activeWriter, lostWithLeader, resized
+        case activeWriter, lostWithLeader, resized, hiddenByReader, withoutKernel
     }
 
     private let story: Story
@@ -31,7 +31,7 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
             [.splitCommit, .prefill, .lostWrite, .activeWriter, .lostWithLeader].contains(story)
             || random.chance(1, of: 2)
         length = (isLarge ? 7 * Limits.block : 0) + 100 + random.below(9_000)
-        super.init(title: story.rawValue, isFull: story == .lostWrite, random: &random)
+        super.init(title: story.rawValue, isFull: story == .lostWrite, clients: 3, random: &random)
     }
 
     func run() {
@@ -54,6 +54,8 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
         case .splitCommit: readBetweenCommits()
         case .twoOpens: openConcurrently()
         case .hiddenWrite: hideWrite()
+        case .hiddenByReader: hideWriteFromReader()
+        case .withoutKernel: loseWriterBesideLibrary()
         case .prefill: rewriteDuringPrefill()
         case .killedWriter, .silentWriter, .lostDelegation, .lostLeader: loseWriter()
         case .activeWriter, .lostWithLeader: openAfterSync()
@@ -263,6 +265,26 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
         expectContent([0] + version(1)[1...])
     }
 
+    /// The observer opens the file from its lease, and is cut off before the leader knows of that.
+    private func hideWriteFromReader() {
+        for _ in 0..<3 { expectContent(version(0)) }
+        wait(Self.second)
+        openHandle()
+        disconnect(observer, from: 0..<masters)
+        rewrite(to: 1)
+        world.healNetwork()
+        wait(Self.second)
+        perform(observer) { [self] program in
+            var changes = AttributeChanges()
+            changes.mode = 0o640
+            _ = try program.files.setAttributes(handles[0].file.inode, changes, size: nil)
+            program.sleep(Self.second)
+            _ = try kernel.read(handles[0])
+            try kernel.close(handles[0])
+        }
+        expectContent(version(1))
+    }
+
     private func rewriteDuringPrefill() {
         openHandle()
         observer.process.start { [self] in
@@ -351,6 +373,22 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
             }
             expect(program.files.isDelegated(directory), "staging", "no delegation")
         }
+    }
+
+    /// A client without a kernel caches the blocks of a small file.
+    private func loseWriterBesideLibrary() {
+        let library = Self.program(2, in: world, masters: masters, usesJournal: false, &random)
+        defer { library.process.end() }
+        func expectVersion(_ number: Int) {
+            perform(library) { [self] in
+                expect(try $0.get(0, in: directory) == version(number), "stale-pages", "library")
+            }
+        }
+        perform(library) { $0.connect() }
+        expectVersion(0)
+        killWriter { [self] in try $0.write(version(1), to: $0.open(0, in: directory)) }
+        wait(Limits.sessionTerm + .seconds(8))
+        expectVersion(1)
     }
 
     /// The cell is full, so the kernel has bytes that no chunk server has.

@@ -289,7 +289,10 @@ final class PublicationsScenario: GatewayScenario, Scenario, @unchecked Sendable
 
     private func countRequests() {
         let bytes = Program.content(4, length: 4_096)
-        let background = ["close", "wanted", "report", "renewSession", "masters", "releaseOrphans"]
+        // `abandoned` is sent at most twice a second, however many files are opened.
+        let background = [
+            "close", "wanted", "report", "renewSession", "masters", "releaseOrphans", "abandoned",
+        ]
         func expectRequests(_ names: [String], _ body: @escaping @Sendable (Program) throws -> Void)
         {
             perform(gateways[0], body)

@@ -233,7 +233,7 @@ private func expectNoFailure(
     @Test("The kernel keeps the pages of an unchanged file, and never stale ones (K11)")
     func pages() async throws {
         try await expectNoFailure(
-            "pages", from: 0, count: 320, batch: 18,
+            "pages", from: 0, count: 320, batch: 20,
             probes: ["read-between-commits", "write-lost", "lostSession", "resized"])
     }
 

@@ -1,7 +1,7 @@
 // Discards the cached content of files that a lost client may have overwritten (K11). A write
 // reaches the chunk servers before the masters, so a crash can leave new data under the old tag.
 //
-// One query covers all files. A mount sends it only while it opens files or has cached ones open.
+// One query covers all files. A client sends it only while it opens files or has cached ones open.
 
 import Base
 import Caching

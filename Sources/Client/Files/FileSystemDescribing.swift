@@ -59,7 +59,7 @@ extension FileSystem {
         guard let file else { return try open(inode, options: Self.reading, cancellation) }
         do throws(FileError) {
             let shown = attributes(of: file)
-            try admit(file, shown)
+            try admit(file, shown, cancellation)
             return (file, shown)
         } catch {
             release(file)

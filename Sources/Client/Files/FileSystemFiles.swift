@@ -87,7 +87,7 @@ extension FileSystem {
             try open(inode, options, deadline)
         }
         do throws(FileError) {
-            try admit(file, shown)
+            try admit(file, shown, cancellation)
             if options.write {
                 try file.node.state.wait(deadline) { $0.pages.prefills > 0 ? nil : () }
             }
@@ -99,12 +99,19 @@ extension FileSystem {
         }
     }
 
-    /// Checks a new handle against the file's flags and the client's key.
-    func admit(_ file: OpenFile, _ shown: Attributes) throws(FileError) {
+    /// Checks a new handle against the file's flags and the client's key, and confirms the blocks
+    /// that are cached.
+    func admit(_ file: OpenFile, _ shown: Attributes, _ cancellation: Cancellation?)
+        throws(FileError)
+    {
         let options = file.options
         if shown.flags.forbids(options) { throw .notPermitted }
         if let key = ownKey, !key.rights(on: shown).contains(options.rights) {
             throw key.isReadOnly && options.write ? .readOnly : .accessDenied
+        }
+        // A mount confirms the blocks together with its kernel's pages.
+        if !data.invalidations.isFollowed, data.cache.withLock({ $0.count > 0 }) {
+            kernelCache.keeper.confirm(file, within: deadline(cancellation))
         }
     }
 
@@ -600,8 +607,11 @@ extension FileSystem {
                     throw .io
                 }
                 guard let node = table.node(inode) else { return changed }
+                let isDelegated = delegations.serves(inode)
                 return node.state.update { state in
-                    state.adopt(changed, own: 0)
+                    // The leader may have missed the open of a reader, and with it another client's
+                    // write that this change hides. A reader thus takes its change for another's.
+                    state.adopt(changed, own: isDelegated || state.isWritable ? 0 : nil)
                     if changes.modified != nil {
                         state.buffer.date(changed.modified)
                         state.writes.noteTime(isExplicit: true)

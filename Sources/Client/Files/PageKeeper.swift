@@ -31,6 +31,10 @@ package final class PageKeeper: Sendable {
     /// Asks the leader about the writes that the attributes of a newly opened file cannot show.
     /// Without an answer, the open drops the pages.
     package func confirm(_ file: OpenFile, _ cancellation: Cancellation? = nil) {
+        confirm(file, within: Deadline(nil, cancellation))
+    }
+
+    func confirm(_ file: OpenFile, within limit: Deadline) {
         let node = file.node
         if file.isLocal, metadata.delegations.isAlone(file.inode) {
             return node.state.withLock { $0.pages.retention.markExclusive() }
@@ -38,7 +42,8 @@ package final class PageKeeper: Sendable {
         let size = node.state.withLock { $0.size }
         guard file.options.read, size > 0, !file.inode.isHistorical else { return }
         // Delegated directories remain usable while the masters elect a leader.
-        let deadline = Deadline(file.isLocal ? MasterSession.briefTimeout : nil, cancellation)
+        let deadline =
+            file.isLocal ? limit.within(MasterSession.briefTimeout) : limit
         guard abandoned.run(deadline) else {
             return node.state.withLock { $0.pages.retention.markOutdated() }
         }

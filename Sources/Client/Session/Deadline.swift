@@ -35,6 +35,8 @@ struct Deadline {
         guard let end else { return interval }
         return max(.milliseconds(1), min(interval, end - BootClock.now()))
     }
+    /// The deadline of one step of the call.
+    func within(_ interval: Interval) -> Deadline { Deadline(bounded(interval), cancellation) }
     /// Errors: interrupted, timedOut.
     func check() throws(FileError) {
         if isCancelled { throw .interrupted }
