@@ -181,11 +181,29 @@ extension DelegatedTree {
         core.startReturn([directory, names[1].entry.inode])
         let content = DirectoryContent(names: names, atEnd: true, nextCookie: 5, extended: [])
         core.granted(other, content, now: .zero)
-        core.gave([names[1].entry.inode, directory])
+        core.gave([names[1].entry.inode, directory], now: .zero)
         let found = names.map { core.lookup(other.inode, $0.entry.name, now: .zero) }
         #expect(try found[0]?.get().inode == names[0].entry.inode)
         // The directory is somebody else's by now, its name is not.
         #expect(found[1] == nil)
+    }
+
+    @Test("A renamed name keeps its TTL in its new directory, also after that is returned (K11)")
+    func movedTTL() throws {
+        var core = DelegatedTree.started(directory)
+        let inner = try core.create(.directory, [1], in: directory).inode
+        _ = try core.create(.file, name, in: directory)
+        #expect(core.enter(directory) == directory)
+        core.leave(directory, now: .zero, ttl: .seconds(1))
+        func move(from old: InodeID, to new: InodeID) -> Change {
+            .rename(parent: old, name: name, newParent: new, newName: name, flags: [])
+        }
+        #expect(core.change(move(from: directory, to: inner)) == .done)
+        core.startReturn([inner])
+        core.gave([inner], now: .zero)
+        let end = core.cacheEnd(ofNamesMovedBy: move(from: inner, to: .root), now: .zero)
+        #expect(end >= .zero + .seconds(1))
+        #expect(core.cacheEnd(ofNamesMovedBy: move(from: inner, to: inner), now: .zero) == .zero)
     }
 
     @Test("A name may lead nowhere in a directory that leaves, as the masters moved its file")
@@ -202,7 +220,7 @@ extension DelegatedTree {
             other, DirectoryContent(names: [moved], atEnd: true, nextCookie: 4, extended: []),
             now: .zero)
         core.startReturn([other.inode])
-        core.gave([other.inode])
+        core.gave([other.inode], now: .zero)
         let move = Change.rename(
             parent: directory, name: name, newParent: .root, newName: name, flags: [])
         #expect(core.needingContent(for: move) == [made.inode])

@@ -29,9 +29,9 @@ def martlet(*words, status=0, program=PROGRAM, **options):
     return output
 
 
-def put(path, content=b"text", flags=os.O_CREAT | os.O_TRUNC):
+def put(path, content=b"text", flags=os.O_CREAT | os.O_TRUNC, mode=0o644):
     """Makes no call besides open, write and close."""
-    file = os.open(path, os.O_WRONLY | flags, 0o644)
+    file = os.open(path, os.O_WRONLY | flags, mode)
     assert os.write(file, content) == len(content)
     os.close(file)
 

@@ -59,6 +59,8 @@ package struct DelegatedTree: Sendable {
     var delegations: [InodeID: Delegation] = [:]
     private var returning: Set<InodeID> = []
     private var recalled: Set<InodeID> = []
+    /// The times until which the kernel may cache directories that have been returned.
+    private var kernelLeases: [InodeID: Instant] = [:]
     var partial = PartialDirectories()
     var opens: [InodeID: Int] = [:]
     /// Directories and unlinked files for which a call is at the masters.
@@ -176,8 +178,11 @@ package struct DelegatedTree: Sendable {
         _ directory: InodeID, now: Instant, ttl: Interval = .zero
     ) {
         delegations[directory]?.users -= 1
-        guard ttl > .zero, let cachedUntil = delegations[directory]?.cachedUntil else { return }
-        delegations[directory]?.cachedUntil = max(cachedUntil, now + ttl + Self.tick)
+        if ttl > .zero { extendCache(of: directory, to: now + ttl + Self.tick) }
+    }
+    private mutating func extendCache(of directory: InodeID, to end: Instant) {
+        guard let cachedUntil = delegations[directory]?.cachedUntil else { return }
+        delegations[directory]?.cachedUntil = max(cachedUntil, end)
     }
     /// The kernel cache TTL: an eighth of the delegation's age, which bounds the share of time
     /// that a writer on another client can lose to it. Nil if that is less than a tick.
@@ -187,6 +192,23 @@ package struct DelegatedTree: Sendable {
         }
         let ttl = min((now - granted) / 8, Limits.kernelTTL)
         return ttl < Self.tick ? nil : ttl
+    }
+
+    /// When the kernel's cache of the names that a rename moves to another directory expires. A
+    /// moved name keeps its TTL, which only its old directory's delegation or kernel lease covers.
+    package func cacheEnd(ofNamesMovedBy change: Change, now: Instant) -> Instant {
+        guard case .rename(let parent, _, let newParent, _, let flags, _, _, _) = change,
+            parent != newParent
+        else { return .zero }
+        let end = cacheEnd(of: parent, now: now)
+        return flags.contains(.exchange) ? max(end, cacheEnd(of: newParent, now: now)) : end
+    }
+    private func cacheEnd(of directory: InodeID, now: Instant) -> Instant {
+        let earlier = kernelLeases[directory] ?? .zero
+        guard let held = delegations[directory] else { return earlier }
+        // A call that pins the directory may be about to reply with a TTL.
+        let next = held.users > 0 ? kernelTTL(in: directory, now: now) : nil
+        return max(earlier, held.cachedUntil, next.map { now + $0 + Self.tick } ?? .zero)
     }
 
     /// The unit in which an inode is delegated: its home, or the inode itself if it has none.
@@ -262,8 +284,11 @@ package struct DelegatedTree: Sendable {
         return true
     }
     /// Forgets directories whose delegations have been returned.
-    package mutating func gave(_ directories: [InodeID]) {
+    package mutating func gave(_ directories: [InodeID], now: Instant) {
+        kernelLeases = kernelLeases.filter { now < $0.value }
         for directory in directories where returning.remove(directory) != nil {
+            let end = cacheEnd(of: directory, now: now)
+            if now < end { kernelLeases[directory] = end }
             delegations[directory] = nil
             partial.filters[directory] = nil
             tree.forget(directory, of: session)
@@ -313,6 +338,9 @@ package struct DelegatedTree: Sendable {
         if terms != nil, case .lock(let wish, _) = change { noteEnd(of: wish.inode) }
         guard let whole = complete(change, sets: sets) else { return isOff ? .masters : .later }
         let outcome = write(whole, at: time, isRecoverable: isRecoverable)
+        if case let end = cacheEnd(ofNamesMovedBy: whole, now: now), now < end {
+            for place in whole.places { extendCache(of: place.parent, to: end) }
+        }
         guard case .created(let attributes, _) = outcome, case .create(let creation) = whole else {
             return .done(outcome)
         }

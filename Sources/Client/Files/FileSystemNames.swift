@@ -312,7 +312,9 @@ extension FileSystem {
             let outcome = try afterContent(of: change, deadline) { () throws(FileError) in
                 try self.change(change, deadline)
             }
-            return try entry(outcome, table.mark)
+            let linked = try entry(outcome, table.mark)
+            kernelCache.didName(linked)
+            return linked
         }
     }
     /// Runs a namespace change after the content that must precede it is settled.
@@ -430,6 +432,7 @@ extension FileSystem {
             return try afterContent(of: change, deadline) { () throws(FileError) in
                 try checkLoss(of: parent, name, cancellation)
                 return try self.change(change, deadline) { () throws(FileError) in
+                    try delegations.awaitKernel(before: change, deadline)
                     // The session may have ended meanwhile, and lost its journal.
                     try delegations.confirm(deadline)
                     try checkLoss(of: parent, name, cancellation)
@@ -442,6 +445,7 @@ extension FileSystem {
         let (old, new) = (
             NamePlace(parent: parent, name: name), NamePlace(parent: newParent, name: newName)
         )
+        for file in [moved, exchanged] { file.map(kernelCache.didName) }
         if let exchanged { references.rename(exchanged.inode, from: new, to: old) }
         guard let moved else { return }
         data.names.record(moved, in: newParent, newName)

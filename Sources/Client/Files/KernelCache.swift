@@ -47,6 +47,8 @@ package final class KernelCache: Sendable {
     private let prefills = Mutex(0)
     private let allowsTTLs = Atomic(true)
     private let lastTTLEnd = Atomic<Int64>(0)
+    /// Until then, the kernel may cache a name of a file that has links in several directories.
+    private let linkedNamesEnd = Atomic<Int64>(0)
 
     init(
         metadata: MetadataClient, data: DataPath, table: OpenTable, references: InodeReferences,
@@ -87,6 +89,23 @@ package final class KernelCache: Sendable {
             delegations.leave(directory, ttl: ttl)
         }
         return reply(ttl)
+    }
+    /// Whether the TTL of a directory also applies to this entry. Another client can change a file
+    /// with links in several directories without a recall, so each use needs a lookup.
+    package func mayCacheName(of file: Attributes) -> Bool {
+        file.kind == .directory || file.inode.isHistorical || delegations.serves(file.inode)
+    }
+    /// Follows a link or a rename. The kernel may still cache the file's other names.
+    func didName(_ file: Attributes) {
+        guard file.links > 1, !mayCacheName(of: file) else { return }
+        linkedNamesEnd.max(cachedUntil.nanoseconds, ordering: .releasing)
+    }
+    /// The TTL of attributes, given that of their delegation. A rename can take a file with several
+    /// links out of the delegation, and its cached names then bypass the lookup.
+    package func attributeTTL(of file: Attributes, _ ttl: Interval?) -> Interval? {
+        guard file.links > 1, file.kind != .directory, !file.inode.isHistorical else { return ttl }
+        let isNamed = BootClock.now().nanoseconds < linkedNamesEnd.load(ordering: .acquiring)
+        return isNamed && !delegations.serves(file.inode) ? .zero : nil
     }
     /// When the kernel's cache of delegated directories expires, as of the finished replies.
     var cachedUntil: Instant { Instant(nanoseconds: lastTTLEnd.load(ordering: .acquiring)) }

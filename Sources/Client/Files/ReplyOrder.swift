@@ -102,12 +102,19 @@ package final class ReplyOrder: Sendable {
     }
 
     /// Precedes a reply that gives the kernel a reference to an inode other than a directory.
-    package func willSendEntry(_ file: Attributes, named name: NamePlace?) {
+    /// With `invalidates`, the kernel's attributes are discarded even if they seem unchanged.
+    package func willSendEntry(
+        _ file: Attributes, named name: NamePlace?, invalidates: Bool = false
+    ) {
         var isOpen = false
         let new = InodeReferences.Copy(file)
         references.add(file.inode, named: name, new) { copy in
             isOpen = copy.handles > 0
             copy.noteSize(file.size)
+            if invalidates {
+                kernel.dropAttributes(of: file.inode)
+                copy.mayLackSize = true
+            }
             if !isOpen { replace(&copy, with: new, of: file.inode) }
         }
         if isOpen, let node = table.node(file.inode) { awaitInvalidation(of: node) }

@@ -603,5 +603,14 @@ final class DelegationCache: Sendable {
     /// Records access times that the masters have committed.
     func note(_ accesses: [Access]) { state.withLock { $0.core.note(accesses) } }
     func handOver(_ inode: InodeID) { state.withLock { $0.core.handOver(inode) } }
-    func didReturn(_ directories: [InodeID]) { state.update { $0.core.gave(directories) } }
+    func didReturn(_ directories: [InodeID]) {
+        state.update { $0.core.gave(directories, now: BootClock.now()) }
+    }
+    /// Delays a rename at the masters until the kernel no longer caches the name that it moves.
+    func awaitKernel(before change: Change, _ deadline: Deadline) throws(FileError) {
+        guard isEnabled else { return }
+        let now = BootClock.now()
+        let end = state.withLock { $0.core.cacheEnd(ofNamesMovedBy: change, now: now) }
+        if now < end { try deadline.pause(end - now) }
+    }
 }

@@ -44,7 +44,7 @@ package final class RecoveryLog: @unchecked Sendable {
     private let inheritance: Mutex<[(entry: Entry, record: RecoveryRecord)]>
     /// 0 in the process that has created the mount.
     let generation: UInt64
-    var hasPredecessor: Bool { generation > 0 }
+    package var hasPredecessor: Bool { generation > 0 }
 
     /// Opens a log. New memory must contain zeros. No predecessor may still be writing to it.
     package init(_ memory: UnsafeMutableRawBufferPointer) throws(DecodeError) {

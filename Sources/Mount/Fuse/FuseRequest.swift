@@ -102,7 +102,7 @@ struct FuseRequest {
         created attributes: Attributes, ttl: Interval?,
         _ info: UnsafeMutablePointer<fuse_file_info>
     ) -> Bool {
-        var entry = fuse_entry_param(attributes, ttl: ttl)
+        var entry = fuse_entry_param(attributes, ttl: ttl, attributeTTL: ttl)
         return fuse_reply_create(raw, &entry, info) == 0
     }
 }
@@ -118,19 +118,16 @@ extension fuse_entry_param {
     static let tick = 0.000_001
 
     /// A positive or negative directory entry. Without a `ttl`, the kernel looks up the name of a
-    /// non-directory on every use (K11). In a delegated directory, `ttl` applies to all names, and
-    /// to the attributes of files with a single link.
-    init(_ attributes: Attributes?, ttl: Interval? = nil) {
+    /// non-directory on every use (K11).
+    init(_ attributes: Attributes?, ttl: Interval? = nil, attributeTTL: Interval? = nil) {
         self.init()
         if let ttl { entry_timeout = ttl.seconds }
         guard let attributes else { return }
-        let isDirectory = attributes.kind == .directory
         ino = attributes.inode.rawValue
-        let isCovered = !isDirectory && attributes.links == 1
-        attr_timeout = isCovered ? ttl?.seconds ?? Self.tick : Self.tick
+        attr_timeout = attributeTTL?.seconds ?? Self.tick
         // The stored size of a sparse file is computed only on an attribute request.
         if attributes.flags.contains(.sparse) { attr_timeout = 0 }
-        if isDirectory, ttl == nil { entry_timeout = Self.tick }
+        if attributes.kind == .directory, ttl == nil { entry_timeout = Self.tick }
         attr = stat(attributes)
     }
 }

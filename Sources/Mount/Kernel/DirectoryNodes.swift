@@ -41,6 +41,8 @@ package struct DirectoryNodes: Sendable {
         InodeID(rawValue: number & ~(aliasCount << aliasShift))
     }
 
+    func contains(_ number: UInt64) -> Bool { nodes[number] != nil }
+
     /// Each node has its own dentry cache, so names in such a directory must not be cached.
     package func hasAlias(_ inode: InodeID) -> Bool { !aliases.isEmpty && aliases[inode] != nil }
 

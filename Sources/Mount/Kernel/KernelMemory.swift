@@ -127,22 +127,48 @@ extension FuseOperations {
     ) -> fuse_ino_t? {
         guard found.kind == .directory else {
             guard request != nil || order.isCurrent(found.inode) else { return nil }
+            let number = found.inode.rawValue
             order.willSendEntry(
-                found, named: place.map { NamePlace(parent: inode($0.parent), name: $0.name) })
-            return found.inode.rawValue
-        }
-        return nodes.withLock { nodes in
-            var number = nodes.number(of: found.inode, at: place)
-            if number == nil, request != nil { number = nodes.number(ofMoved: found.inode) }
-            if let number { nodes.add(number, at: place) }
+                found, named: place.map { NamePlace(parent: inode($0.parent), name: $0.name) },
+                invalidates: accessLists.mayBeStale(of: number, found) {
+                    fileSystem.kernelCache.isReferenced(found.inode)
+                })
             return number
         }
+        let entry = nodes.withLock { nodes -> (number: fuse_ino_t, wasKnown: Bool)? in
+            var number = nodes.number(of: found.inode, at: place)
+            if number == nil, request != nil { number = nodes.number(ofMoved: found.inode) }
+            guard let number else { return nil }
+            defer { nodes.add(number, at: place) }
+            return (number, nodes.contains(number))
+        }
+        guard let (number, wasKnown) = entry else { return nil }
+        if accessLists.mayBeStale(of: number, found, isCounted: { wasKnown }) {
+            pages.dropAttributes(of: InodeID(rawValue: number))
+        }
+        return number
     }
 
     func forget(_ number: fuse_ino_t, count: UInt64) {
+        defer {
+            accessLists.didForget(number) {
+                nodes.withLock { $0.contains(number) }
+                    || fileSystem.kernelCache.isReferenced(inode(number))
+            }
+        }
         if nodes.withLock({ $0.forget(number, count: count) }) { return }
         fileSystem.kernelCache.forget(inode(number), count: count)
         contended.didForget(inode(number))
+    }
+
+    /// An entry of a directory whose names the kernel may cache for `ttl`.
+    func entry(_ file: Attributes?, ttl: Interval?) -> fuse_entry_param {
+        guard let file else { return fuse_entry_param(nil, ttl: ttl) }
+        let cache = fileSystem.kernelCache
+        let ttl = ttl != nil && cache.mayCacheName(of: file) ? ttl : nil
+        return fuse_entry_param(
+            file, ttl: ttl,
+            attributeTTL: file.kind == .directory ? nil : cache.attributeTTL(of: file, ttl))
     }
 
     /// Runs a reply about a node with the time for which the kernel may cache it, if any.

@@ -198,7 +198,7 @@ extension FuseOperations {
                     if let found = entry.attributes,
                         let node = retain(found, at: .init(number, entry.name), for: nil)
                     {
-                        known = fuse_entry_param(found, ttl: ttl)
+                        known = self.entry(found, ttl: ttl)
                         known.ino = node
                     }
                     guard names.add(entry.name, known, offset: entry.cookie) else {

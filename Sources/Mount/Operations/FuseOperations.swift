@@ -40,6 +40,7 @@ final class FuseOperations: Sendable {
     let files = FileHandles()
     let listings = DirectoryHandles()
     let races = LostRaces()
+    let accessLists: CachedAccessLists
     let order: ReplyOrder
     let contended: ContendedNames
     let removals: RemovalTracker
@@ -52,6 +53,7 @@ final class FuseOperations: Sendable {
         self.root = root
         self.options = options
         nodes = RecordedNodes(fileSystem.recovery)
+        accessLists = CachedAccessLists(isInherited: fileSystem.recovery?.hasPredecessor ?? false)
         order = ReplyOrder(fileSystem, pages)
         contended = ContendedNames(fileSystem)
         removals = RemovalTracker(fileSystem)
@@ -118,10 +120,19 @@ final class FuseOperations: Sendable {
     private func reply(_ request: FuseRequest, _ found: Entry?, in parent: fuse_ino_t) {
         withCacheTTL(parent) { ttl in
             guard found != nil || ttl != nil else { return request.fail(.notFound) }
-            var entry = fuse_entry_param(found?.attributes, ttl: ttl)
+            var entry = entry(found?.attributes, ttl: ttl)
             entry.ino = found?.number ?? 0
             if found?.isCurrent == false { entry.attr_timeout = 0 }
             request.reply(entry: entry)
+        }
+    }
+
+    private func reply(
+        _ request: FuseRequest, _ file: Attributes, stored: UInt64, of number: fuse_ino_t
+    ) {
+        withCacheTTL(number) {
+            request.reply(
+                file, stored: stored, ttl: fileSystem.kernelCache.attributeTTL(of: file, $0))
         }
     }
 
@@ -137,9 +148,7 @@ final class FuseOperations: Sendable {
         }
         if let (found, stored) = found {
             order.willSendAttributes(found)
-            withCacheTTL(number) {
-                request.reply(found, stored: stored, ttl: $0)
-            }
+            reply(request, found, stored: stored, of: number)
         }
     }
 
@@ -181,10 +190,7 @@ final class FuseOperations: Sendable {
         if let changed {
             directories.note(changed)
             order.willSendChange(changed)
-            let stored = fileSystem.storedBytes(of: changed)
-            withCacheTTL(number) {
-                request.reply(changed, stored: stored, ttl: $0)
-            }
+            reply(request, changed, stored: fileSystem.storedBytes(of: changed), of: number)
         }
     }
 
@@ -368,7 +374,9 @@ extension FuseOperations {
                 throw isLabel && error == .noAttribute ? .notSupported : error
             }
         }
-        if let value { request.reply(extended: value, room: room) }
+        guard let value else { return }
+        if isAccessList(name) { accessLists.willSendList(of: number) }
+        request.reply(extended: value, room: room)
     }
 
     private func isAccessList(_ name: UnsafePointer<CChar>) -> Bool {
