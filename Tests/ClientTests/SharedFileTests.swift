@@ -158,6 +158,29 @@ extension FakeCell {
         client.close()
     }
 
+    @Test(
+        "Only a sync consumes the report of a loss, unless the file is emptied (K6)",
+        arguments: [false, true])
+    func lossAfterReopen(isEmptied: Bool) throws {
+        let cell = try FakeCell()
+        let client = try cell.client()
+        let file = try client.make("a")
+        cell.setFaults { $0.write = { _ in .noSpace } }
+        try client.write(file, [1], at: 0)
+        #expect(throws: FileError.noSpace) { try client.close(file, by: 1) }
+        client.release(file)
+        cell.setFaults { $0.write = nil }
+        for options in [OpenOptions(read: true), OpenOptions(write: true, truncate: isEmptied)] {
+            let other = try client.open(file.inode, options: options).0
+            try client.close(other, by: 1)
+            client.release(other)
+        }
+        let syncer = try client.open(file.inode, options: OpenOptions(read: true)).0
+        if !isEmptied { #expect(throws: FileError.noSpace) { try client.sync(syncer) } }
+        try client.sync(syncer)
+        client.close()
+    }
+
     @Test("Clients that append in turns lose nothing, synced or not, and one alone asks once (K7)")
     func appendingInTurns() throws {
         let cell = try FakeCell()

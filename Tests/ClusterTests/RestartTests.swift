@@ -14,7 +14,7 @@ import Testing
     func restart() throws { try check("restart", "idmap", "refusals") }
 
     @Test("They survive a crash with a keeper, which repeats reads and fails changes")
-    func keeper() throws { try check("keeper", "crash_loop", "calls", "both_killed") }
+    func keeper() throws { try check("keeper", "crash_loop", "calls", "bystanders", "both_killed") }
 
     @Test("Programs get right results through restarts and kills")
     func load() throws {

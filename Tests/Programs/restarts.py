@@ -21,6 +21,7 @@ from support import (
     eventually,
     is_invalidating,
     martlet,
+    outlast,
     stopped,
 )
 
@@ -207,6 +208,30 @@ def calls():
         for file in read, log, changed, root:
             os.close(file)
         assert martlet("umount", mount.path, status=1).count("/log") == 1
+
+
+def bystanders():
+    """A loss costs no other program its mapped writes, and fails none of its later calls."""
+    with Mount("bystanders", "keeper") as mount:
+        for name in "own", "other":
+            (mount / name).mkdir()
+        lost, mapped = write(mount / "own/lost", b""), write(mount / "other/mapped", b"old")
+        os.close(write(mount / "other/removed", b"old"))
+        with stopped("chunkserver"):
+            os.write(lost, b"lost")
+            mount.kill(waits=False)
+        with mmap.mmap(mapped, 3) as memory:
+            memory[:] = b"new"
+            memory.flush()
+        assert os.pread(mapped, 3, 0) == b"new"
+        outlast("the refusal of removals", 5)
+        os.unlink(mount / "other/removed")
+        other = os.open(mount / "other", os.O_RDONLY)
+        os.fsync(other)
+        assert error_of(os.fsync, lost) == "EIO"
+        for file in lost, mapped, other:
+            os.close(file)
+        assert "mapped" not in martlet("umount", mount.path, status=1)
 
 
 def both_killed():

@@ -378,17 +378,25 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         expectContent(Program.content(2), opened, "orphans")
     }
 
-    /// The only lost change is a journal entry, without any file data.
+    /// Only journal entries are lost. They change three of four directories.
     private func loseJournal() {
+        nonisolated(unsafe) var folders: [InodeID] = []
         inMount { [self] server in
-            try server.program.makeEmptyFile(2, in: own)
+            folders = try (10..<14).map { try server.program.makeDirectory($0, in: own) }
+            try server.program.makeEmptyFile(2, in: folders[1])
             try server.files.syncAll()
             server.program.process.losesRequest = { _ in true }
-            try server.program.makeEmptyFile(3, in: own)
+            let name = Program.name(2)
+            for step in 1...2 {
+                try server.files.rename(folders[step], name, folders[step + 1], name, flags: [])
+            }
         }
         replaceProcess()
-        inMount { [self] in
-            expect((try? $0.files.syncAll()) == nil, "silent-loss", "the mount reports nothing")
+        inMount { [self] server in
+            let failures = folders.map { (try? server.files.syncNames(in: $0)) == nil }
+            expect(
+                failures == [false, true, true, true], "silent-loss", "directories: \(failures)")
+            expect((try? server.files.syncAll()) == nil, "silent-loss", "the mount reports nothing")
         }
     }
 

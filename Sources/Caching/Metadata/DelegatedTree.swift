@@ -431,6 +431,10 @@ package struct DelegatedTree: Sendable {
     package var unconfirmed: [InodeID] {
         journal.affectedInodes.filter { !isTransient($0) }.sorted()
     }
+    /// The directories whose names those changes affect.
+    package var unconfirmedDirectories: [InodeID] {
+        Set((told..<made).flatMap { journal[$0 + 1].change.places.map(\.parent) }).sorted()
+    }
     /// Whether the journal both creates and removes the inode, so that its loss costs nothing.
     package func isTransient(_ inode: InodeID) -> Bool {
         journal.births[inode] != nil && ((try? tree.attributes(of: inode))?.links ?? 0) == 0

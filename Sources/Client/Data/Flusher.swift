@@ -485,16 +485,18 @@ final class Flusher: Sendable {
     /// Settles all closed files before a change destroys content of `victim` (K19). Their sizes
     /// then precede the change in the journal. The caller must not be in the `WriteGate` (V32).
     func settleClosedFiles(before victim: InodeID?, _ deadline: Deadline) throws(FileError) {
-        guard delegations.isEnabled else { return }
-        if flushList.hasDeferred {
-            let closed = flushList.nodes.filter { node in
-                node.inode != victim && node.state.withLock { $0.buffer.isDeferred }
-            }
-            let start = BootClock.now()
-            defer { SlowRequests.note("flush of files closed earlier", since: start) }
-            try settle(closed, deadline)
-        }
+        try flushClosedFiles(before: victim, deadline)
         try checkClosedFiles(deadline)
+    }
+    /// The same, but a loss does not refuse the change.
+    func flushClosedFiles(before victim: InodeID?, _ deadline: Deadline) throws(FileError) {
+        guard delegations.isEnabled, flushList.hasDeferred else { return }
+        let closed = flushList.nodes.filter { node in
+            node.inode != victim && node.state.withLock { $0.buffer.isDeferred }
+        }
+        let start = BootClock.now()
+        defer { SlowRequests.note("flush of files closed earlier", since: start) }
+        try settle(closed, deadline)
     }
 
     /// Settles the closed files of one volume in a batch.
@@ -511,6 +513,6 @@ final class Flusher: Sendable {
         guard delegations.isEnabled else { return }
         // The journal of a dead session is reported as lost before the change can proceed.
         if delegations.session == nil { try delegations.confirm(deadline) }
-        try losses.checkRemoval()
+        try losses.checkRemoval(begun: deadline.begin)
     }
 }

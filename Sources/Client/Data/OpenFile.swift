@@ -77,9 +77,11 @@ package final class OpenFile: Sendable {
     /// or duplicated descriptor, and ignore the result. The error therefore remains for the writer
     /// until `write` or `fsync` has returned it.
     func takeFlushError(isClose: Bool) -> FileError? {
+        // A reader has lost nothing.
+        if isClose, !options.write { return nil }
         let (failures, failure) = node.state.withLock { $0.reportFailures() }
         let isUnreported = reported.withLock { reported in
-            let remains = isClose && options.write && reported.write < failures
+            let remains = isClose && reported.write < failures
             defer { if !remains { reported = (failures, failures) } }
             return reported.flush < failures
         }

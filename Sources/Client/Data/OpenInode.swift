@@ -106,7 +106,7 @@ final class OpenInode: Sendable {
         if wasDeferred || state.handles.writers == 0 {
             losses.record(inode, error, description)
         } else {
-            losses.note(inode, description)
+            losses.note(inode, error, description)
         }
     }
 

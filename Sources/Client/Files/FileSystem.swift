@@ -171,8 +171,9 @@ package final class FileSystem: Sendable {
         }
     }
 
-    /// Unconfirmed changes to these inodes were lost with their session.
-    private func reportJournalLoss(_ inodes: [InodeID]) {
+    /// Unconfirmed changes to these inodes and their names were lost with their session.
+    private func reportJournalLoss(_ inodes: [InodeID], in directories: [InodeID]) {
+        data.losses.recordNames(in: directories)
         reportLoss(of: inodes, "unconfirmed changes are lost with the session")
     }
     func reportLoss(of inodes: [InodeID], _ description: String) {

@@ -91,6 +91,7 @@ extension FileSystem {
             if options.write {
                 try file.node.state.wait(deadline) { $0.pages.prefills > 0 ? nil : () }
             }
+            if options.truncate { data.losses.dismiss(inode) }
             guard options.truncate, shown.size > 0 || !file.isLocal else { return (file, shown) }
             return (file, try truncate(file.node, to: 0, deadline))
         } catch {
@@ -130,10 +131,12 @@ extension FileSystem {
     }
     /// Follows a reply with an error. Until then, a successor would report the error again (K33).
     package func confirmReports(of file: OpenFile) {
-        if let log = data.recovery { file.confirmReports(in: log) }
+        guard let log = data.recovery else { return }
+        file.confirmReports(in: log)
+        data.losses.confirmReport(of: file.inode)
     }
     /// The same for the sync of a directory.
-    package func confirmReports(in directory: InodeID) { data.losses.confirmReport(in: directory) }
+    package func confirmReports(in directory: InodeID) { data.losses.confirmReport(of: directory) }
 
     private func open(
         _ inode: InodeID, _ options: OpenOptions, _ deadline: Deadline
@@ -261,10 +264,11 @@ extension FileSystem {
     /// Buffers bytes, at the end of the file if `appends`. Returns the number accepted and their
     /// offset. An error after the first byte shortens the write, and the next call reports it.
     /// Errors: badHandle, tooLarge, noSpace, quota, io, interrupted, timedOut, and any loss that
-    /// this handle has not reported (K6).
+    /// this handle has not reported (K6). A loss does not fail the write-back of a mapped page,
+    /// because the kernel would discard the page.
     package func writeSome(
         _ file: OpenFile, at offset: UInt64, _ bytes: UnsafeRawBufferPointer, appends: Bool,
-        _ cancellation: Cancellation? = nil
+        isMapped: Bool = false, _ cancellation: Cancellation? = nil
     ) throws(FileError) -> (count: Int, start: UInt64) {
         guard file.options.write else { throw .badHandle }
         guard !bytes.isEmpty else { return (0, offset) }
@@ -275,7 +279,7 @@ extension FileSystem {
         try data.files.reopenIfExpired(node, deadline)
         // The file may have become immutable since it was opened.
         if node.flags.contains(.immutable) { throw .notPermitted }
-        if let failure = file.takeWriteError() { throw failure }
+        if !isMapped, let failure = file.takeWriteError() { throw failure }
         let count = UInt64(bytes.count)
         func fits(at start: UInt64) -> Bool {
             start < Limits.fileSize && count <= Limits.fileSize - start
@@ -286,7 +290,8 @@ extension FileSystem {
         } else {
             guard fits(at: offset) else { throw .tooLarge }
             turn = try beginWrite(
-                through: file, at: offset, .upTo(offset + count), writes: true, deadline)
+                through: file, at: offset, .upTo(offset + count), writes: true, isMapped: isMapped,
+                deadline)
         }
         defer { data.gate.end(turn) }
         // No other client can append to a delegated file.
@@ -309,7 +314,7 @@ extension FileSystem {
     /// Takes the turn for a write that may leave a gap or overwrite stored content.
     func beginWrite(
         through file: OpenFile, at start: UInt64, _ growth: WriteGate.Growth, writes: Bool,
-        _ deadline: Deadline
+        isMapped: Bool = false, _ deadline: Deadline
     ) throws(FileError) -> WriteGate.Turn {
         try data.gate.beginOrdered(file.node, growth, writes: writes, deadline) {
             () throws(FileError) -> Bool in
@@ -318,7 +323,7 @@ extension FileSystem {
             }
             return mustOrderOverwrite(through: file, at: start, isPunch: false)
         } wait: { () throws(FileError) in
-            try orderOverwrites(through: file, deadline)
+            try orderOverwrites(through: file, isMapped: isMapped, deadline)
         }
     }
 
@@ -339,11 +344,18 @@ extension FileSystem {
     }
 
     /// Makes the files that are closed by now durable, ahead of a descriptor's overwrites.
-    func orderOverwrites(through file: OpenFile, _ deadline: Deadline) throws(FileError) {
+    func orderOverwrites(through file: OpenFile, isMapped: Bool = false, _ deadline: Deadline)
+        throws(FileError)
+    {
         let close = closes.last()
-        try data.flusher.settleClosedFiles(before: file.inode, deadline)
-        // Data does not pass through the journal, so it could overtake the sizes.
-        try delegations.confirm(deadline)
+        try data.flusher.flushClosedFiles(before: file.inode, deadline)
+        do throws(FileError) {
+            try data.flusher.checkClosedFiles(deadline)
+            // Data does not pass through the journal, so it could overtake the sizes.
+            try delegations.confirm(deadline)
+        } catch {
+            guard isMapped, error == .io else { throw error }
+        }
         // The root is never delegated, so no close is recorded for it.
         let directory =
             delegations.home(of: file.inode) ?? data.names.parent(of: file.inode) ?? .root
@@ -442,9 +454,11 @@ extension FileSystem {
         }
         try reportFailures(file)
     }
-    /// Throws a loss that the handle has not reported yet (K6).
+    /// Throws a loss that the handle has not reported yet, or that no sync of its file has (K6).
     func reportFailures(_ file: OpenFile, isClose: Bool = false) throws(FileError) {
-        if let failure = file.takeFlushError(isClose: isClose) {
+        let own = file.takeFlushError(isClose: isClose)
+        let pending = isClose ? nil : data.losses.takeError(of: file.inode)
+        if let failure = own ?? pending {
             // A shell ignores the result of `close` after a redirection.
             if isClose, failure == .noSpace { data.losses.failNextSync(failure) }
             throw failure
@@ -464,19 +478,23 @@ extension FileSystem {
         file.node.change { $0.buffer.markSynced(through: last) }
     }
 
-    /// fsync of a directory: makes all of this client's metadata changes durable. Errors: io or
-    /// noSpace, once after a loss (K6).
-    package func syncNames(in directory: InodeID = .root, _ cancellation: Cancellation? = nil)
+    /// Makes all of this client's metadata changes durable. Errors: io or noSpace, once after a
+    /// loss in `directory`, or after any loss if that is nil (K6).
+    package func syncNames(in directory: InodeID? = nil, _ cancellation: Cancellation? = nil)
         throws(FileError)
     {
-        try reportingLoss(in: directory) { () throws(FileError) in
+        let losses = data.losses
+        func takeError() -> FileError? {
+            if let directory { losses.takeError(of: directory) } else { losses.takeNameError() }
+        }
+        try reporting(takeError) { () throws(FileError) in
             try delegations.confirm(deadline(cancellation))
         }
     }
 
     /// Makes all earlier writes and metadata changes durable. Errors as `syncNames`.
     package func syncAll(_ cancellation: Cancellation? = nil) throws(FileError) {
-        try reportingLoss(in: nil) { () throws(FileError) in
+        try reporting(data.losses.takeSyncError) { () throws(FileError) in
             try data.flusher.settle(data.flushList.nodes, deadline(cancellation))
             try delegations.confirm(deadline(cancellation))
         }
@@ -489,13 +507,20 @@ extension FileSystem {
         }
     }
 
-    private func reportingLoss(in directory: InodeID?, _ sync: () throws(FileError) -> Void)
+    private func reporting(_ takeError: () -> FileError?, after sync: () throws(FileError) -> Void)
         throws(FileError)
     {
         let result = Result(catching: sync)
         if case .failure(let error) = result, error != .io { throw error }
-        if let error = data.losses.takeSyncError(of: directory) { throw error }
+        if let error = takeError() { throw error }
         try result.get()
+    }
+
+    /// The kernel discards a mapped page whose write-back has failed.
+    package func recordLostPage(of file: OpenFile, _ error: FileError) {
+        guard !file.node.state.withLock({ $0.isRemoved }) else { return }
+        data.losses.record(
+            file.inode, error, "mapped pages are lost: \(error)", pausesRemovals: false)
     }
 
     /// A process closed a descriptor of the file. Its locks are released (K8). The call waits like
@@ -588,6 +613,7 @@ extension FileSystem {
         if let size {
             guard size <= Limits.fileSize else { throw .tooLarge }
             attributes = try truncate(inode, to: size, deadline)
+            if size == 0 { data.losses.dismiss(inode) }
         } else if changes.modified != nil, let node = table.node(inode) {
             // Neither a later commit nor a recovery of the file's end may overwrite the new mtime.
             if !delegations.serves(inode) {

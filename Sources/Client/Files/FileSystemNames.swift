@@ -374,7 +374,9 @@ extension FileSystem {
             references.cancelRemoval(doomed)
             throw error
         }
-        guard isDelegated, let node = table.node(doomed) else { return }
+        guard isDelegated else { return }
+        data.losses.dismiss(doomed)
+        guard let node = table.node(doomed) else { return }
         node.change { state in
             state.markRemoved()
             state.buffer.endDeferral()

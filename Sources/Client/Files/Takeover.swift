@@ -227,6 +227,7 @@ private struct Takeover {
         let unreported = inheritance.failures.filter { $0.value.reported < $0.value.count }.keys
         client.table.noteLoss(of: unreported.filter { !client.table.isOpen($0) }.sorted())
         if !inheritance.failures.isEmpty { client.data.budget.noteLoss() }
+        if !inheritance.isSettled { client.data.losses.restartRemovalPause() }
         guard !unsynced.isEmpty else { return }
         client.reportLoss(of: unsynced, "unsynced changes are lost with the previous process")
     }

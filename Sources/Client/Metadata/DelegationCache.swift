@@ -17,6 +17,9 @@ import Wire
 
 /// Answers queries and makes changes without a request to the masters.
 final class DelegationCache: Sendable {
+    /// Receives the inodes whose changes were lost with a session, and their directories.
+    typealias LossReport = (_ inodes: [InodeID], _ directories: [InodeID]) -> Void
+
     private struct State {
         var core = DelegatedTree()
         /// The session that holds the delegations and the journal.
@@ -454,9 +457,8 @@ final class DelegationCache: Sendable {
         }
     }
 
-    /// Sends the journal to the masters until `close`. Runs on its own thread. `reportLoss`
-    /// receives the inodes whose changes were lost with a session.
-    func runJournal(reportLoss: ([InodeID]) -> Void) {
+    /// Sends the journal to the masters until `close`. Runs on its own thread.
+    func runJournal(reportLoss: LossReport) {
         while !ending.isCancelled {
             guard let session = state.withLock({ $0.session }), !session.isDead else {
                 begin(reportLoss)
@@ -492,7 +494,7 @@ final class DelegationCache: Sendable {
         }
     }
 
-    private func begin(_ reportLoss: ([InodeID]) -> Void) {
+    private func begin(_ reportLoss: LossReport) {
         let end = BootClock.now() + Limits.requestTimeout
         do throws(FileError) {
             let deadline = Deadline(at: end, cancellation: ending)
@@ -509,13 +511,13 @@ final class DelegationCache: Sendable {
         }
     }
     /// Reports the unconfirmed changes as lost and starts an empty journal.
-    func resume(in session: ClientSession?, _ reportLoss: ([InodeID]) -> Void) {
+    func resume(in session: ClientSession?, _ reportLoss: LossReport) {
         let (untold, changed) = state.withLock { ($0.core.untold, $0.core.unconfirmed) }
         let count = changed.isEmpty ? 0 : untold
         if count > 0 {
             clientLog.error("\(count) changes of names and attributes are lost with their session")
             // The loss is reported before any waiting call can take the entries for committed.
-            reportLoss(changed)
+            reportLoss(changed, state.withLock { $0.core.unconfirmedDirectories })
         }
         state.update { state in
             state.session = session

@@ -9,6 +9,8 @@ struct JournalRecords {
     private let log: RecoveryLog
     private let names: NameHints
     private var inodes: [InodeID: RecoveryLog.Entry] = [:]
+    /// The directories with changed names, each with the number of its last such change.
+    private var directories: [InodeID: (number: UInt64, entry: RecoveryLog.Entry)] = [:]
     /// By ascending number in the journal.
     private var locks: [(number: UInt64, entry: RecoveryLog.Entry)] = []
     private var made: UInt64 = 0
@@ -27,10 +29,15 @@ struct JournalRecords {
             default: break
             }
             guard let affected else { continue }
+            let places = change.places
+            for directory in places.lazy.map(\.parent) {
+                let entry = directories[directory]?.entry ?? log.add(.lostIn(directory))
+                directories[directory] = (made, entry)
+            }
             if core.isTransient(affected) {
                 log.remove(inodes.removeValue(forKey: affected) ?? .none)
             } else {
-                add(affected, at: change.places.last)
+                add(affected, at: places.last)
             }
         }
     }
@@ -41,6 +48,10 @@ struct JournalRecords {
         // A successor must not find a change without the later ones.
         for lock in committed { log.remove(lock.entry) }
         locks.removeFirst(committed.count)
+        let told = core.told
+        for directory in directories.filter({ $0.value.number <= told }).keys.sorted() {
+            log.remove(directories.removeValue(forKey: directory)?.entry ?? .none)
+        }
         let unconfirmed = core.unconfirmed
         for inode in unconfirmed { add(inode, at: nil) }
         for inode in Set(inodes.keys).subtracting(unconfirmed).sorted() {

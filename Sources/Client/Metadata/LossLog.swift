@@ -1,5 +1,5 @@
-// Changes that were lost after their calls had succeeded, when no open descriptor can report the
-// error (K6). Each loss is logged with its path and fails the next sync.
+// Changes that were lost after their calls had succeeded (K6). Each loss is logged with its path,
+// and fails the next sync that covers it.
 
 import Base
 import Logging
@@ -9,40 +9,40 @@ import Wire
 
 final class LossLog: Sendable {
     private struct State {
+        var pending: PendingErrors
         var count = 0
         var firstPaths: [String] = []
-        var counted = RecentTable<InodeID, Bool>(generation: LossLog.capacity)
+        var counted = RecentTable<InodeID, Bool>(generation: 16_384)
         var noted = RecentTable<InodeID, Instant>(generation: 256)
         var error = FileError.io
-        /// Each kind of call reports a loss once.
+        /// The next sync of the whole client fails, and the next sync of all its names.
         var failsSync = false
-        var failsDirectorySync = false
-        /// Destructive changes fail until then. The time starts with the first refusal.
-        var removalsResume: Instant?
-        /// Directories with a loss that their own `fsync` has not reported.
-        var directories: Set<InodeID> = []
-        /// The records in the recovery log. They can lag behind a report, but never behind a loss.
+        var failsNameSync = false
+        /// Destructive calls fail if they begin before this time.
+        var removalsResume = Instant.zero
+        /// It can lag behind a report, but never behind a loss.
         var summaryRecord = RecoveryLog.Entry.none
-        var directoryRecords: [InodeID: RecoveryLog.Entry] = [:]
     }
-    private static let capacity = 16_384
     private static let logPause = Interval.seconds(10)
     private static let removalPause = Interval.seconds(5)
-    private static let untilTried = Instant(nanoseconds: .max)
 
     private let names: NameHints
     private let recovery: RecoveryLog?
-    private let state = Mutex(State())
+    private let state: Mutex<State>
 
     init(names: NameHints, recovery: RecoveryLog? = nil) {
         (self.names, self.recovery) = (names, recovery)
+        state = Mutex(State(pending: PendingErrors(recovery)))
     }
+
+    // MARK: Losses
 
     /// Logs a loss that an open descriptor will report. A file's blocks fail one by one, so further
     /// losses of the file are not logged for a while.
-    func note(_ inode: InodeID, _ description: String) {
+    func note(_ inode: InodeID, _ error: FileError, _ description: String) {
         let now = BootClock.now()
         let isNew = state.withLock { state in
+            state.pending.add(error, to: inode, hasWriter: true)
             if let last = state.noted[inode], now - last < Self.logPause { return false }
             state.noted.set(inode, to: now)
             return true
@@ -62,20 +62,19 @@ final class LossLog: Sendable {
         }
     }
 
-    func record(_ inode: InodeID, _ error: FileError, _ description: String) {
+    /// Records a loss that no open descriptor may report.
+    func record(
+        _ inode: InodeID, _ error: FileError, _ description: String, pausesRemovals: Bool = true
+    ) {
         log(inode, description)
         let (path, parent) = (names.path(of: inode), names.parent(of: inode))
         state.withLock { state in
             defer { recordSummary(&state) }
             state.error = error == .noSpace ? error : .io
-            (state.failsSync, state.failsDirectorySync) = (true, true)
-            state.removalsResume = Self.untilTried
-            if let parent, state.directories.count < Self.capacity {
-                state.directories.insert(parent)
-                if state.directoryRecords[parent] == nil {
-                    state.directoryRecords[parent] = recovery?.add(.lostIn(parent))
-                }
-            }
+            (state.failsSync, state.failsNameSync) = (true, true)
+            if pausesRemovals { state.removalsResume = BootClock.now() + Self.removalPause }
+            state.pending.add(error, to: inode)
+            if let parent { state.pending.add(state.error, to: parent) }
             guard state.counted[inode] == nil else { return }
             state.counted.set(inode, to: true)
             state.count += 1
@@ -88,70 +87,80 @@ final class LossLog: Sendable {
         }
     }
 
+    /// Changes of names in these directories are lost. `record` gets the named inodes.
+    func recordNames(in directories: [InodeID]) {
+        state.withLock { for directory in directories { $0.pending.add(.io, to: directory) } }
+    }
+
+    /// A crash may have interrupted the refusal of destructive calls.
+    func restartRemovalPause() {
+        state.withLock {
+            if $0.failsSync { $0.removalsResume = BootClock.now() + Self.removalPause }
+        }
+    }
+
+    /// The file was emptied or removed, so no sync covers its lost content any more.
+    func dismiss(_ inode: InodeID) { state.withLock { $0.pending.remove(inode) } }
+
     private func recordSummary(_ state: inout State) {
         let record = RecoveryRecord.losses(
             count: UInt64(state.count), state.error, failsSync: state.failsSync,
-            failsDirectorySync: state.failsDirectorySync)
+            failsNameSync: state.failsNameSync)
         recovery?.set(&state.summaryRecord, to: record)
-    }
-
-    /// The error of a directory's sync has reached its program, so a successor need not repeat it.
-    func confirmReport(in directory: InodeID) {
-        state.withLock { state in
-            recordSummary(&state)
-            guard !state.directories.contains(directory) else { return }
-            recovery?.remove(state.directoryRecords.removeValue(forKey: directory) ?? .none)
-        }
     }
 
     /// Continues with a record of an earlier process.
     func inherit(_ record: RecoveryRecord, _ entry: RecoveryLog.Entry) {
         state.withLock { state in
             switch record {
-            case .losses(let count, let error, let failsSync, let failsDirectorySync):
+            case .losses(let count, let error, let failsSync, let failsNameSync):
                 (state.count, state.error) = (max(state.count, Int(clamping: count)), error)
-                if failsSync { (state.failsSync, state.removalsResume) = (true, Self.untilTried) }
-                if failsDirectorySync { state.failsDirectorySync = true }
+                if failsSync { state.failsSync = true }
+                if failsNameSync { state.failsNameSync = true }
                 recordSummary(&state)
                 recovery?.remove(entry)
             case .lostPath(let inode, let path):
                 state.counted.set(inode, to: true)
                 state.firstPaths.append(path)
-            case .lostIn(let directory):
-                state.directories.insert(directory)
-                state.directoryRecords[directory] = entry
+            case .lostIn(let inode): state.pending.inherit(inode, entry)
             default: break
             }
         }
     }
 
+    // MARK: Reports
+
     /// The number of affected files since the client started, and the first of their paths.
     var summary: (count: Int, paths: [String]) { state.withLock { ($0.count, $0.firstPaths) } }
 
-    /// The error for a sync of one directory, or of the whole mount if `directory` is nil.
-    func takeSyncError(of directory: InodeID?) -> FileError? {
+    /// The error for a sync of one file or directory.
+    func takeError(of inode: InodeID) -> FileError? {
+        state.withLock { $0.pending.take(of: inode) }
+    }
+    /// The error for a sync of all names.
+    func takeNameError() -> FileError? {
+        state.withLock { exchange(&$0.failsNameSync, with: false) ? $0.error : nil }
+    }
+    /// The error for a sync of the whole client.
+    func takeSyncError() -> FileError? {
         state.withLock { state in
-            let fails: Bool
-            if let directory {
-                fails = state.directories.remove(directory) != nil || state.failsDirectorySync
-            } else {
-                fails = state.failsSync
-                (state.failsSync, state.removalsResume) = (false, nil)
-            }
-            state.failsDirectorySync = false
-            return fails ? state.error : nil
+            (state.failsNameSync, state.removalsResume) = (false, .zero)
+            state.pending.endOverflow()
+            return exchange(&state.failsSync, with: false) ? state.error : nil
         }
     }
 
-    /// Briefly refuses destructive changes after a loss, unless a sync of the mount has reported
-    /// it. The lost files may have been the replacement for the content to be destroyed (K19).
-    func checkRemoval() throws(FileError) {
-        let isRefused = state.withLock { state in
-            guard let resume = state.removalsResume else { return false }
-            let now = BootClock.now()
-            state.removalsResume = now < resume ? min(resume, now + Self.removalPause) : nil
-            return now < resume
+    /// The error of a sync has reached its program, so a successor need not repeat it.
+    func confirmReport(of inode: InodeID) {
+        state.withLock { state in
+            recordSummary(&state)
+            state.pending.confirmReport(of: inode)
         }
-        if isRefused { throw .io }
+    }
+
+    /// Refuses a destructive call that has begun before a loss or shortly after it, unless a sync
+    /// of the mount has reported the loss. The lost files may be that content's new copy (K19).
+    func checkRemoval(begun: Instant) throws(FileError) {
+        if state.withLock({ begun < $0.removalsResume }) { throw .io }
     }
 }

@@ -12,7 +12,7 @@ struct Deadline {
     /// Nil: no time limit.
     let end: Instant?
     private let cancellation: Cancellation?
-    private let begin = BootClock.now()
+    let begin = BootClock.now()
 
     init(at end: Instant?, cancellation: Cancellation? = nil) {
         self.end = end

@@ -18,9 +18,9 @@ enum RecoveryRecord: Equatable {
     /// The number of a file's errors, the number that some handle has reported, and the last one.
     case failures(InodeID, count: UInt64, reported: UInt64, FileError)
     /// The number of files with lost changes, and the syncs that have yet to report the error.
-    case losses(count: UInt64, FileError, failsSync: Bool, failsDirectorySync: Bool)
+    case losses(count: UInt64, FileError, failsSync: Bool, failsNameSync: Bool)
     case lostPath(InodeID, String)
-    /// A directory with a loss that its own `fsync` has not reported.
+    /// A file or directory whose next `fsync` must fail in a successor; 0 stands for all.
     case lostIn(InodeID)
     /// A removed file that the kernel still refers to.
     case retained(InodeID)
@@ -70,12 +70,12 @@ extension RecoveryRecord {
             if let place { write(place) }
         case .failures(let inode, let count, let reported, let error):
             writer.put(tag: 7, inode, count, reported, error.rawValue)
-        case .losses(let count, let error, let failsSync, let failsDirectorySync):
-            writer.put(tag: 8, count, error.rawValue, failsSync, failsDirectorySync)
+        case .losses(let count, let error, let failsSync, let failsNameSync):
+            writer.put(tag: 8, count, error.rawValue, failsSync, failsNameSync)
         case .lostPath(let inode, let path):
             writer.put(tag: 9, inode)
             writer.writeBytes(path.utf8.suffix(Self.nameLength))
-        case .lostIn(let directory): writer.put(tag: 10, directory)
+        case .lostIn(let inode): writer.put(tag: 10, inode)
         case .retained(let inode):
             writer.write(11 as UInt8)
             writer.write(inode)
@@ -105,7 +105,7 @@ extension RecoveryRecord {
         case 8:
             self = try .losses(
                 count: reader.get(), FileError(from: &reader), failsSync: reader.get(),
-                failsDirectorySync: reader.get())
+                failsNameSync: reader.get())
         case 9:
             let inode: InodeID = try reader.get()
             let bytes = try reader.readBytes(bound: Self.nameLength)

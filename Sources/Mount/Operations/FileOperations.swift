@@ -221,15 +221,18 @@ extension FuseOperations {
     ) {
         guard let handle = handle(of: request, info) else { return }
         // A mapped page is written through any open file of the inode, with no flags.
-        let flags = info.pointee.writepage != 0 ? 0 : info.pointee.flags
+        let isMapped = info.pointee.writepage != 0
+        let flags = isMapped ? 0 : info.pointee.flags
         let appends = flags & O_APPEND != 0
-        if info.pointee.writepage == 0 { keeper.didUse(handle.file, handle.pages) }
-        let taken = change(handle.file, request) { (cancellation) throws(FileError) in
+        if !isMapped { keeper.didUse(handle.file, handle.pages) }
+        let taken = change(handle.file, request, isMapped: isMapped) {
+            (cancellation) throws(FileError) in
             if handle.isDirect { try fileSystem.dropCapability(handle.file.inode, cancellation) }
             try dropPrivileges(request, handle.file.inode, nil, cancellation)
             if !handle.isDirect { fileSystem.kernelCache.markCached(handle.file) }
             let (count, start) = try fileSystem.writeSome(
-                handle.file, at: UInt64(offset), bytes, appends: appends, cancellation)
+                handle.file, at: UInt64(offset), bytes, appends: appends, isMapped: isMapped,
+                cancellation)
             if handle.isDirect {
                 // With direct I/O, the kernel neither syncs nor invalidates the pages of readers.
                 if flags & O_DSYNC != 0 { try fileSystem.sync(handle.file, cancellation) }
@@ -251,13 +254,16 @@ extension FuseOperations {
     /// Like `attempt`, for a change of content. After a failure, the kernel's pages may have a
     /// part of the change that the file lacks, or the reverse.
     private func change<Value>(
-        _ file: OpenFile, _ request: FuseRequest, _ body: (Cancellation) throws(FileError) -> Value
+        _ file: OpenFile, _ request: FuseRequest, isMapped: Bool = false,
+        _ body: (Cancellation) throws(FileError) -> Value
     ) -> Value? {
         reporting(file, request) { (cancellation) throws(FileError) in
             do throws(FileError) {
                 return try body(cancellation)
             } catch {
                 keeper.markDiverged(file)
+                fileSystem.kernelCache.invalidate(file)
+                if isMapped { fileSystem.recordLostPage(of: file, error) }
                 throw error
             }
         }
