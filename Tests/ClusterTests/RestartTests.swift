@@ -16,6 +16,9 @@ import Testing
     @Test("They survive a crash with a keeper, which repeats reads and fails changes")
     func keeper() throws { try check("keeper", "crash_loop", "calls", "bystanders", "both_killed") }
 
+    @Test("A successor inherits the keys and the masters", .enabled(if: Scenario.isFull))
+    func inheritance() throws { try check("inheritance") }
+
     @Test("Programs get right results through restarts and kills")
     func load() throws {
         try Cell.with(mounted: false) { cell in

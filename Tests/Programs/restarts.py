@@ -2,6 +2,7 @@
 
 import ctypes
 import fcntl
+import json
 import mmap
 import os
 import shutil
@@ -162,6 +163,29 @@ def keeper():
         assert (mount.restarts("request"), mount.restarts("crash")) == (1, 1)
         assert "crashed and was replaced" in martlet("events")
         martlet("sync", mount.path)
+
+
+def inheritance():
+    """A successor needs no file, no library path on its mount, and no master of the first list."""
+    home = FOLDER / "home"
+    (home / "martlet").mkdir(parents=True)
+    first = json.loads((CELL / "cell.json").read_text())["masters"][0]["address"]
+    key = shutil.copy(CELL / "cell.key", home)
+    (home / "martlet/work.conf").write_text(f"cell = {first}\nkey = {key}\n")
+    del os.environ["MARTLET_CELL"]
+    os.environ.update(XDG_CONFIG_HOME=str(home), LD_LIBRARY_PATH=str(FOLDER / "heir/lib"))
+    with Mount("heir", "keeper", source="work") as mount:
+        del os.environ["LD_LIBRARY_PATH"]
+        os.environ["MARTLET_CELL"] = str(CELL)
+        shutil.rmtree(home)
+        file = write(mount / "heir", b"text")
+        # A mount learns the masters when it renews its session.
+        outlast("the time between two renewals", 7)
+        martlet("master", "replace", "1")
+        mount.restart()
+        mount.kill()
+        assert os.pread(file, 9, 0) == b"text"
+        os.close(file)
 
 
 def open_uncached(mount, name):

@@ -70,9 +70,7 @@ package final class FileSystem: Sendable {
     /// Creates a client that connects through `connector`, as the simulator does.
     package init(masters: [MasterTarget], options: ClientOptions, connector: any ServerConnector) {
         precondition(!masters.isEmpty, "a cell without masters")
-        let masters = MasterSession(
-            masters: masters, label: options.label, connector: connector, recovery: options.recovery
-        )
+        let masters = MasterSession(masters: masters, options: options, connector: connector)
         let names = NameHints(recovery: options.recovery)
         references = InodeReferences(recovery: options.recovery)
         let reachability = Reachability(connector: connector)

@@ -6,7 +6,7 @@ package import Transport
 package import Wire
 
 /// One master of a cell, and its address.
-package struct MasterTarget: Hashable, Sendable {
+package struct MasterTarget: Hashable, Listed {
     /// Nil accepts any master at the address.
     package var id: MasterID?
     package var address: PeerAddress
@@ -15,6 +15,8 @@ package struct MasterTarget: Hashable, Sendable {
         self.id = id
         self.address = address
     }
+
+    package static let fields = Fields(Self.init, Field(\.id), Field(\.address))
 }
 
 /// A cell to connect to: read from a CELL folder, or from a list of hosts and a key file.
@@ -52,6 +54,8 @@ package enum AccessRule: Hashable, Sendable {
 
 /// The settings of a client.
 package struct ClientOptions: Sendable {
+    package typealias MasterObserver = @Sendable ([MasterTarget]) -> Void
+
     /// Names the session in the cell's status, at most 300 bytes.
     package var label: String
     /// The size of the block cache, in uncompressed bytes.
@@ -69,6 +73,8 @@ package struct ClientOptions: Sendable {
     package var accessRule: AccessRule
     /// Where a mount keeps the state that its successor needs.
     package var recovery: RecoveryLog?
+    /// Receives each new list of masters, one call at a time. It must not block.
+    package var didLearnMasters: MasterObserver?
 
     package init(
         label: String, cacheBytes: Int = 64 << 20, writeBufferBytes: Int = 64 << 20,

@@ -12,12 +12,13 @@ package import Wire
 /// The masters that a client tries.
 struct MasterDirectory {
     private let configured: [MasterTarget]
-    private var targets: [MasterTarget]
+    private var targets: [MasterTarget] { didSet { didLearn?(targets) } }
+    private let didLearn: ClientOptions.MasterObserver?
     private var membership = Membership.none
     private var index = 0
 
-    init(_ configured: [MasterTarget]) {
-        self.configured = configured
+    init(_ configured: [MasterTarget], didLearn: ClientOptions.MasterObserver? = nil) {
+        (self.configured, self.didLearn) = (configured, didLearn)
         targets = configured
     }
 

@@ -74,14 +74,11 @@ final class MasterSession: Sendable {
     /// The rights of a restricted client's key, known after `reach`.
     var ownKey: ClientKey? { isRestricted ? key.withLock { $0 } : nil }
 
-    init(
-        masters: [MasterTarget], label: String, connector: any ServerConnector,
-        recovery: RecoveryLog? = nil
-    ) {
-        self.recovery = recovery
+    init(masters: [MasterTarget], options: ClientOptions, connector: any ServerConnector) {
+        recovery = options.recovery
         isRestricted = connector.isRestricted
-        state = Monitor(State(masters: MasterDirectory(masters)))
-        self.label = label
+        state = Monitor(State(masters: MasterDirectory(masters, didLearn: options.didLearnMasters)))
+        label = options.label
         self.connector = connector
     }
 

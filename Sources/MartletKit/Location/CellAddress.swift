@@ -102,10 +102,12 @@ package enum CellAddress {
         }
     }
 
-    package func target() throws(MartletError) -> CellTarget {
+    /// `key` replaces the address's own key file.
+    package func target(key: String? = nil) throws(MartletError) -> CellTarget {
+        let path = key ?? keyPath
         switch self {
-        case .folder(let folder, let key): return try folder.target(key: key)
-        case .hosts(let hosts, let path):
+        case .folder(let folder, _): return try folder.target(key: path)
+        case .hosts(let hosts, _):
             let file = try KeyFile(reading: path)
             guard let cell = file.cell else {
                 throw MartletError(

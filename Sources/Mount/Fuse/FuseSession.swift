@@ -33,6 +33,8 @@ package struct MountSettings: Sendable {
     package var arguments: @Sendable (_ options: String) -> [String]
     /// Called on SIGHUP and SIGUSR1.
     package var reopenLog: @Sendable () -> Void
+    /// The current keys as a key file. The file itself may be gone when a successor starts.
+    package var keyText: @Sendable () -> String = { "" }
 
     package init(
         point: MountPoint, source: String, links: MountLinks, detaches: Bool,
@@ -291,7 +293,7 @@ package final class FuseSession: Sendable {
         switch request {
         case .suspend(let end) where links.roles.contains(.supervised): suspend(until: end)
         case .restart(let end, let options, let program):
-            restart(program, settings.arguments(options), for: channel, until: end)
+            restart(program, options: options, for: channel, until: end)
         default: "the request does not apply to this mount"
         }
     }
@@ -313,14 +315,23 @@ package final class FuseSession: Sendable {
     }
 
     private func restart(
-        _ program: Descriptor, _ arguments: [String], for requester: DescriptorChannel,
+        _ program: Descriptor, options: String, for requester: DescriptorChannel,
         until end: Instant
     ) -> String {
         requester.report(.restarting)
         memory[.key] = fileSystem.ownKey?.id ?? 0
+        let arguments = settings.arguments(options)
         var next = links
-        (next.inherited, next.requester) = (descriptors, requester)
-        if let cause = Self.check(program, arguments, descriptors, until: end) {
+        (next.inherited, next.requester, next.keys) = (descriptors, requester, nil)
+        // A key file that the request names must be usable itself.
+        if SystemOptions.split(options)?.contains(where: { $0.hasPrefix("key=") }) != true {
+            do throws(SystemCallError) {
+                next.keys = try .privateFile(settings.keyText())
+            } catch {
+                return "\(error)"
+            }
+        }
+        if let cause = Self.check(program, arguments, next, until: end) {
             return "the new program cannot take over: \(cause)"
         }
         return handover.perform(until: end) {
@@ -331,11 +342,11 @@ package final class FuseSession: Sendable {
 
     /// Runs the new program as a check of its libraries, its options, the log format and the cell.
     private static func check(
-        _ program: Descriptor, _ arguments: [String], _ descriptors: MountDescriptors,
+        _ program: Descriptor, _ arguments: [String], _ successor: MountLinks,
         until end: Instant
     ) -> String? {
         var links = MountLinks()
-        (links.inherited, links.roles) = (descriptors, [.check])
+        (links.inherited, links.keys, links.roles) = (successor.inherited, successor.keys, [.check])
         do throws(MountProcessError) {
             let child = try SupervisedMount(program.path, arguments, links)
             guard let status = child.waitForExit(within: end - BootClock.now()) else {

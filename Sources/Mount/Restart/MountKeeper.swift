@@ -21,19 +21,13 @@ package final class MountKeeper: Sendable {
 
     private let settings: MountSettings
     private let crashLimit: Int
-    private let keyText: @Sendable () -> String
     private let log: Logger
     private let state = Mutex(State())
     private var links: MountLinks { settings.links }
 
-    /// The mount fails after `crashLimit` crashes within a minute. `keyText` returns the current
-    /// keys as a key file, because the file itself may be gone when a successor starts.
-    package init(
-        _ settings: MountSettings, crashLimit: Int, log: Logger,
-        keyText: @escaping @Sendable () -> String
-    ) {
-        (self.settings, self.crashLimit) = (settings, crashLimit)
-        (self.keyText, self.log) = (keyText, log)
+    /// The mount fails after `crashLimit` crashes within a minute.
+    package init(_ settings: MountSettings, crashLimit: Int, log: Logger) {
+        (self.settings, self.crashLimit, self.log) = (settings, crashLimit, log)
     }
 
     /// Returns the exit status once the mount has ended, or is suspended.
@@ -73,7 +67,7 @@ package final class MountKeeper: Sendable {
         do {
             let child = try state.withLock { state in
                 var own = MountLinks()
-                own.keys = try .privateFile(keyText())
+                own.keys = try .privateFile(settings.keyText())
                 own.inherited = state.service?.descriptors ?? links.inherited
                 own.roles = links.roles.union([.kept])
                 let child = try SupervisedMount(

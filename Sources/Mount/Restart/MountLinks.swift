@@ -31,7 +31,7 @@ package struct MountLinks: Sendable {
     /// To the `martlet mount --restart` that waits for this process.
     package var requester: DescriptorChannel?
     package var inherited: MountDescriptors?
-    /// A copy of the key file in memory, from the keeper.
+    /// A copy of the key file in memory, from the keeper or the predecessor.
     var keys: Descriptor?
     package var roles: Set<Role> = []
 

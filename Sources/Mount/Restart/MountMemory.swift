@@ -9,6 +9,7 @@ import CFuse
 package import Client
 import Glibc
 package import Platform
+import Synchronization
 
 package final class MountMemory: @unchecked Sendable {
     /// The 64-bit words of the header.
@@ -18,11 +19,16 @@ package final class MountMemory: @unchecked Sendable {
         /// The mount's device number.
         case major, minor
         case restarts, crashes
+        /// The number of times that the list of masters was written.
+        case masterLists
     }
     private static let magic: UInt64 = 0x544E_4D54_4C54_524D  // "MRTLTMNT"
     private static let version: UInt64 = 1
     private static let initOffset = 2_048
     private static let slotsOffset = 4_096
+    private static let mastersOffset = 896 << 10
+    private static let mastersSize = 32 << 10
+    private static let mostMasters = 32
     private static let logOffset = 1 << 20
     /// Only the pages in use are allocated. This allows a million records.
     private static let size = 128 << 20
@@ -95,6 +101,26 @@ package final class MountMemory: @unchecked Sendable {
             let parts = newValue?.split(separator: ":").compactMap { UInt64($0) } ?? []
             (self[.major], self[.minor]) = (parts.first ?? 0, parts.last ?? 0)
         }
+    }
+
+    /// The masters that the last process knew; none if that was of release 0.2.0. Two areas take
+    /// turns, so a crash leaves a whole list.
+    package var masters: [MasterTarget] {
+        get {
+            var reader = ByteReader(Array(masterArea(self[.masterLists])))
+            return (try? reader.readList(bound: Self.mostMasters, MasterTarget.init(from:))) ?? []
+        }
+        set {
+            var writer = ByteWriter()
+            writer.writeList(Array(newValue.prefix(Self.mostMasters))) { $1.encode(into: &$0) }
+            masterArea(self[.masterLists] + 1).copyBytes(from: writer.bytes)
+            atomicMemoryFence(ordering: .releasing)
+            self[.masterLists] += 1
+        }
+    }
+    private func masterArea(_ number: UInt64) -> UnsafeMutableRawBufferPointer {
+        let start = Self.mastersOffset + Int(number % 2) * Self.mastersSize
+        return UnsafeMutableRawBufferPointer(rebasing: bytes[start..<start + Self.mastersSize])
     }
 
     /// The slot that keeps the kernel's INIT request.

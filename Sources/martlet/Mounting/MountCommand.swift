@@ -73,21 +73,25 @@ struct MountCommand: ParsableCommand {
         let point =
             links.inherited == nil ? MountPoint(mountpoint) : MountPoint(resolved: mountpoint)
         if settings.system.isRemount { return try remount(point, settings) }
-        let process = MountSettings(
+        if links.inherited == nil { LoaderPaths.confine(outside: point) }
+        var process = MountSettings(
             point: point, source: source, links: links, detaches: detachWhenMounted,
             arguments: successorArguments(point, settings), reopenLog: { reopenLog() })
         // Whoever started this hears why it failed, wherever the log is.
         let terminal = fcntl(2, F_DUPFD_CLOEXEC, 3)
         do {
             let source = MountSource(self.source)
-            let address = try CellChoice(source.cell, key: key ?? settings.key).address
-            let target = try Self.target(of: source, address, links)
+            let inherited = try links.inherited.map { try MountMemory($0.log) }
+            let (target, address) = try Self.locate(
+                source.cell, key: key ?? settings.key, copy: links.keyPath,
+                masters: inherited?.masters ?? [])
             try FuseSession.checkLibrary()
             if links.inherited == nil { try Self.prepare(point, named: mountpoint) }
             guard foreground else { return try detach(source, address, point, settings) }
+            process.keyText = { KeyFile(target.keys.all, of: target.cell).text }
             let server = MountServer(
                 target: target, keyPath: address.keyPath, path: source.path, options: settings,
-                settings: process, logPath: settings.log ?? log,
+                settings: process, inherited: inherited, logPath: settings.log ?? log,
                 limit: Interval(nanoseconds: Int64(waitTime(settings) * 1e9)))
             martlet.exit(try server.run())
         } catch {
@@ -104,16 +108,26 @@ struct MountCommand: ParsableCommand {
         }
     }
 
-    /// Uses the keeper's copy of the keys if the key file is gone, or now has another client's key.
-    private static func target(of source: MountSource, _ address: CellAddress, _ links: MountLinks)
-        throws -> CellTarget
+    /// Finds the cell. A successor has a `copy` of the keys and its predecessor's `masters`,
+    /// because the cell's files may be gone, or may now have another client's key.
+    private static func locate(_ cell: String, key: String?, copy: String?, masters: [MasterTarget])
+        throws(MartletError) -> (CellTarget, CellAddress)
     {
-        guard let copy = links.keyPath else { return try address.target() }
-        let kept = try CellChoice(source.cell, key: copy).address.target()
-        guard let found = try? address.target(), found.cell == kept.cell,
-            found.keys.current.client?.id == kept.keys.current.client?.id
-        else { return kept }
-        return found
+        let choice = Result { () throws(MartletError) in try CellChoice(cell, key: key).address }
+        var found = choice.flatMap { address in
+            Result { () throws(MartletError) in try address.target() }
+        }
+        let address = (try? choice.get()) ?? .hosts([], key: copy ?? "")
+        if let copy, case let kept = try KeyFile(reading: copy), let id = kept.cell {
+            let target = try? found.get()
+            if target?.cell != id || target?.keys.current.client?.id != kept.keyID {
+                let known = masters.isEmpty ? try choice.get().target(key: copy).masters : []
+                found = .success(CellTarget(cell: id, keys: KeyRing(kept.keys), masters: known))
+            }
+        }
+        var target = try found.get()
+        target.masters = masters + target.masters.filter { !masters.contains($0) }
+        return (target, address)
     }
 
     private static func prepare(_ point: MountPoint, named name: String) throws {

@@ -18,6 +18,8 @@ struct MountServer {
     let path: String
     let options: MountOptions
     let settings: MountSettings
+    /// The memory of the mount that this process takes over.
+    let inherited: MountMemory?
     let logPath: String?
     /// How long a new mount waits for the cell.
     let limit: Interval
@@ -26,19 +28,15 @@ struct MountServer {
 
     /// Returns the exit status.
     func run() throws -> Int32 {
-        if links.roles.contains(.check), let inherited = links.inherited {
-            try check(MountMemory(inherited.log))
+        if links.roles.contains(.check), let inherited {
+            try check(inherited)
             return 0
         }
         FuseSession.prepareProcess()
         startLogging(to: logPath)
         KeyFile.follow(keyPath, target.keys, of: target.cell)
         if let crashLimit = options.crashLimit, !links.roles.contains(.kept) {
-            let keeper = MountKeeper(settings, crashLimit: crashLimit, log: Logger(label: "keeper"))
-            {
-                [target] in KeyFile(target.keys.all, of: target.cell).text
-            }
-            return keeper.run()
+            return MountKeeper(settings, crashLimit: crashLimit, log: Logger(label: "keeper")).run()
         }
         let logger = Logger(label: "mount")
         let session = try settings.whileStarting { try start(logger) }
@@ -47,7 +45,7 @@ struct MountServer {
     }
 
     private func start(_ logger: Logger) throws -> FuseSession {
-        let memory = try links.inherited.map { try MountMemory($0.log) } ?? MountMemory()
+        let memory = try inherited ?? MountMemory()
         let recovery = try memory.acquire()
         // An unknown name is no error here: at boot it may resolve later.
         HostResolver.system.prefetch(target.masters.map(\.address))
@@ -64,6 +62,8 @@ struct MountServer {
             cacheBytes: options.cache, writeBufferBytes: options.buffer,
             usesJournal: !system.areSynchronous, accessRule: system.accessRules.files)
         client.recovery = recovery
+        memory.masters = target.masters
+        client.didLearnMasters = { memory.masters = $0 }
         let fileSystem = try CellOptions.connect(to: target, retryingUntil: end, client)
         return try FuseSession(fileSystem, memory, settings, options: system, log: logger)
     }
