@@ -14,7 +14,9 @@ import Testing
     func restart() throws { try check("restart", "idmap", "refusals") }
 
     @Test("They survive a crash with a keeper, which repeats reads and fails changes")
-    func keeper() throws { try check("keeper", "crash_loop", "calls", "bystanders", "both_killed") }
+    func keeper() throws {
+        try check("keeper", "crash_loop", "calls", "bystanders", "both_killed", "dead_mount")
+    }
 
     @Test("A successor inherits the keys and the masters", .enabled(if: Scenario.isFull))
     func inheritance() throws { try check("inheritance") }

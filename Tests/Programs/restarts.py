@@ -259,7 +259,7 @@ def bystanders():
 
 
 def both_killed():
-    """If the keeper dies too, the next mount ends the calls that the dead process has left."""
+    """If the keeper dies too, the guard ends the calls that the dead process has left."""
     with Mount("both", "keeper") as mount:
         read = open_uncached(mount, "both")
         again = Command("mount", CELL, mount.path)
@@ -274,8 +274,8 @@ def both_killed():
                 eventually(
                     "the process dies", lambda: ") Z" in Path(f"/proc/{server}/stat").read_text()
                 )
-        again.run()
         assert error_of(reader.result) in ("ENOTCONN", "ECONNABORTED", "EIO")
+        again.run()
         martlet("umount", mount.path)
 
 
@@ -293,6 +293,23 @@ def crash_loop():
             server = again.server
             again.process.send_signal(signal.SIGTERM)
             assert again.process.wait(60) == 0 and not Path(f"/proc/{server}").exists()
+
+
+def dead_mount():
+    """`umount` reports the loss of a mount that nothing has taken over, and only then."""
+    for options, has_loss in ("keeper=2", True), ("", True), ("", False):
+        with Mount("dead", options) as mount:
+            if mount.has_keeper:
+                mount.kill()
+            file = write(mount / f"dead-{options}-{has_loss}", b"")
+            martlet("sync", mount.path)
+            with stopped("chunkserver"):
+                if has_loss:
+                    os.write(file, b"lost")
+                mount.kill(waits=False)
+                mount.process.wait(60)
+            error_of(os.close, file)
+            assert ("lost" in martlet("umount", mount.path, status=int(has_loss))) == has_loss
 
 
 def idmap():

@@ -58,6 +58,18 @@ package final class RecoveryLog: @unchecked Sendable {
     /// Whether the memory has all records. If it has not, no process can take over.
     package var isComplete: Bool { header(.missingRecords).pointee.load(ordering: .relaxed) == 0 }
 
+    /// Whether a log that nobody writes to records a lost or an unsynced change, or is unusable.
+    package static func hasLosses(_ memory: UnsafeMutableRawBufferPointer) -> Bool {
+        guard let (records, _) = try? read(memory) else { return true }
+        return records.contains { _, record in
+            switch record {
+            case .unsynced: true
+            case .losses(let count, _, _, _): count > 0
+            default: false
+            }
+        }
+    }
+
     private static func read(_ memory: UnsafeMutableRawBufferPointer) throws(DecodeError)
         -> (records: [(entry: Entry, record: RecoveryRecord)], free: [Int32])
     {

@@ -180,6 +180,7 @@ package final class FuseSession: Sendable {
     private func start() {
         let point = settings.point
         if settings.detaches { setsid() }
+        if !links.roles.contains(.supervised) { startGuard() }
         operations.startInvalidations()
         readers.start(inherited: repeated)
         if links.inherited == nil {
@@ -194,7 +195,7 @@ package final class FuseSession: Sendable {
         }
         if let device = memory.device {
             NamedThread.detach("restart-socket") { [self] in
-                let error = MountRestart.serve(device) { post(.request($1, from: $0)) }
+                let error = MountSocket.restart.serve(device) { post(.request($1, from: $0)) }
                 log.error("the mount cannot be restarted: \(error)")
             }
         }
@@ -205,14 +206,21 @@ package final class FuseSession: Sendable {
         links.requester?.shutDown()
     }
 
-    /// Does what a keeper would do for `martlet umount`, and for calls after a crash.
+    /// Does what a keeper would do for `martlet umount`.
     private func standAlone() {
         guard let device = memory.device else { return }
         NamedThread.detach("umount-socket") { MountProcess.serve(device) }
-        // The guard of the first process survives a restart.
-        guard links.inherited == nil || links.parent != nil else { return }
-        if case let code = MountGuard.start(device: device), code != 0 {
-            log.warning("cannot start the mount's guard: \(String(cString: strerror(code)))")
+    }
+
+    /// The guard of the first process survives restarts and crashes.
+    private func startGuard() {
+        guard !memory.hasGuard else { return }
+        let parent = getppid()
+        let isKept = links.parent?.socket.isClosedByPeer == false
+        do throws(SystemCallError) {
+            try MountGuard.start(for: memory, owner: isKept ? parent : getpid())
+        } catch {
+            log.warning("the mount's guard has not started: \(error)")
         }
     }
 

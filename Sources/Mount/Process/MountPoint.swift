@@ -269,11 +269,15 @@ package struct MountPoint: Hashable, Sendable {
     }
 
     /// Starts a program and returns its pid. On failure, it sets errno and returns nil.
-    package static func start(_ program: String, _ words: [String]) -> Int32? {
+    package static func start(_ program: String, _ words: [String], input: Int32? = nil) -> Int32? {
         var pointers = words.map { strdup($0) } + [nil]
         defer { for pointer in pointers { free(pointer) } }
+        var actions = posix_spawn_file_actions_t()
+        posix_spawn_file_actions_init(&actions)
+        defer { posix_spawn_file_actions_destroy(&actions) }
+        if let input { posix_spawn_file_actions_adddup2(&actions, input, STDIN_FILENO) }
         var child: pid_t = 0
-        let result = posix_spawnp(&child, program, nil, nil, &pointers, environ)
+        let result = posix_spawnp(&child, program, &actions, nil, &pointers, environ)
         errno = result
         return result == 0 ? child : nil
     }

@@ -32,6 +32,8 @@ package final class MountMemory: @unchecked Sendable {
     private static let logOffset = 1 << 20
     /// Only the pages in use are allocated. This allows a million records.
     private static let size = 128 << 20
+    /// The guard locks this byte, which no generation reaches.
+    private static let guardByte: UInt64 = 1 << 62
     private static let predecessorTimeout = Interval.seconds(60)
 
     package let descriptor: Descriptor
@@ -147,12 +149,23 @@ package final class MountMemory: @unchecked Sendable {
             BootClock.sleep(.milliseconds(2))
         }
         do throws(DecodeError) {
-            return try RecoveryLog(
-                UnsafeMutableRawBufferPointer(rebasing: bytes[Self.logOffset...]))
+            return try RecoveryLog(logBytes)
         } catch {
             throw .fuse("the mount's recovery log is unusable: \(error)")
         }
     }
+
+    private var logBytes: UnsafeMutableRawBufferPointer {
+        UnsafeMutableRawBufferPointer(rebasing: bytes[Self.logOffset...])
+    }
+    /// Whether changes are lost if no process ever takes over.
+    var hasLosses: Bool { RecoveryLog.hasLosses(logBytes) }
+
+    /// The process that has acquired the memory last, until all its threads have ended.
+    var server: pid_t? { try? holder(of: self[.generation]) }
+    var hasGuard: Bool { (try? holder(of: Self.guardByte)) != nil }
+    /// Returns false if another process is the guard.
+    func becomeGuard() -> Bool { lock(Self.guardByte) }
 
     /// The other process that has locked a byte; 0 if it is in another pid namespace.
     private func holder(of byte: UInt64) throws(MountError) -> pid_t? {

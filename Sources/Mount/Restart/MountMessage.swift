@@ -17,6 +17,10 @@ enum MountMessage: Sendable {
     // To the mount process. It refuses if it cannot finish before the instant.
     case suspend(until: Instant)
     case restart(until: Instant, options: String, program: Descriptor)
+    // To the guard. It answers `inquire` with `unmounted`.
+    case inquire
+    /// The guard's device number belongs to a new mount.
+    case dismiss
     // From the mount process.
     case serving(MountService)
     /// It is this request's turn.
@@ -40,6 +44,8 @@ enum MountMessage: Sendable {
                 MountService(
                     descriptors: MountDescriptors(fuse: descriptors[0], log: descriptors[1]),
                     program: descriptors[2], arguments: Array(words.dropFirst(2)), device: text))
+        case "inquire": self = .inquire
+        case "dismiss": self = .dismiss
         case "restarting": self = .restarting
         case "restarted": self = .restarted
         case "suspended": self = .suspended
@@ -60,6 +66,8 @@ extension DescriptorChannel {
             try send(
                 ["serving", service.device ?? ""] + service.arguments,
                 [service.descriptors.fuse, service.descriptors.log, service.program])
+        case .inquire: try send(["inquire"])
+        case .dismiss: try send(["dismiss"])
         case .restarting: try send(["restarting"])
         case .restarted: try send(["restarted"])
         case .suspended: try send(["suspended"])

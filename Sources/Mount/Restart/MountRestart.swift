@@ -1,14 +1,10 @@
-// `martlet mount --restart`: the command's side, and the socket on which a mount accepts it.
+// `martlet mount --restart`: the command's side.
 
 package import Base
 import Glibc
 import Platform
 
 package enum MountRestart {
-    private static func address(_ device: String) -> UnixAddress {
-        .abstract("martlet restart \(device)")
-    }
-
     /// Asks a mount to replace its process with this program, and waits until that serves.
     /// `options` replace those of the same names.
     package static func request(_ entry: MountEntry, options: String, within limit: Interval)
@@ -55,21 +51,13 @@ package enum MountRestart {
         }
     }
 
-    /// Returns nil unless a process of root or of the mount's owner has the socket.
-    static func connect(to entry: MountEntry) -> DescriptorChannel? {
-        guard let channel = try? DescriptorChannel(connectingTo: address(entry.device)),
-            let user = channel.socket.peer?.user, user == 0 || user == entry.owner
-        else { return nil }
-        return channel
-    }
-
     /// The socket is missing for a moment while a successor starts.
     private static func connect(to entry: MountEntry, until end: Instant) throws(MountProcessError)
         -> DescriptorChannel
     {
         let end = min(end, BootClock.now() + .seconds(5))
         while true {
-            if let channel = connect(to: entry) { return channel }
+            if let channel = MountSocket.restart.connect(to: entry) { return channel }
             guard BootClock.now() < end else {
                 throw MountProcessError(
                     "no mount process accepts a restart. It has ended, waits for the cell after a "
@@ -77,36 +65,6 @@ package enum MountRestart {
                         + "must be unmounted and mounted again")
             }
             BootClock.sleep(.milliseconds(20))
-        }
-    }
-
-    /// Passes the requests of root and of this user to `body`. Returns only after an error.
-    static func serve(_ device: String, _ body: (DescriptorChannel, MountMessage) -> Void)
-        -> SystemCallError
-    {
-        do throws(SystemCallError) {
-            let listener = try listen(on: address(device))
-            while true {
-                guard let channel = try listener.accept(within: nil),
-                    let user = channel.socket.peer?.user, user == 0 || user == geteuid(),
-                    let message = try? channel.receiveMessage(within: .seconds(5))
-                else { continue }
-                body(channel, message)
-            }
-        } catch {
-            return error
-        }
-    }
-
-    /// A predecessor, or an earlier mount with the same device number, may still have the name.
-    private static func listen(on address: UnixAddress) throws(SystemCallError) -> ChannelListener {
-        while true {
-            do throws(SystemCallError) {
-                return try ChannelListener(on: address)
-            } catch {
-                guard error.code == EADDRINUSE else { throw error }
-                BootClock.sleep(.poll)
-            }
         }
     }
 }

@@ -24,7 +24,7 @@ struct Unmount: ParsableCommand {
     var deadline: Double = 60
     @Flag(help: .hidden)
     var alone = false
-    /// Runs as the guard of this mount process. The argument is then the mount's device.
+    /// Runs as the guard of this mount process or keeper. The argument is then the mount's device.
     @Option(name: .customLong("guard"), help: .private)
     var guarded: Int32?
 
@@ -32,19 +32,33 @@ struct Unmount: ParsableCommand {
     private static let patience = Interval.seconds(2)
 
     mutating func run() throws {
-        if let guarded { return MountGuard.watch(guarded, device: mountpoint) }
+        do throws(MountError) {
+            if let guarded { return try MountGuard.watch(guarded, device: mountpoint) }
+        } catch {
+            throw MartletError(error)
+        }
         let point = MountPoint(mountpoint)
         if alone { _exit(point.unmount(.wholly)) }
         guard let entry = point.entry, entry.type == "fuse.martlet" else {
             throw MartletError(.notFound, Self.absence(at: point))
         }
+        let earlierLoss = MountGuard.loss(of: entry)
+        let lastLoss = try unmount(point, entry).map { "\($0). The mount's log lists them all" }
+        guard let loss = lastLoss ?? earlierLoss else { return }
+        let message = "\(point.path) is unmounted, but \(loss)"
+        guard force else { throw MartletError(.failed, message) }
+        write(error: "martlet: \(message)")
+    }
+
+    /// Returns the losses that the mount process has announced at its end.
+    private func unmount(_ point: MountPoint, _ entry: MountEntry) throws(MartletError) -> String? {
         MountGuard.abortIfStuck(entry)
         let process = MountProcess(of: entry)
         let wait = Wait(point.path, process, deadline)
         // The mount process outlives this command if the file system is also mounted elsewhere.
         // Its exit then cannot confirm the pending writes, so they are synced first.
         let isMountedElsewhere = process != nil && !lazy && !force && entry.findOtherMount() != nil
-        let isSynced = try isMountedElsewhere && Self.run(["sync", point.path], wait) == 0
+        let isSynced = isMountedElsewhere ? try Self.run(["sync", point.path], wait) == 0 : false
         let result: Int32
         if lazy || force {
             result = point.unmount(lazy ? .lazily : .byForce)
@@ -55,7 +69,8 @@ struct Unmount: ParsableCommand {
             // One whose process lives is not asked: it may wait for its cell.
             if force || process == nil, point.isStale {
                 do throws(MountError) {
-                    return try point.clearStale()
+                    try point.clearStale()
+                    return nil
                 } catch {
                     throw MartletError(error)
                 }
@@ -66,21 +81,18 @@ struct Unmount: ParsableCommand {
                     + "and --lazy unmounts it anyway")
         }
         guard result == 0 else { throw MartletError(errno: result, "unmounting \(point.path)") }
-        guard !lazy, let process else { return }
+        guard !lazy, let process else { return nil }
         if isMountedElsewhere, !process.hasEnded(within: 50), let other = entry.findOtherMount() {
             let namespace = other.process == "self" ? "" : " for process \(other.process)"
             let message = "\(point.path) is unmounted; the cell is still mounted at \(other.path)"
             guard isSynced else {
                 throw MartletError(.failed, "\(message)\(namespace), and the sync failed")
             }
-            return write(error: "martlet: \(message)\(namespace)")
+            write(error: "martlet: \(message)\(namespace)")
+            return nil
         }
         while !process.hasEnded(within: 50) { try wait.check() }
-        if let loss = process.lastMessage {
-            let message = "\(point.path) is unmounted, but \(loss). The mount's log lists them all"
-            guard force else { throw MartletError(.failed, message) }
-            write(error: "martlet: \(message)")
-        }
+        return process.lastMessage
     }
 
     private static func absence(at point: MountPoint) -> String {
