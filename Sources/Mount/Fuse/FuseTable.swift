@@ -135,7 +135,7 @@ func of(_ request: fuse_req_t?) -> FuseOperations {
 /// - splice, because checksums need the bytes in this process;
 /// - the writeback cache, because the client controls sizes and times;
 /// - HANDLE_KILLPRIV, so that the kernel clears set-uid bits;
-/// - AUTO_INVAL_DATA, which fetches attributes before each read. An open drops cached pages anyway.
+/// - AUTO_INVAL_DATA, which fetches attributes before each read. The mount invalidates instead.
 private func agree(
     _ connection: UnsafeMutablePointer<fuse_conn_info>, _ operations: FuseOperations
 ) {
