@@ -111,14 +111,6 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
         for node in world.nodes[..<masters] { world.start(node) }
     }
 
-    private func disconnect(_ program: Program, from nodes: Range<Int>) {
-        let place = world.nodes.count + program.process.number
-        for node in nodes {
-            world.block(place, node, true)
-            world.block(node, place, true)
-        }
-    }
-
     // MARK: Unchanged files
 
     private func readUnchanged() {

@@ -34,6 +34,8 @@ package enum ScenarioName: String, CaseIterable, Sendable {
     case sharing
     /// Paths through leased directories, and opens by name.
     case lookups
+    /// All histories of up to three changes to a file, by two mounts. The seed selects one.
+    case histories
     /// A page cache that outlives the opens of its file. The seed selects a story.
     case pages
     /// Read-ahead across files, and cached snapshots. The seed selects a story.
@@ -121,6 +123,7 @@ package func simulate(
         case .promises: PromisesScenario(random: &random)
         case .walks: WalksScenario(seed: seed, random: &random)
         case .lookups: LookupsScenario(seed: seed, random: &random)
+        case .histories: HistoriesScenario(seed: seed, random: &random)
         case .sharing: SharingScenario(seed: seed, random: &random)
         case .costs: CostsScenario(random: &random)
         case .pages: PagesScenario(seed: seed, random: &random)

@@ -75,12 +75,20 @@ final class SimKernel: KernelNotifier, @unchecked Sendable {
         return content
     }
 
-    /// Overwrites the start of the file.
-    func write(_ bytes: [UInt8], to handle: Handle) throws {
-        pages[handle.file.inode]?.replaceSubrange(0..<bytes.count, with: bytes)
+    /// Overwrites a part of the file, or appends to it.
+    func write(_ bytes: [UInt8], to handle: Handle, at offset: Int = 0) throws {
+        if let old = pages[handle.file.inode] {
+            pages[handle.file.inode] =
+                old.prefix(offset) + bytes + old.dropFirst(offset + bytes.count)
+        }
         keeper.didUse(handle.file, handle.decision)
         files.kernelCache.markCached(handle.file)
-        try program.write(bytes, to: handle.file)
+        try program.write(bytes, to: handle.file, at: offset)
+    }
+
+    func truncate(_ inode: InodeID, to size: Int) throws {
+        try program.resize(inode, to: size)
+        pages[inode] = nil
     }
 
     func lock(_ handle: Handle) throws {

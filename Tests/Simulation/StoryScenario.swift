@@ -97,6 +97,14 @@ class StoryScenario: WorldObserver, @unchecked Sendable {
         }
     }
 
+    func disconnect(_ program: Program, from nodes: Range<Int>) {
+        let place = world.nodes.count + program.process.number
+        for node in nodes {
+            world.block(place, node, true)
+            world.block(node, place, true)
+        }
+    }
+
     /// The writer dies once write-back has stored the data of `write`, but before its commit.
     func killWriter(during write: @escaping @Sendable (Program) throws -> Void) {
         writer.process.losesRequest = {

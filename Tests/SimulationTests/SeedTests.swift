@@ -204,6 +204,12 @@ private func expectNoFailure(
             "lookups", from: 0, count: 40, probes: ["leader-restarted", "silent-holder"])
     }
 
+    @Test("Every client shows each change of a short history, also after a suspension or a crash")
+    func histories() async throws {
+        try await expectNoFailure(
+            "histories", from: 416, count: 600, batch: 24, probes: ["suspension", "crash"])
+    }
+
     @Test("Common operations stay within their bounds of turns, requests, messages and syncs")
     func costs() async throws {
         try await expectNoFailure("costs", from: 0, count: 20, batch: 4, probes: ["costs"])
