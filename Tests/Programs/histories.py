@@ -129,6 +129,13 @@ class World:
         if self.names.get(new) is not self.names[name]:
             self.names[new] = self.names.pop(name)
 
+    def move_tree(self, mount, _):
+        """The other mount's kernel keeps the names below the old path."""
+        parent = f"{self.folder}-{self.fresh().decode()}"
+        os.mkdir(f"{MOUNTS[mount]}/{parent}")
+        os.rename(self.path(mount, ""), f"{MOUNTS[mount]}/{parent}/moved")
+        self.folder = f"{parent}/moved"
+
     def link(self, mount, name):
         if new := next((each for each in reversed(NAMES) if each not in self.names), None):
             os.link(self.path(mount, name), self.path(mount, new))
@@ -168,6 +175,7 @@ CHANGES = {
     "xattr": World.set_label,
     "rename": lambda *args: World.rename(*args, NAMES),
     "move": lambda *args: World.rename(*args, NAMES[::-1]),
+    "move-tree": World.move_tree,
     "link": World.link,
     "unlink": World.unlink,
     "replace": World.replace,
@@ -320,6 +328,7 @@ def few():
     moves = [
         ("leased", OBSERVATIONS.index(access), (("A", "acl"), ("A", "move"))),
         ("leased", 0, (("A", "fdatasync"),)),
+        ("leased", 0, (("A", "move-tree"), ("B", "rename"), ("B", "unlink"))),
         *(("inbox", 0, (("A", first), ("B", "replace"))) for first in ("move", "link")),
         *(("linked", 0, ((mount, "unlink"),)) for mount in MOUNTS),
     ]

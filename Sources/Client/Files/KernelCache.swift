@@ -65,6 +65,10 @@ package final class KernelCache: Sendable {
     package func isReferenced(_ inode: InodeID) -> Bool { references.contains(inode) }
     /// The names under which the kernel may cache such an inode.
     package func names(of inode: InodeID) -> [NamePlace] { references.names(of: inode) }
+    /// Records whether the kernel has a directory under several node numbers, each with its names.
+    package func noteAliases(of directory: InodeID, exist: Bool) {
+        references.noteAliases(of: directory, exist: exist)
+    }
     /// The names that may keep the kernel from forgetting files which this client has removed.
     package func takeNamesOfRemoved() -> [NamePlace] { references.takeNamesOfRemoved() }
     /// Drops references that `ReplyOrder.willSendEntry` has counted.

@@ -54,6 +54,8 @@ final class InodeReferences: Sendable {
         var earlierNames: [InodeID: [NamePlace]] = [:]
         var removed: [InodeID: RecoveryLog.Entry] = [:]
         var forgotten: [InodeID] = []
+        /// The directories that the kernel has under several node numbers.
+        var aliased: Set<InodeID> = []
 
         func names(of inode: InodeID) -> [NamePlace] {
             (earlierNames[inode] ?? []) + (references[inode]?.name.map { [$0] } ?? [])
@@ -62,6 +64,10 @@ final class InodeReferences: Sendable {
             references.update(inode) { if $0.name == name { $0.name = nil } }
             guard !earlierNames.isEmpty else { return }
             earlierNames[inode]?.removeAll { $0 == name }
+        }
+        /// A call removes a name only from the node through which it has reached the directory.
+        mutating func noteRemoval(_ name: NamePlace, of inode: InodeID) {
+            if !aliased.contains(name.parent) { removeName(name, of: inode) }
         }
         mutating func addName(_ name: NamePlace, of inode: InodeID) {
             removeName(name, of: inode)
@@ -126,8 +132,13 @@ final class InodeReferences: Sendable {
     func names(of inode: InodeID) -> [NamePlace] { state.withLock { $0.names(of: inode) } }
     func rename(_ inode: InodeID, from old: NamePlace, to new: NamePlace) {
         state.withLock { state in
-            state.removeName(old, of: inode)
+            state.noteRemoval(old, of: inode)
             state.addName(new, of: inode)
+        }
+    }
+    func noteAliases(of directory: InodeID, exist: Bool) {
+        state.withLock {
+            _ = exist ? $0.aliased.update(with: directory) : $0.aliased.remove(directory)
         }
     }
     /// Returns and forgets the names that may keep the kernel from forgetting removed files.
@@ -147,7 +158,7 @@ final class InodeReferences: Sendable {
     func retainRemoved(_ inode: InodeID, from name: NamePlace) -> Bool {
         state.withLock { state in
             guard state.references[inode] != nil else { return false }
-            state.removeName(name, of: inode)
+            state.noteRemoval(name, of: inode)
             beginRetention(of: inode, &state)
             return true
         }

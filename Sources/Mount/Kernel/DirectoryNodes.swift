@@ -43,8 +43,11 @@ package struct DirectoryNodes: Sendable {
 
     func contains(_ number: UInt64) -> Bool { nodes[number] != nil }
 
-    /// Each node has its own dentry cache, so names in such a directory must not be cached.
-    package func hasAlias(_ inode: InodeID) -> Bool { !aliases.isEmpty && aliases[inode] != nil }
+    /// Whether the kernel has several nodes of a directory. Each has its own dentries, so names in
+    /// such a directory must not be cached.
+    package func hasAlias(_ inode: InodeID) -> Bool {
+        !aliases.isEmpty && aliases[inode] != nil && knownNumbers(of: inode).count > 1
+    }
 
     /// The node number for a directory at a place; nil if the kernel knows it only elsewhere.
     package func number(of inode: InodeID, at place: Place?) -> UInt64? {

@@ -104,17 +104,18 @@ extension FuseOperations {
     /// Drops a name that another client has taken from a file, so that the kernel can forget the
     /// file.
     private func dropStaleName(_ place: NamePlace) {
+        let parents =
+            place.parent == root
+            ? [fuse_ino_t(FUSE_ROOT_ID)] : nodes.withLock { $0.knownNumbers(of: place.parent) }
         // The kernel may have given the name to a new file, whose bind mounts a drop would detach.
-        if let found = try? fileSystem.lookupName(place.parent, place.name).attributes,
+        if parents.count == 1,
+            let found = try? fileSystem.lookupName(place.parent, place.name).attributes,
             fileSystem.kernelCache.names(of: found.inode).contains(place)
                 || directories.find(found.inode).map({ NamePlace(parent: $0.parent, name: $0.name) }
                 ) == place
         {
             return
         }
-        let parents =
-            place.parent == root
-            ? [fuse_ino_t(FUSE_ROOT_ID)] : nodes.withLock { $0.knownNumbers(of: place.parent) }
         for parent in parents { pages.drop(place.name, in: parent) }
     }
 
@@ -139,8 +140,12 @@ extension FuseOperations {
             var number = nodes.number(of: found.inode, at: place)
             if number == nil, request != nil { number = nodes.number(ofMoved: found.inode) }
             guard let number else { return nil }
-            defer { nodes.add(number, at: place) }
-            return (number, nodes.contains(number))
+            let wasKnown = nodes.contains(number)
+            nodes.add(number, at: place)
+            if !wasKnown, nodes.hasAlias(found.inode) {
+                fileSystem.kernelCache.noteAliases(of: found.inode, exist: true)
+            }
+            return (number, wasKnown)
         }
         guard let (number, wasKnown) = entry else { return nil }
         if accessLists.mayBeStale(of: number, found, isCounted: { wasKnown }) {
@@ -156,7 +161,16 @@ extension FuseOperations {
                     || fileSystem.kernelCache.isReferenced(inode(number))
             }
         }
-        if nodes.withLock({ $0.forget(number, count: count) }) { return }
+        let isDirectory = nodes.withLock { nodes in
+            let inode = inode(number)
+            let hadAlias = nodes.hasAlias(inode)
+            let isDirectory = nodes.forget(number, count: count)
+            if hadAlias {
+                fileSystem.kernelCache.noteAliases(of: inode, exist: nodes.hasAlias(inode))
+            }
+            return isDirectory
+        }
+        if isDirectory { return }
         fileSystem.kernelCache.forget(inode(number), count: count)
         contended.didForget(inode(number))
     }
