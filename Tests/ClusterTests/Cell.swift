@@ -194,8 +194,17 @@ final class Cell {
         else { return nil }
         return String(json[field.upperBound...].prefix { $0 != "\"" })
     }
-    /// SIGSTOP or SIGCONT.
-    func signal(_ name: String, _ number: Int32) throws { Glibc.kill(try pid(name), number) }
+    /// SIGSTOP or SIGCONT. The threads of a process run on until one of them has taken the stop.
+    func signal(_ name: String, _ number: Int32) throws {
+        let process = try pid(name)
+        Glibc.kill(process, number)
+        guard number == SIGSTOP else { return }
+        let threads = "/proc/\(process)/task"
+        try eventually("\(name) has stopped") {
+            !names(in: threads).map { readText("\(threads)/\($0)/stat") }
+                .contains { $0.contains(") R ") || $0.contains(") S ") }
+        }
+    }
 
     /// Restarts members on disks that can be made to fail (tools/lossyfs).
     func makeLossy(_ members: [String]) throws {

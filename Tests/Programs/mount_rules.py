@@ -13,6 +13,7 @@ import signal
 import struct
 import subprocess
 import time
+from functools import partial
 
 from support import (
     CELL,
@@ -29,6 +30,7 @@ from support import (
     put,
     stopped,
     thread_states,
+    waits_for_mount,
 )
 
 a, b = FIRST + "/v", SECOND + "/v"
@@ -254,6 +256,11 @@ def snapshot_directory():
     put(b + "/.snapshots/f")
 
 
+def is_blocked(process):
+    assert process.poll() is None, "the process has ended"
+    return waits_for_mount(process.pid)
+
+
 def killed_mount():
     martlet("volume", "create", "/v", "--yes")
     put(a + "/f", b"x" * (9 << 20))
@@ -266,6 +273,7 @@ def killed_mount():
         with stopped("chunkserver"):
             reader = subprocess.Popen(["head", "-c1"], stdin=f)
             os.close(f)
+            eventually("the read blocks", partial(is_blocked, reader))
             eventually(
                 "an invalidation blocks", lambda: os.utime(a + "/f") or is_invalidating(mount)
             )

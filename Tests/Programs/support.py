@@ -61,6 +61,11 @@ def stopped(prefix):
     for each in pids:
         os.kill(each, signal.SIGSTOP)
     try:
+        # The other threads of a process run until one of them has taken the signal.
+        eventually(
+            "the servers stop",
+            lambda: not any(re.search(r"\) [RS] ", thread_states(each)) for each in pids),
+        )
         yield
     finally:
         for each in pids:
