@@ -22,6 +22,17 @@ extension Cell {
         }
     }
 
+    /// Waits until a server has stored a position in the log that follows all changes so far. The
+    /// first new mark may have been on its way already.
+    fileprivate func awaitLogMark(on server: String) throws {
+        let file = "\(path)/\(server)/witness"
+        for round in 1...2 {
+            let old = readBytes(file)
+            try martlet("mkdir", "/mark-\(round)")
+            try eventually("\(server) has a new log mark") { readBytes(file) != old }
+        }
+    }
+
     /// Starts the stopped members, without waiting for sets that cannot serve.
     fileprivate func startMembers() throws { _ = try attempt(["up", path, "--deadline", "0.1"]) }
 
@@ -243,6 +254,7 @@ extension Cell {
             try cell.shell("cp -a \(disk) image")
             try cell.signal("master-1", SIGCONT)
             try cell.shell("echo new >> data; m put data /data")
+            try cell.awaitLogMark(on: "chunkserver-1")
             try cell.awaitArchive()
             for member in cell.members { try cell.kill(member) }
             try cell.shell("rm -r \(disk); mv image \(disk)")
@@ -273,6 +285,7 @@ extension Cell {
             try forOld("cp -a $d/disk $m")
             for member in old { try cell.signal(member, SIGCONT) }
             try cell.shell("echo new >> data; m put data /data")
+            try cell.awaitLogMark(on: "chunkserver-3")
             try cell.awaitArchive()
             try cell.signal("chunkserver-3", SIGSTOP)
             for member in old { try cell.kill(member) }
