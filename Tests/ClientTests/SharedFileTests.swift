@@ -159,7 +159,7 @@ extension FakeCell {
     }
 
     @Test(
-        "Only a sync consumes the report of a loss, unless the file is emptied (K6)",
+        "Only a sync or a successful truncation ends the report of lost content (K6)",
         arguments: [false, true])
     func lossAfterReopen(isEmptied: Bool) throws {
         let cell = try FakeCell()
@@ -170,6 +170,16 @@ extension FakeCell {
         #expect(throws: FileError.noSpace) { try client.close(file, by: 1) }
         client.release(file)
         cell.setFaults { $0.write = nil }
+        cell.setFaults {
+            $0.metadata = { request in
+                guard case .change(.truncate) = request.body else { return nil }
+                return .outcome(.failed(.notPermitted))
+            }
+        }
+        #expect(throws: FileError.notPermitted) {
+            try client.open(file.inode, options: OpenOptions(write: true, truncate: true))
+        }
+        cell.setFaults { $0.metadata = nil }
         for options in [OpenOptions(read: true), OpenOptions(write: true, truncate: isEmptied)] {
             let other = try client.open(file.inode, options: options).0
             try client.close(other, by: 1)

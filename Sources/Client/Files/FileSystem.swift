@@ -175,7 +175,7 @@ package final class FileSystem: Sendable {
         reportLoss(of: inodes, "unconfirmed changes are lost with the session")
     }
     func reportLoss(of inodes: [InodeID], _ description: String) {
-        for inode in inodes { data.losses.record(inode, .io, description) }
+        for inode in inodes { data.losses.record(inode, .io, description, scope: .anyChange) }
         table.noteLoss(of: inodes)
         data.budget.noteLoss()
     }

@@ -91,9 +91,11 @@ extension FileSystem {
             if options.write {
                 try file.node.state.wait(deadline) { $0.pages.prefills > 0 ? nil : () }
             }
-            if options.truncate { data.losses.dismiss(inode) }
-            guard options.truncate, shown.size > 0 || !file.isLocal else { return (file, shown) }
-            return (file, try truncate(file.node, to: 0, deadline))
+            guard options.truncate else { return (file, shown) }
+            let emptied = try data.losses.emptying(inode) { () throws(FileError) in
+                shown.size > 0 || !file.isLocal ? try truncate(file.node, to: 0, deadline) : shown
+            }
+            return (file, emptied)
         } catch {
             release(file)
             throw error
@@ -612,8 +614,10 @@ extension FileSystem {
         var attributes: Attributes?
         if let size {
             guard size <= Limits.fileSize else { throw .tooLarge }
-            attributes = try truncate(inode, to: size, deadline)
-            if size == 0 { data.losses.dismiss(inode) }
+            func resize() throws(FileError) -> Attributes {
+                try truncate(inode, to: size, deadline)
+            }
+            attributes = size == 0 ? try data.losses.emptying(inode, resize) : try resize()
         } else if changes.modified != nil, let node = table.node(inode) {
             // Neither a later commit nor a recovery of the file's end may overwrite the new mtime.
             if !delegations.serves(inode) {

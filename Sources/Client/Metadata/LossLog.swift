@@ -42,7 +42,7 @@ final class LossLog: Sendable {
     func note(_ inode: InodeID, _ error: FileError, _ description: String) {
         let now = BootClock.now()
         let isNew = state.withLock { state in
-            state.pending.add(error, to: inode, hasWriter: true)
+            state.pending.add(error, to: inode, .content)
             if let last = state.noted[inode], now - last < Self.logPause { return false }
             state.noted.set(inode, to: now)
             return true
@@ -64,7 +64,8 @@ final class LossLog: Sendable {
 
     /// Records a loss that no open descriptor may report.
     func record(
-        _ inode: InodeID, _ error: FileError, _ description: String, pausesRemovals: Bool = true
+        _ inode: InodeID, _ error: FileError, _ description: String,
+        scope: PendingErrors.Scope = .content, pausesRemovals: Bool = true
     ) {
         log(inode, description)
         let (path, parent) = (names.path(of: inode), names.parent(of: inode))
@@ -73,8 +74,8 @@ final class LossLog: Sendable {
             state.error = error == .noSpace ? error : .io
             (state.failsSync, state.failsNameSync) = (true, true)
             if pausesRemovals { state.removalsResume = BootClock.now() + Self.removalPause }
-            state.pending.add(error, to: inode)
-            if let parent { state.pending.add(state.error, to: parent) }
+            state.pending.add(error, to: inode, scope)
+            if let parent { state.pending.add(state.error, to: parent, .anyChange) }
             guard state.counted[inode] == nil else { return }
             state.counted.set(inode, to: true)
             state.count += 1
@@ -89,7 +90,9 @@ final class LossLog: Sendable {
 
     /// Changes of names in these directories are lost. `record` gets the named inodes.
     func recordNames(in directories: [InodeID]) {
-        state.withLock { for directory in directories { $0.pending.add(.io, to: directory) } }
+        state.withLock {
+            for directory in directories { $0.pending.add(.io, to: directory, .anyChange) }
+        }
     }
 
     /// A crash may have interrupted the refusal of destructive calls.
@@ -99,8 +102,18 @@ final class LossLog: Sendable {
         }
     }
 
-    /// The file was emptied or removed, so no sync covers its lost content any more.
+    /// The file was removed, so no sync covers its lost changes any more.
     func dismiss(_ inode: InodeID) { state.withLock { $0.pending.remove(inode) } }
+
+    /// Runs a truncation to size 0. If that succeeds, no sync covers the content lost before it.
+    func emptying(_ inode: InodeID, _ truncate: () throws(FileError) -> Attributes)
+        throws(FileError) -> Attributes
+    {
+        let count = state.withLock { $0.pending.count }
+        let attributes = try truncate()
+        state.withLock { $0.pending.removeContent(of: inode, through: count) }
+        return attributes
+    }
 
     private func recordSummary(_ state: inout State) {
         let record = RecoveryRecord.losses(

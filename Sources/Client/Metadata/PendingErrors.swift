@@ -1,49 +1,60 @@
 // The files and directories whose next sync must fail, because a change of theirs was lost (K6).
 //
-// Invariant: a full table forgets no loss that is unknown to its writer. It fails the first sync of
-// every inode instead, until a sync of the whole mount has reported the loss.
+// Invariant: a full table forgets no loss. It fails the first sync of every inode instead, until a
+// sync of the whole mount has reported the loss.
 
-import Base
+package import Base
 
 /// Guarded by the lock of the `LossLog`.
-struct PendingErrors {
-    private static let capacity = 65_536
+package struct PendingErrors {
+    /// What may have been lost. A truncation supersedes content, but no other change.
+    package enum Scope: Sendable { case content, anyChange }
+    private struct Pending {
+        var error = FileError.io
+        var scope = Scope.anyChange
+        /// The `count` at the inode's last loss.
+        var number = 0
+    }
+
+    package static let capacity = 65_536
     /// Stands for the inodes that have found no room.
     private static let anyInode = InodeID(rawValue: 0)
 
     private let recovery: RecoveryLog?
-    private var errors: [InodeID: FileError] = [:]
+    private var errors: [InodeID: Pending] = [:]
+    /// The number of losses so far.
+    package private(set) var count = 0
     /// A record can lag behind a report, but never behind a loss.
     private var records: [InodeID: RecoveryLog.Entry] = [:]
     /// The inodes that have reported the error of `anyInode`.
     private var hasReported = RecentTable<InodeID, Bool>(generation: 4_096)
 
-    init(_ recovery: RecoveryLog?) { self.recovery = recovery }
+    package init(_ recovery: RecoveryLog?) { self.recovery = recovery }
 
-    /// `hasWriter`: an open descriptor reports the error too. Such errors get half of the table.
-    mutating func add(_ error: FileError, to inode: InodeID, hasWriter: Bool = false) {
+    package mutating func add(_ error: FileError, to inode: InodeID, _ scope: Scope) {
         var key = inode
-        if errors[inode] == nil, errors.count >= (hasWriter ? Self.capacity / 2 : Self.capacity) {
-            if hasWriter { return }
+        if errors[inode] == nil, errors.count >= Self.capacity {
             key = Self.anyInode
             hasReported.set(inode, to: false)
         }
-        errors[key] = error
+        count += 1
+        let widest = errors[key]?.scope == .anyChange ? .anyChange : scope
+        errors[key] = Pending(error: error, scope: widest, number: count)
         if records[key] == nil { records[key] = recovery?.add(.lostIn(key)) }
     }
 
     mutating func inherit(_ inode: InodeID, _ entry: RecoveryLog.Entry) {
-        errors[inode] = .io
+        errors[inode] = Pending()
         if let duplicate = records.updateValue(entry, forKey: inode) { recovery?.remove(duplicate) }
     }
 
     /// The error for a sync. `confirmReport` must follow its reply.
-    mutating func take(of inode: InodeID) -> FileError? {
+    package mutating func take(of inode: InodeID) -> FileError? {
         guard !errors.isEmpty else { return nil }
-        let own = errors.removeValue(forKey: inode)
+        let own = errors.removeValue(forKey: inode)?.error
         guard let shared = errors[Self.anyInode], hasReported[inode] != true else { return own }
         hasReported.set(inode, to: true)
-        return own ?? shared
+        return own ?? shared.error
     }
 
     mutating func confirmReport(of inode: InodeID) {
@@ -57,8 +68,14 @@ struct PendingErrors {
         confirmReport(of: inode)
     }
 
+    /// Removes an error whose losses are all of content, and among the first `count`.
+    package mutating func removeContent(of inode: InodeID, through count: Int) {
+        guard let own = errors[inode], own.scope == .content, own.number <= count else { return }
+        remove(inode)
+    }
+
     /// A sync of the whole mount has reported all losses.
-    mutating func endOverflow() {
+    package mutating func endOverflow() {
         guard errors[Self.anyInode] != nil else { return }
         for inode in records.keys.sorted() { remove(inode) }
         self = PendingErrors(recovery)
