@@ -159,7 +159,10 @@ import Testing
             for file in ["page.js", "page.css"] {
                 #expect(try page(address, "/" + file).contains(" 200 "))
             }
-            for wrong in ["", String(key.dropLast()), String(key.reversed())] {
+            let altered = key.indices.map { index in
+                "\(key[..<index])\(key[index] == "0" ? 1 : 0)\(key[index...].dropFirst())"
+            }
+            for wrong in ["", String(key.dropLast()), key + "0"] + altered {
                 let answer = try page(address, "/api/status", key: wrong)
                 #expect(answer.contains(" 401 "), "the token '\(wrong)'")
             }

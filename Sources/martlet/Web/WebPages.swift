@@ -108,14 +108,10 @@ final class WebPages: Sendable {
         return WebReply(status: 504, "the query exceeded the time or size limit")
     }
 
-    /// Compares in constant time.
+    /// Digests compare in constant time.
     private func isAllowed(_ authorization: String) -> Bool {
-        let given = Array(authorization.utf8)
-        return keys.all.contains { key in
-            let wanted = Array("Bearer \(key.pageKey)".utf8)
-            return given.count == wanted.count
-                && zip(given, wanted).reduce(0) { $0 | $1.0 ^ $1.1 } == 0
-        }
+        let given = Digest(sha256: Array(authorization.utf8))
+        return keys.all.contains { given == Digest(sha256: Array("Bearer \($0.pageKey)".utf8)) }
     }
 }
 
