@@ -107,6 +107,8 @@ class StoryScenario: WorldObserver, @unchecked Sendable {
 
     /// The writer dies once write-back has stored the data of `write`, but before its commit.
     func killWriter(during write: @escaping @Sendable (Program) throws -> Void) {
+        // An overwrite waits for the writer's earlier changes (K19), so those must not be lost.
+        perform(writer) { try $0.files.syncAll() }
         writer.process.losesRequest = {
             ["extend", "journal"].contains(RequestNames.all[RequestNames.number(of: $0)])
         }
