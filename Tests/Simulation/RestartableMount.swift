@@ -143,7 +143,7 @@ final class RestartableMount: @unchecked Sendable {
     }
 
     private func confirmReports(_ handle: UInt64, _ server: Server) {
-        if handle == 0 { server.files.confirmReports(in: .root) }
+        if handle == 0 { server.files.confirmSyncReport() }
         if let file = server.handles[handle] { server.files.confirmReports(of: file) }
     }
 

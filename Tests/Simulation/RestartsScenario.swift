@@ -414,7 +414,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
                     isReported == nil ? "errors" : "silent-loss", "the syncs gave \(results)")
                 guard isReported == true else { return }
                 server.files.confirmReports(of: file)
-                server.files.confirmReports(in: .root)
+                server.files.confirmSyncReport()
             }
         }
     }

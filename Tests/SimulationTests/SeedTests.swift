@@ -108,7 +108,7 @@ private func expectNoFailure(
             ("full", 600_139), ("accidents", 43), ("accidents", 65), ("accidents", 68),
             ("accidents", 703),
             ("accidents", 1004),
-            ("replicas", 3_000_076), ("promises", 9_000_252),
+            ("replicas", 3_000_076), ("promises", 9_000_252), ("pages", 238), ("restarts", 403),
         ])
     func once(_ scenario: String, _ seed: Int) async throws {
         let result = try await simulate(["--scenario", scenario, "--seed", "\(seed)"])

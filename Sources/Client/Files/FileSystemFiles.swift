@@ -139,6 +139,8 @@ extension FileSystem {
     }
     /// The same for the sync of a directory.
     package func confirmReports(in directory: InodeID) { data.losses.confirmReport(of: directory) }
+    /// The same for `syncAll`.
+    package func confirmSyncReport() { data.losses.confirmSyncReport() }
 
     private func open(
         _ inode: InodeID, _ options: OpenOptions, _ deadline: Deadline

@@ -18,9 +18,11 @@ final class LossLog: Sendable {
         /// The next sync of the whole client fails, and the next sync of all its names.
         var failsSync = false
         var failsNameSync = false
+        /// The number of syncs that have taken `failsSync`, and whose replies are not yet sent.
+        var unansweredSyncs = 0
         /// Destructive calls fail if they begin before this time.
         var removalsResume = Instant.zero
-        /// It can lag behind a report, but never behind a loss.
+        /// The record can lag behind a report, but never behind a loss.
         var summaryRecord = RecoveryLog.Entry.none
     }
     private static let logPause = Interval.seconds(10)
@@ -117,7 +119,8 @@ final class LossLog: Sendable {
 
     private func recordSummary(_ state: inout State) {
         let record = RecoveryRecord.losses(
-            count: UInt64(state.count), state.error, failsSync: state.failsSync,
+            count: UInt64(state.count), state.error,
+            failsSync: state.failsSync || state.unansweredSyncs > 0,
             failsNameSync: state.failsNameSync)
         recovery?.set(&state.summaryRecord, to: record)
     }
@@ -157,6 +160,7 @@ final class LossLog: Sendable {
     /// The error for a sync of the whole client.
     func takeSyncError() -> FileError? {
         state.withLock { state in
+            if state.failsSync { state.unansweredSyncs += 1 }
             (state.failsNameSync, state.removalsResume) = (false, .zero)
             state.pending.endOverflow()
             return exchange(&state.failsSync, with: false) ? state.error : nil
@@ -164,10 +168,12 @@ final class LossLog: Sendable {
     }
 
     /// The error of a sync has reached its program, so a successor need not repeat it.
-    func confirmReport(of inode: InodeID) {
+    func confirmReport(of inode: InodeID) { state.withLock { $0.pending.confirmReport(of: inode) } }
+    /// The same for a sync of the whole client.
+    func confirmSyncReport() {
         state.withLock { state in
+            state.unansweredSyncs = max(0, state.unansweredSyncs - 1)
             recordSummary(&state)
-            state.pending.confirmReport(of: inode)
         }
     }
 

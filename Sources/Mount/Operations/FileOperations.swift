@@ -385,14 +385,21 @@ extension FuseOperations {
     /// Syncs names and attributes. On the mount's root it syncs everything, because sync(2) does
     /// not reach a FUSE file system.
     func fsyncdir(_ request: FuseRequest, _ number: fuse_ino_t) {
+        let isRoot = number == fuse_ino_t(FUSE_ROOT_ID)
         let done: Void? = request.attempt { (cancellation) throws(FileError) in
-            if number == fuse_ino_t(FUSE_ROOT_ID) {
+            if isRoot {
                 try fileSystem.syncAll(cancellation)
             } else {
                 try fileSystem.syncNames(in: inode(number), cancellation)
             }
         }
-        if done != nil { request.replyDone() } else { fileSystem.confirmReports(in: inode(number)) }
+        if done != nil {
+            request.replyDone()
+        } else if isRoot {
+            fileSystem.confirmSyncReport()
+        } else {
+            fileSystem.confirmReports(in: inode(number))
+        }
     }
 
     private func releaseHandle(_ info: UnsafePointer<fuse_file_info>) {
