@@ -15,7 +15,7 @@ import Testing
     func truncation(scopes: [PendingErrors.Scope]) {
         var pending = PendingErrors(nil)
         for scope in scopes { pending.add(.io, to: file, scope) }
-        pending.removeContent(of: file, through: pending.count)
+        pending.removeContent(of: file, through: pending.lossCount)
         #expect(pending.take(of: file) == (scopes.contains(.anyChange) ? .io : nil))
     }
 
@@ -23,7 +23,7 @@ import Testing
     func lossDuringTruncation() {
         var pending = PendingErrors(nil)
         pending.add(.io, to: file, .content)
-        let count = pending.count
+        let count = pending.lossCount
         pending.add(.noSpace, to: file, .content)
         pending.removeContent(of: file, through: count)
         #expect(pending.take(of: file) == .noSpace)

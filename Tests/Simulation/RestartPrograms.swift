@@ -44,9 +44,7 @@ final class RecordAppender: RestartProgram {
         if isFinished { return nil }
         let isLast = scenario.isStopping
         if isLast || scenario.random.chance(1, of: 5) {
-            return KernelCall(name: "fsync", reporting: handle) { [handle] in
-                try $0.files.sync($0.file(handle))
-            } reply: { [self] error in
+            return .sync(handle) { [self] error in
                 if !hasFailed("fsync", error) { durable.formUnion(unconfirmed) }
                 (unconfirmed, isFinished) = ([], isLast && error == nil)
             }
@@ -193,9 +191,7 @@ final class LockedCounter: RestartProgram {
                 if hasFailed("write", error) { step = 4 }
             }
         case 3:
-            return KernelCall(name: "fsync", reporting: handle) {
-                try $0.files.sync($0.file(handle))
-            } reply: { [self] error in
+            return .sync(handle) { [self] error in
                 if !hasFailed("fsync", error) { values = values.upperBound...values.upperBound }
             }
         default:
@@ -275,9 +271,7 @@ final class FileCreator: RestartProgram {
 
     private func sync() -> KernelCall {
         let isLast = scenario.isStopping
-        return KernelCall(name: "sync", reporting: 0) {
-            try $0.files.syncAll()
-        } reply: { [self] error in
+        return .sync(nil) { [self] error in
             if hasFailed("sync", error) {
                 scenario.reached.insert("loss-reported")
             } else {

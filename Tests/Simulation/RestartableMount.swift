@@ -12,12 +12,17 @@ struct KernelCall {
     var isRepeatable = true
     /// A suspension does not wait for it.
     var waitsForLock = false
-    /// The handle whose errors the call reports; 0 for the mount's root.
+    /// The handle whose errors the call reports.
     var reporting: UInt64?
-    /// Runs in a mount process.
-    let serve: (RestartableMount.Server) throws -> Void
+    /// Runs in a mount process. A call without it syncs `reporting`, or else the whole mount.
+    var serve: ((RestartableMount.Server) throws -> Void)?
     /// The program sees the result.
     var reply: (FileError?) -> Void
+
+    /// Syncs a handle, or the whole mount if that is nil.
+    static func sync(_ handle: UInt64?, reply: @escaping (FileError?) -> Void) -> KernelCall {
+        KernelCall(name: handle == nil ? "sync" : "fsync", reporting: handle, reply: reply)
+    }
 }
 
 final class RestartableMount: @unchecked Sendable {
@@ -43,6 +48,11 @@ final class RestartableMount: @unchecked Sendable {
         }
         func release(_ handle: UInt64) {
             if let file = handles.removeValue(forKey: handle) { files.release(file) }
+        }
+        fileprivate func serve(_ call: KernelCall, _ report: SyncReport) throws {
+            if let serve = call.serve { return try serve(self) }
+            guard let handle = call.reporting else { return try files.syncAll(report: report) }
+            try files.sync(file(handle), report: report)
         }
     }
     /// A program. It makes one call at a time, and is done when `next` returns nil.
@@ -131,20 +141,21 @@ final class RestartableMount: @unchecked Sendable {
                 }
                 caller.pending = next
                 var failure: FileError?
-                do { try call.serve(server) } catch { failure = error as? FileError ?? .invalid }
+                let report = SyncReport()
+                do { try server.serve(call, report) } catch {
+                    failure = error as? FileError ?? .invalid
+                }
                 // The process can die between the work and the reply.
                 server.program.pause(failure == nil ? 1_000 : 20_000)
                 caller.pending = nil
                 call.reply(failure)
-                if failure != nil, let handle = call.reporting { confirmReports(handle, server) }
+                if failure != nil, let handle = call.reporting, let file = server.handles[handle] {
+                    server.files.confirmReports(of: file)
+                }
+                server.files.confirm(report)
                 server.program.pause(15_000)
             }
         }
-    }
-
-    private func confirmReports(_ handle: UInt64, _ server: Server) {
-        if handle == 0 { server.files.confirmSyncReport() }
-        if let file = server.handles[handle] { server.files.confirmReports(of: file) }
     }
 
     func crash() {

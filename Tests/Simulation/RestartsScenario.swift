@@ -400,7 +400,8 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         }
     }
 
-    /// A sync takes the error of a loss, and the process dies before the reply.
+    /// Syncs take the errors of a loss, and the process dies before their replies. Later syncs
+    /// have been answered meanwhile.
     private func crashBeforeReport() {
         let opened = open(2, [1], in: own)
         inMount { try $0.program.write([2], to: $0.file(opened.handle)) }
@@ -408,13 +409,23 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
             replaceProcess(crashes: isReported != nil || random.chance(1, of: 2))
             inMount { [self] server in
                 let file = try server.file(opened.handle)
-                let results = [try? server.files.sync(file), try? server.files.syncAll()]
+                func sync(_ report: SyncReport) -> [Void?] {
+                    [
+                        try? server.files.sync(file, report: report),
+                        try? server.files.syncNames(in: own, report: report),
+                        try? server.files.syncAll(report: report),
+                    ]
+                }
+                let (first, later) = (SyncReport(), SyncReport())
+                let results = sync(first)
                 expect(
                     results.allSatisfy { ($0 == nil) == (isReported != nil) },
                     isReported == nil ? "errors" : "silent-loss", "the syncs gave \(results)")
+                expect(sync(later).allSatisfy { $0 != nil }, "errors", "a loss is reported twice")
+                server.files.confirm(later)
                 guard isReported == true else { return }
                 server.files.confirmReports(of: file)
-                server.files.confirmSyncReport()
+                server.files.confirm(first)
             }
         }
     }

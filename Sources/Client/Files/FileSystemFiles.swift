@@ -133,14 +133,12 @@ extension FileSystem {
     }
     /// Follows a reply with an error. Until then, a successor would report the error again (K33).
     package func confirmReports(of file: OpenFile) {
-        guard let log = data.recovery else { return }
-        file.confirmReports(in: log)
-        data.losses.confirmReport(of: file.inode)
+        if let log = data.recovery { file.confirmReports(in: log) }
     }
-    /// The same for the sync of a directory.
-    package func confirmReports(in directory: InodeID) { data.losses.confirmReport(of: directory) }
-    /// The same for `syncAll`.
-    package func confirmSyncReport() { data.losses.confirmSyncReport() }
+    /// Follows the reply to the sync that has filled `report`.
+    package func confirm(_ report: SyncReport) {
+        for record in exchange(&report.records, with: []) { data.recovery?.remove(record) }
+    }
 
     private func open(
         _ inode: InodeID, _ options: OpenOptions, _ deadline: Deadline
@@ -430,7 +428,10 @@ extension FileSystem {
     /// timedOut, and any loss that this handle has not reported (K6).
     package func flush(
         _ file: OpenFile, _ cancellation: Cancellation? = nil
-    ) throws(FileError) { try flush(file, for: nil, deadline(cancellation)) }
+    ) throws(FileError) {
+        try settle(file, for: nil, deadline(cancellation))
+        try reportFailures(file)
+    }
     /// Makes the earlier writes to several files durable with shared requests. Each file reports
     /// its losses at its own next `flush`. Errors: interrupted, timedOut.
     package func flushTogether(_ files: [OpenFile], _ cancellation: Cancellation? = nil)
@@ -450,18 +451,18 @@ extension FileSystem {
         let size = file.node.state.withLock { $0.size }
         if size > 0, size <= ReadAhead.smallest { prefetch(file, count: Int(size)) }
     }
-    private func flush(
+    private func settle(
         _ file: OpenFile, for sync: SyncCall?, _ deadline: Deadline
     ) throws(FileError) {
-        if !file.node.state.withLock({ $0.buffer.isClean }) {
-            try data.flusher.settle(file.node, for: sync, deadline)
-        }
-        try reportFailures(file)
+        guard !file.node.state.withLock({ $0.buffer.isClean }) else { return }
+        try data.flusher.settle(file.node, for: sync, deadline)
     }
     /// Throws a loss that the handle has not reported yet, or that no sync of its file has (K6).
-    func reportFailures(_ file: OpenFile, isClose: Bool = false) throws(FileError) {
+    func reportFailures(_ file: OpenFile, isClose: Bool = false, to report: SyncReport? = nil)
+        throws(FileError)
+    {
         let own = file.takeFlushError(isClose: isClose)
-        let pending = isClose ? nil : data.losses.takeError(of: file.inode)
+        let pending = isClose ? nil : data.losses.takeError(of: file.inode, for: report)
         if let failure = own ?? pending {
             // A shell ignores the result of `close` after a redirection.
             if isClose, failure == .noSpace { data.losses.failNextSync(failure) }
@@ -471,25 +472,28 @@ extension FileSystem {
     }
     /// fsync and fdatasync. Unlike `flush`, it may leave the size and mtime uncommitted if the
     /// masters can recover them.
-    package func sync(_ file: OpenFile, _ cancellation: Cancellation? = nil) throws(FileError) {
+    package func sync(
+        _ file: OpenFile, _ cancellation: Cancellation? = nil, report: SyncReport? = nil
+    ) throws(FileError) {
         let deadline = deadline(cancellation)
         let last = file.node.state.withLock { $0.buffer.tick }
         let reported = try data.flusher.announceSync(file.node, deadline)
-        try flush(file, for: .sync, deadline)
+        try settle(file, for: .sync, deadline)
+        try reportFailures(file, to: report)
         try delegations.confirm(file.inode, deadline, after: reported)
         // Uncommitted changes may have been lost with the session meanwhile.
-        try reportFailures(file)
+        try reportFailures(file, to: report)
         file.node.change { $0.buffer.markSynced(through: last) }
     }
 
     /// Makes all of this client's metadata changes durable. Errors: io or noSpace, once after a
     /// loss in `directory`, or after any loss if that is nil (K6).
-    package func syncNames(in directory: InodeID? = nil, _ cancellation: Cancellation? = nil)
-        throws(FileError)
-    {
-        let losses = data.losses
+    package func syncNames(
+        in directory: InodeID? = nil, _ cancellation: Cancellation? = nil, report: SyncReport? = nil
+    ) throws(FileError) {
         func takeError() -> FileError? {
-            if let directory { losses.takeError(of: directory) } else { losses.takeNameError() }
+            guard let directory else { return data.losses.takeNameError() }
+            return data.losses.takeError(of: directory, for: report)
         }
         try reporting(takeError) { () throws(FileError) in
             try delegations.confirm(deadline(cancellation))
@@ -497,8 +501,11 @@ extension FileSystem {
     }
 
     /// Makes all earlier writes and metadata changes durable. Errors as `syncNames`.
-    package func syncAll(_ cancellation: Cancellation? = nil) throws(FileError) {
-        try reporting(data.losses.takeSyncError) { () throws(FileError) in
+    package func syncAll(_ cancellation: Cancellation? = nil, report: SyncReport? = nil)
+        throws(FileError)
+    {
+        func takeError() -> FileError? { data.losses.takeSyncError(for: report) }
+        try reporting(takeError) { () throws(FileError) in
             try data.flusher.settle(data.flushList.nodes, deadline(cancellation))
             try delegations.confirm(deadline(cancellation))
         }

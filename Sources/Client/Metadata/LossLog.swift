@@ -18,11 +18,8 @@ final class LossLog: Sendable {
         /// The next sync of the whole client fails, and the next sync of all its names.
         var failsSync = false
         var failsNameSync = false
-        /// The number of syncs that have taken `failsSync`, and whose replies are not yet sent.
-        var unansweredSyncs = 0
         /// Destructive calls fail if they begin before this time.
         var removalsResume = Instant.zero
-        /// The record can lag behind a report, but never behind a loss.
         var summaryRecord = RecoveryLog.Entry.none
     }
     private static let logPause = Interval.seconds(10)
@@ -105,13 +102,13 @@ final class LossLog: Sendable {
     }
 
     /// The file was removed, so no sync covers its lost changes any more.
-    func dismiss(_ inode: InodeID) { state.withLock { $0.pending.remove(inode) } }
+    func dismiss(_ inode: InodeID) { state.withLock { _ = $0.pending.remove(inode) } }
 
     /// Runs a truncation to size 0. If that succeeds, no sync covers the content lost before it.
     func emptying(_ inode: InodeID, _ truncate: () throws(FileError) -> Attributes)
         throws(FileError) -> Attributes
     {
-        let count = state.withLock { $0.pending.count }
+        let count = state.withLock { $0.pending.lossCount }
         let attributes = try truncate()
         state.withLock { $0.pending.removeContent(of: inode, through: count) }
         return attributes
@@ -119,8 +116,7 @@ final class LossLog: Sendable {
 
     private func recordSummary(_ state: inout State) {
         let record = RecoveryRecord.losses(
-            count: UInt64(state.count), state.error,
-            failsSync: state.failsSync || state.unansweredSyncs > 0,
+            count: UInt64(state.count), state.error, failsSync: state.failsSync,
             failsNameSync: state.failsNameSync)
         recovery?.set(&state.summaryRecord, to: record)
     }
@@ -150,30 +146,23 @@ final class LossLog: Sendable {
     var summary: (count: Int, paths: [String]) { state.withLock { ($0.count, $0.firstPaths) } }
 
     /// The error for a sync of one file or directory.
-    func takeError(of inode: InodeID) -> FileError? {
-        state.withLock { $0.pending.take(of: inode) }
+    func takeError(of inode: InodeID, for report: SyncReport?) -> FileError? {
+        state.withLock { $0.pending.take(of: inode, for: report) }
     }
     /// The error for a sync of all names.
     func takeNameError() -> FileError? {
         state.withLock { exchange(&$0.failsNameSync, with: false) ? $0.error : nil }
     }
     /// The error for a sync of the whole client.
-    func takeSyncError() -> FileError? {
+    func takeSyncError(for report: SyncReport?) -> FileError? {
         state.withLock { state in
-            if state.failsSync { state.unansweredSyncs += 1 }
             (state.failsNameSync, state.removalsResume) = (false, .zero)
-            state.pending.endOverflow()
-            return exchange(&state.failsSync, with: false) ? state.error : nil
-        }
-    }
-
-    /// The error of a sync has reached its program, so a successor need not repeat it.
-    func confirmReport(of inode: InodeID) { state.withLock { $0.pending.confirmReport(of: inode) } }
-    /// The same for a sync of the whole client.
-    func confirmSyncReport() {
-        state.withLock { state in
-            state.unansweredSyncs = max(0, state.unansweredSyncs - 1)
+            state.pending.endOverflow(for: report)
+            guard exchange(&state.failsSync, with: false) else { return nil }
+            let record = exchange(&state.summaryRecord, with: .none)
             recordSummary(&state)
+            recovery?.remove(record, after: report)
+            return state.error
         }
     }
 

@@ -12,22 +12,22 @@ package struct PendingErrors {
     private struct Pending {
         var error = FileError.io
         var scope = Scope.anyChange
-        /// The `count` at the inode's last loss.
+        /// The `lossCount` at the inode's last loss.
         var number = 0
     }
 
     package static let capacity = 65_536
     /// Stands for the inodes that have found no room.
     private static let anyInode = InodeID(rawValue: 0)
+    private static var noReports: RecentTable<InodeID, Bool> { RecentTable(generation: 4_096) }
 
     private let recovery: RecoveryLog?
     private var errors: [InodeID: Pending] = [:]
-    /// The number of losses so far.
-    package private(set) var count = 0
-    /// A record can lag behind a report, but never behind a loss.
+    package private(set) var lossCount = 0
+    /// The recovery record of each error.
     private var records: [InodeID: RecoveryLog.Entry] = [:]
     /// The inodes that have reported the error of `anyInode`.
-    private var hasReported = RecentTable<InodeID, Bool>(generation: 4_096)
+    private var hasReported = Self.noReports
 
     package init(_ recovery: RecoveryLog?) { self.recovery = recovery }
 
@@ -37,9 +37,9 @@ package struct PendingErrors {
             key = Self.anyInode
             hasReported.set(inode, to: false)
         }
-        count += 1
+        lossCount += 1
         let widest = errors[key]?.scope == .anyChange ? .anyChange : scope
-        errors[key] = Pending(error: error, scope: widest, number: count)
+        errors[key] = Pending(error: error, scope: widest, number: lossCount)
         if records[key] == nil { records[key] = recovery?.add(.lostIn(key)) }
     }
 
@@ -48,24 +48,19 @@ package struct PendingErrors {
         if let duplicate = records.updateValue(entry, forKey: inode) { recovery?.remove(duplicate) }
     }
 
-    /// The error for a sync. `confirmReport` must follow its reply.
-    package mutating func take(of inode: InodeID) -> FileError? {
-        guard !errors.isEmpty else { return nil }
-        let own = errors.removeValue(forKey: inode)?.error
+    /// The error for a sync.
+    package mutating func take(of inode: InodeID, for report: SyncReport? = nil) -> FileError? {
+        let own = remove(inode, after: report)
         guard let shared = errors[Self.anyInode], hasReported[inode] != true else { return own }
         hasReported.set(inode, to: true)
         return own ?? shared.error
     }
 
-    mutating func confirmReport(of inode: InodeID) {
-        guard errors[inode] == nil, let entry = records.removeValue(forKey: inode) else { return }
-        recovery?.remove(entry)
-    }
-
-    mutating func remove(_ inode: InodeID) {
-        guard !errors.isEmpty else { return }
-        errors[inode] = nil
-        confirmReport(of: inode)
+    @discardableResult
+    mutating func remove(_ inode: InodeID, after report: SyncReport? = nil) -> FileError? {
+        guard !errors.isEmpty else { return nil }
+        if let entry = records.removeValue(forKey: inode) { recovery?.remove(entry, after: report) }
+        return errors.removeValue(forKey: inode)?.error
     }
 
     /// Removes an error whose losses are all of content, and among the first `count`.
@@ -74,10 +69,10 @@ package struct PendingErrors {
         remove(inode)
     }
 
-    /// A sync of the whole mount has reported all losses.
-    package mutating func endOverflow() {
+    /// A sync of the whole mount reports all losses.
+    package mutating func endOverflow(for report: SyncReport? = nil) {
         guard errors[Self.anyInode] != nil else { return }
-        for inode in records.keys.sorted() { remove(inode) }
-        self = PendingErrors(recovery)
+        for inode in errors.keys.sorted() { remove(inode, after: report) }
+        hasReported = Self.noReports
     }
 }

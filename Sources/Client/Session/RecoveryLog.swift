@@ -135,6 +135,11 @@ package final class RecoveryLog: @unchecked Sendable {
         }
     }
 
+    /// Leaves the removal of a record to a sync's report, if there is one.
+    func remove(_ entry: Entry, after report: SyncReport?) {
+        if let report { report.records.append(entry) } else { remove(entry) }
+    }
+
     /// Adds, replaces or removes the record of an entry.
     func set(_ entry: inout Entry, to record: RecoveryRecord?) {
         remove(exchange(&entry, with: record.map(add) ?? .none))

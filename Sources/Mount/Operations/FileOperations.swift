@@ -376,30 +376,27 @@ extension FuseOperations {
     /// Also serves `fdatasync` and `msync`.
     func fsync(_ request: FuseRequest, _ info: UnsafePointer<fuse_file_info>) {
         guard let file = handle(of: request, info)?.file else { return }
+        let report = SyncReport()
         let done: Void? = reporting(file, request) { (cancellation) throws(FileError) in
-            try fileSystem.sync(file, cancellation)
+            try fileSystem.sync(file, cancellation, report: report)
         }
         if done != nil { request.replyDone() }
+        fileSystem.confirm(report)
     }
 
     /// Syncs names and attributes. On the mount's root it syncs everything, because sync(2) does
     /// not reach a FUSE file system.
     func fsyncdir(_ request: FuseRequest, _ number: fuse_ino_t) {
-        let isRoot = number == fuse_ino_t(FUSE_ROOT_ID)
+        let report = SyncReport()
         let done: Void? = request.attempt { (cancellation) throws(FileError) in
-            if isRoot {
-                try fileSystem.syncAll(cancellation)
+            if number == fuse_ino_t(FUSE_ROOT_ID) {
+                try fileSystem.syncAll(cancellation, report: report)
             } else {
-                try fileSystem.syncNames(in: inode(number), cancellation)
+                try fileSystem.syncNames(in: inode(number), cancellation, report: report)
             }
         }
-        if done != nil {
-            request.replyDone()
-        } else if isRoot {
-            fileSystem.confirmSyncReport()
-        } else {
-            fileSystem.confirmReports(in: inode(number))
-        }
+        if done != nil { request.replyDone() }
+        fileSystem.confirm(report)
     }
 
     private func releaseHandle(_ info: UnsafePointer<fuse_file_info>) {
