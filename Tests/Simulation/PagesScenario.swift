@@ -106,6 +106,13 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
         rewrite { [self] in try $0.write(version(number), to: $1) }
     }
 
+    private func withLibrary(_ body: (Program) -> Void) {
+        let library = Self.program(2, in: world, masters: masters, usesJournal: false, &random)
+        defer { library.process.end() }
+        perform(library) { $0.connect() }
+        body(library)
+    }
+
     private func restartMasters() {
         for node in world.nodes[..<masters] { world.crash(node, power: false) }
         for node in world.nodes[..<masters] { world.start(node) }
@@ -326,6 +333,21 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
         wait(Self.second)
         restartMasters()
         expectCached(content)
+        openAfterLibrarySync(of: content)
+    }
+
+    /// A library gets no delegation of the file, so its sync must commit the overwrite.
+    private func openAfterLibrarySync(of content: [UInt8]) {
+        withLibrary { library in
+            perform(library) { [self] in written.append(try $0.open(0, in: directory)) }
+            expectContent(content)
+            let block = Program.content(2, length: Limits.block)
+            perform(library) { [self] program in
+                try program.write(block, to: written[1])
+                try program.files.sync(written[1])
+            }
+            expectContent(block + content[Limits.block...])
+        }
     }
 
     // MARK: Losses
@@ -337,6 +359,8 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
         killWriter { [self] in try $0.write(version(1), to: $0.open(0, in: directory)) }
         switch story {
         case .killedWriter:
+            // This open gets a list of lost writers that the leader must then withdraw.
+            perform(observer) { [self] _ in try kernel.close(kernel.open(in: directory)) }
             for master in 0..<masters { world.breakLink(master, world.nodes.count, isTold: true) }
             wait(.milliseconds(200))
         case .silentWriter:
@@ -369,18 +393,18 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
 
     /// A client without a kernel caches the blocks of a small file.
     private func loseWriterBesideLibrary() {
-        let library = Self.program(2, in: world, masters: masters, usesJournal: false, &random)
-        defer { library.process.end() }
-        func expectVersion(_ number: Int) {
-            perform(library) { [self] in
-                expect(try $0.get(0, in: directory) == version(number), "stale-pages", "library")
+        withLibrary { library in
+            func expectVersion(_ number: Int) {
+                perform(library) { [self] in
+                    let found = try $0.get(0, in: directory)
+                    expect(found == version(number), "stale-pages", "library")
+                }
             }
+            expectVersion(0)
+            killWriter { [self] in try $0.write(version(1), to: $0.open(0, in: directory)) }
+            wait(Limits.sessionTerm + .seconds(8))
+            expectVersion(1)
         }
-        perform(library) { $0.connect() }
-        expectVersion(0)
-        killWriter { [self] in try $0.write(version(1), to: $0.open(0, in: directory)) }
-        wait(Limits.sessionTerm + .seconds(8))
-        expectVersion(1)
     }
 
     /// The cell is full, so the kernel has bytes that no chunk server has.
