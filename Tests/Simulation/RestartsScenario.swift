@@ -404,14 +404,20 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
     /// have been answered meanwhile.
     private func crashBeforeReport() {
         let opened = open(2, [1], in: own)
-        inMount { try $0.program.write([2], to: $0.file(opened.handle)) }
+        // The first sync takes the file's error, so this handle fails only with its own.
+        let second = Opened()
+        inMount { [self] server in
+            second.handle = server.keep(try server.program.open(2, in: own))
+            try server.program.write([2], to: server.file(opened.handle))
+        }
         for isReported in [false, true, nil] {
             replaceProcess(crashes: isReported != nil || random.chance(1, of: 2))
             inMount { [self] server in
-                let file = try server.file(opened.handle)
+                let (file, other) = try (server.file(opened.handle), server.file(second.handle))
                 func sync(_ report: SyncReport) -> [Void?] {
                     [
                         try? server.files.sync(file, report: report),
+                        try? server.files.sync(other, report: report),
                         try? server.files.syncNames(in: own, report: report),
                         try? server.files.syncAll(report: report),
                     ]
@@ -424,7 +430,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
                 expect(sync(later).allSatisfy { $0 != nil }, "errors", "a loss is reported twice")
                 server.files.confirm(later)
                 guard isReported == true else { return }
-                server.files.confirmReports(of: file)
+                for handle in [file, other] { server.files.confirmReports(of: handle) }
                 server.files.confirm(first)
             }
         }
