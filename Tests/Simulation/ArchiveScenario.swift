@@ -56,8 +56,8 @@ final class ArchiveScenario: StoryScenario, Scenario, @unchecked Sendable {
             title: story.rawValue, isFull: story == .fullCell, clients: 6,
             checkpointEntries: entries,
             random: &random)
-        admin = Self.program(2, in: world, masters: masters, usesJournal: false, &self.random)
-        worker = Self.program(3, in: world, masters: masters, usesJournal: false, &self.random)
+        admin = libraryClient(2)
+        worker = libraryClient(3)
     }
 
     func run() {
@@ -353,8 +353,7 @@ final class ArchiveScenario: StoryScenario, Scenario, @unchecked Sendable {
         for node in world.nodes.prefix(masters) { world.crash(node, power: true) }
         world.startMasters(
             masters, from: dump, segmentSize: ReplicasScenario.masterSegment, random: &random)
-        admin = Self.program(
-            3 + Int(number), in: world, masters: masters, usesJournal: false, &random)
+        admin = libraryClient(3 + Int(number))
         perform(admin) { $0.connect() }
         wait(.seconds(5))
         expect(status().id == nil, "restore", "an archive has started before the adoption")

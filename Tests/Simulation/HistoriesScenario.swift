@@ -40,7 +40,7 @@ final class HistoriesScenario: StoryScenario, Scenario, @unchecked Sendable {
     }
 
     func run() {
-        let library = Self.program(2, in: world, masters: masters, usesJournal: false, &random)
+        let library = libraryClient(2)
         defer {
             end()
             library.process.end()

@@ -31,7 +31,7 @@ final class LookupsScenario: StoryScenario, Scenario, @unchecked Sendable {
 
     func run() {
         // This client has no journal, so its directories are shared from the start.
-        let other = Self.program(2, in: world, masters: masters, usesJournal: false, &random)
+        let other = libraryClient(2)
         defer {
             end()
             other.process.end()

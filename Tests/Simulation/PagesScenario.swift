@@ -107,7 +107,7 @@ final class PagesScenario: StoryScenario, Scenario, @unchecked Sendable {
     }
 
     private func withLibrary(_ body: (Program) -> Void) {
-        let library = Self.program(2, in: world, masters: masters, usesJournal: false, &random)
+        let library = libraryClient(2)
         defer { library.process.end() }
         perform(library) { $0.connect() }
         body(library)

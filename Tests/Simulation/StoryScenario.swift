@@ -64,6 +64,11 @@ class StoryScenario: WorldObserver, @unchecked Sendable {
         return Program(process, random: &random)
     }
 
+    /// A client without a journal, such as a command or a program that uses MartletKit.
+    func libraryClient(_ number: Int) -> Program {
+        Self.program(number, in: world, masters: masters, usesJournal: false, &random)
+    }
+
     var probes: [String] { (reached + [title]).sorted() }
 
     /// Starts the servers and connects both clients.

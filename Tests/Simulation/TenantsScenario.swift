@@ -45,8 +45,8 @@ final class TenantsScenario: StoryScenario, Scenario, @unchecked Sendable {
             observerKey: hasKeys ? Self.troubledKey : nil, random: &random)
         healthy = Self.program(
             2, in: world, masters: masters, key: hasKeys ? Self.healthyKey : nil, &self.random)
-        admin = Self.program(3, in: world, masters: masters, usesJournal: false, &self.random)
-        stuckAdmin = Self.program(4, in: world, masters: masters, usesJournal: false, &self.random)
+        admin = libraryClient(3)
+        stuckAdmin = libraryClient(4)
     }
 
     func run() {

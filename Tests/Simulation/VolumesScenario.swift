@@ -44,8 +44,8 @@ final class VolumesScenario: StoryScenario, Scenario, @unchecked Sendable {
     init(random: inout SeededRandom) {
         key = random.chance(1, of: 3) ? 1 : nil
         super.init(title: "volumes", clients: 4, observerKey: key, random: &random)
-        admin = Self.program(2, in: world, masters: masters, usesJournal: false, &self.random)
-        worker = Self.program(3, in: world, masters: masters, usesJournal: false, &self.random)
+        admin = libraryClient(2)
+        worker = libraryClient(3)
         writers = [VolumeWriter(writer, number: 0), VolumeWriter(observer, number: 1)]
     }
 
