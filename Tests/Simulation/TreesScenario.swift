@@ -31,7 +31,7 @@ final class TreesScenario: StoryScenario, Scenario, @unchecked Sendable {
     init(seed: UInt64, random: inout SeededRandom) {
         memory = [0, 1 << 10, 4 << 10, 16 << 20][Int(seed % 4)]
         super.init(title: "trees", masters: 1, clients: 3, random: &random)
-        admin = Self.program(2, in: world, masters: masters, usesJournal: false, &self.random)
+        admin = libraryClient(2)
     }
 
     func run() {
@@ -51,9 +51,7 @@ final class TreesScenario: StoryScenario, Scenario, @unchecked Sendable {
         var states: [State] = []
         for round in 0..<4 {
             for _ in 0..<(round == 0 ? 60 : 25) { try change(below: root) }
-            let snapshot = try service.takeSnapshot("s\(round)", of: source)
-            let state = try State(
-                snapshot: snapshot, names: names(below: root), content: content(below: root))
+            let state = try takeSnapshot("s\(round)", of: source)
             // The last stream makes the mirror return to an older base, or start again.
             let base = round < 3 ? states.last : admin.random.chance(1, of: 2) ? states[0] : nil
             try send(state, from: base, of: source, isForced: round == 3)
@@ -70,6 +68,32 @@ final class TreesScenario: StoryScenario, Scenario, @unchecked Sendable {
             _ = try TreeRestore(source, service, ToolProgress()).restore(state.snapshot)
             try expectCopy(of: state, below: root, "the restored volume")
         }
+        try sendCutFile(of: source, to: mirror, after: states[3])
+    }
+
+    /// A file is cut within its second block and extended again. That block keeps its layer and the
+    /// third has none, so the stream must send them although nothing was written.
+    private func sendCutFile(of source: VolumeStatus, to mirror: VolumeStatus, after base: State)
+        throws
+    {
+        let (root, length) = (source.volume.root, 2 * Limits.block + 100)
+        try admin.removeContent(of: root)
+        try admin.put(0, Program.content(0, length: length), in: root)
+        let whole = try takeSnapshot("whole", of: source)
+        try send(whole, from: base, of: source, isForced: false)
+        let file = try files.lookup(root, Program.name(0)).inode
+        try admin.resize(file, to: Limits.block + 1 + admin.random.below(Limits.block - 1))
+        try admin.resize(file, to: length)
+        let cut = try takeSnapshot("cut", of: source)
+        try send(cut, from: whole, of: source, isForced: false)
+        try expectCopy(of: cut, below: mirror.volume.root, "the mirror")
+    }
+
+    private func takeSnapshot(_ name: String, of volume: VolumeStatus) throws -> State {
+        let root = volume.volume.root
+        return try State(
+            snapshot: service.takeSnapshot(name, of: volume), names: names(below: root),
+            content: content(below: root))
     }
 
     private func createVolume(_ number: Int) throws -> VolumeStatus {
@@ -143,7 +167,9 @@ final class TreesScenario: StoryScenario, Scenario, @unchecked Sendable {
 
     private func expectCopy(of state: State, below root: InodeID, _ what: String) throws {
         let wrong = Set(try content(below: root)).symmetricDifference(state.content).sorted()
-        expect(wrong.isEmpty, "copy", "\(what) differs from \(state.snapshot.name): \(wrong)")
+        expect(
+            wrong.isEmpty, "copy",
+            "\(what) differs from \(state.snapshot.name): \(wrong.map { $0.prefix(200) })")
     }
 
     private func send(_ state: State, from base: State?, of volume: VolumeStatus, isForced: Bool)
