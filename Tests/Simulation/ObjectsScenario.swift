@@ -363,6 +363,12 @@ final class ObjectsScenario: GatewayScenario, Scenario, @unchecked Sendable {
         runConcurrently(mayKill: true)
         perform(0) { [self] client in
             let found = try client.get(upload.key)?.bytes
+            if aborts + completions == 0, found != nil, gateways[1].process.isDead {
+                // The gateway has died before its reply, so its client repeats the request.
+                try client.complete(upload, parts)
+                completions += 1
+                reached.insert("repeated-complete")
+            }
             expect(aborts + completions > 0, "upload", "neither Abort nor Complete has succeeded")
             expect(aborts == 0 || completions == 0, "upload", "Abort and Complete have succeeded")
             expect(found == (aborts > 0 ? nil : joined(parts)), "parts", "the object differs")
