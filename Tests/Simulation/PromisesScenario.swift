@@ -7,6 +7,7 @@
 //  false-loss     no loss is reported for synced files
 //  no-space       a full cell fails `write` or `close`, and never drops a closed file (K18)
 //  crash-order    after a client crash, the old content or its replacement exists (K19)
+//  early-name     after a client crash, a renamed or linked file is complete or absent (K42)
 //  crash-age      a client crash loses no file that was closed more than a second earlier
 //  stale-tail     a gap in a file reads as zeros, even after a writer crashed (K21)
 //  cache-age      an open file shows another client's write within a second (K2)
@@ -24,7 +25,7 @@ import Wire
 final class PromisesScenario: StoryScenario, Scenario, @unchecked Sendable {
     private enum Story: String, CaseIterable {
         case fullCell, lostSession, crash, staleTail, openFile, twoWriters, replace, brokenLink
-        case faults
+        case faults, newNames
     }
 
     private let story: Story
@@ -54,6 +55,7 @@ final class PromisesScenario: StoryScenario, Scenario, @unchecked Sendable {
         case .fullCell: fillCell()
         case .lostSession: loseSession()
         case .crash: crashWriter()
+        case .newNames: crashWhileNaming()
         case .faults: writeUnderFaults()
         case .staleTail: lengthenAfterCrash()
         case .openFile: watchOpenFile()
@@ -194,6 +196,48 @@ final class PromisesScenario: StoryScenario, Scenario, @unchecked Sendable {
         writer.process.die()
         audit("crash-age", closedBefore: world.now + Self.second * -1)
         auditChain()
+    }
+
+    /// The writer completes each file in a new directory, and then gives it its final name: by a
+    /// link as git does, by a rename as rsync does, or by a rename of that directory.
+    private func crashWhileNaming() {
+        let (draft, way) = (Program.name(-1), random.below(4))
+        nonisolated(unsafe) var count = 0
+        start(writer) { [self] program in
+            while true {
+                count += 1
+                let (name, folder) = (Program.name(count), way == 3 ? -count : count)
+                let parent = try program.makeDirectory(folder, in: directory)
+                try program.put(way == 3 ? count : -1, Program.content(count), in: parent)
+                switch way {
+                case 0:
+                    let file = try program.files.lookup(parent, draft).inode
+                    _ = try program.files.link(file, parent, name)
+                case 1: try program.files.rename(parent, draft, parent, name, flags: [])
+                case 2:
+                    try program.files.rename(
+                        parent, draft, program.makeDirectory(0, in: parent), name, flags: [])
+                default:
+                    try program.files.rename(
+                        directory, Program.name(folder), directory, name, flags: [])
+                }
+                program.pause(40_000)
+            }
+        }
+        wait(Self.second)
+        waitRandomly(upTo: 1_000)
+        writer.process.die()
+        perform(observer) { [self] program in
+            for number in 1...count {
+                do {
+                    var parent = try program.files.lookup(directory, Program.name(number)).inode
+                    if way == 2 { parent = try program.files.lookup(parent, Program.name(0)).inode }
+                    guard let found = try program.get(number, in: parent) else { continue }
+                    expect(found == Program.content(number), "early-name", "file \(number)")
+                    reached.insert("named-\(way)")
+                } catch FileError.notFound {}
+            }
+        }
     }
 
     private func auditChain() {

@@ -20,7 +20,7 @@ import Wire
 final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
     private enum Story: String, CaseIterable {
         case lateWrite, cachedNames, lostPages, expired, slowTakeover, leasedOpen, repeatedReport
-        case syncedOrphan, lostJournal, programs
+        case syncedOrphan, lostJournal, lostDraft, programs
     }
     private static let mostProcesses = 6
 
@@ -60,6 +60,7 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
         case .repeatedReport: crashBeforeReport()
         case .syncedOrphan: crashWithSyncedOrphan()
         case .lostJournal: loseJournal()
+        case .lostDraft: nameLostDraft()
         }
     }
 
@@ -397,6 +398,28 @@ final class RestartsScenario: StoryScenario, Scenario, @unchecked Sendable {
             expect(
                 failures == [false, true, true, true], "silent-loss", "directories: \(failures)")
             expect((try? server.files.syncAll()) == nil, "silent-loss", "the mount reports nothing")
+        }
+    }
+
+    /// A closed file loses its content. Like git, the program tries a rename if its link fails.
+    private func nameLostDraft() {
+        let (draft, name) = (Program.name(2), Program.name(3))
+        let opened = open(2, [], in: own)
+        inMount { [self] server in
+            server.release(opened.handle)
+            try server.files.syncAll()
+            try server.program.put(2, in: own)
+        }
+        replaceProcess()
+        inMount { [self] server in
+            let files = server.files
+            guard try server.program.get(2, in: own) != Program.content(2) else { return }
+            reached.insert("draft-lost")
+            expect((try? files.link(opened.inode, own, name)) == nil, "silent-loss", "link")
+            let renamed: Void? = try? files.rename(own, draft, own, name, flags: [])
+            expect(renamed == nil, "silent-loss", "rename")
+            expect((try? files.syncAll()) == nil, "silent-loss", "the mount reports nothing")
+            _ = try files.link(opened.inode, own, name)
         }
     }
 

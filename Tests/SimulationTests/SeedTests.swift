@@ -186,8 +186,9 @@ private func expectNoFailure(
         try await expectNoFailure(
             "promises", from: 700_000, count: 80, batch: 40,
             probes: [
-                "brokenLink", "crash", "faults", "fullCell", "loss-reported", "openFile", "replace",
-                "staleTail", "twoWriters",
+                "brokenLink", "crash", "faults", "fullCell", "loss-reported", "newNames",
+                "openFile",
+                "replace", "staleTail", "twoWriters",
             ])
     }
 
@@ -269,8 +270,10 @@ private func expectNoFailure(
     @Test("A mount's successor keeps its locks and files, and reports every loss (K30 to K34)")
     func restarts() async throws {
         try await expectNoFailure(
-            "restarts", from: 0, count: 540, batch: 36,
-            probes: ["call-failed", "crash-in-takeover", "loss-reported", "restarts-only"])
+            "restarts", from: 0, count: 560, batch: 40,
+            probes: [
+                "call-failed", "crash-in-takeover", "draft-lost", "loss-reported", "restarts-only",
+            ])
     }
 
     @Test("The chunk servers alone restore every unchanged file at any instant (A1 to A6)")

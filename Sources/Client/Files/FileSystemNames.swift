@@ -300,7 +300,8 @@ extension FileSystem {
                 parent: parent, name: name, kind: .symlink, mode: 0o777, user: user, group: group,
                 target: target), cancellation)
     }
-    /// Creates a hard link. Errors: exists, tooManyLinks, notPermitted (a directory).
+    /// Creates a hard link. Errors: exists, tooManyLinks, notPermitted (a directory), io (content
+    /// of the file is lost).
     package func link(
         _ inode: InodeID, _ parent: InodeID, _ name: [UInt8],
         _ cancellation: Cancellation? = nil
@@ -309,17 +310,37 @@ extension FileSystem {
         let change = Change.link(inode, parent: parent, name: name)
         let deadline = deadline(cancellation)
         return try table.keeping(inode) { () throws(FileError) in
-            let outcome = try afterContent(of: change, deadline) { () throws(FileError) in
-                try self.change(change, deadline)
+            try settleIfClosed(inode, deadline)
+            // This check must not count as the report, because git tries a rename next.
+            let outcome = try giveName(by: change, deadline) { () throws(FileError) in
+                if data.losses.isUnreported(inode) { throw .io }
             }
             let linked = try entry(outcome, table.mark)
             kernelCache.didName(linked)
             return linked
         }
     }
-    /// Runs a namespace change after the content that must precede it is settled.
-    private func afterContent(
-        of change: Change, _ deadline: Deadline, _ body: () throws(FileError) -> Outcome
+    /// A file's new name must not become durable before the writes that preceded a close (K42).
+    private func settleIfClosed(_ inode: InodeID, _ deadline: Deadline) throws(FileError) {
+        guard let node = table.node(inode), node.state.withLock({ $0.buffer.isDeferred }) else {
+            return
+        }
+        try data.flusher.settle(node, deadline)
+    }
+    /// The same for a name that is about to move. Any closed file may lie below a directory.
+    private func settleClosedFiles(
+        at parent: InodeID, _ name: [UInt8], _ deadline: Deadline
+    ) throws(FileError) {
+        let (found, isDelegated) = target(parent, name)
+        guard isDelegated, found?.kind != .directory else {
+            return try data.flusher.settleClosedFiles(before: nil, deadline)
+        }
+        if let found { try settleIfClosed(found.inode, deadline) }
+    }
+    /// Makes a link or a rename, after the content that must precede it is settled. `checkLoss`
+    /// refuses the change if that content is lost.
+    private func giveName(
+        by change: Change, _ deadline: Deadline, checkLoss: () throws(FileError) -> Void
     ) throws(FileError) -> Outcome {
         let files = delegations.move(for: change)
         defer { delegations.moved(files) }
@@ -329,7 +350,16 @@ extension FileSystem {
             }
             try delegations.closeEnd(of: inode, deadline)
         }
-        return try body()
+        try checkLoss()
+        return try self.change(change, deadline) { () throws(FileError) in
+            try delegations.awaitKernel(before: change, deadline)
+            // The session may have ended meanwhile, and lost its journal.
+            try delegations.confirm(deadline)
+            try checkLoss()
+            return try askFor(change, deadline)
+        } use: { outcome, _ in
+            outcome
+        }
     }
     /// Removes a name. Errors: notFound, isDirectory.
     package func unlink(
@@ -422,6 +452,8 @@ extension FileSystem {
         try check(newName)
         let deadline = deadline(cancellation)
         let remover = try masters.recordable(remover, deadline)
+        try settleClosedFiles(at: parent, name, deadline)
+        if flags.contains(.exchange) { try settleClosedFiles(at: newParent, newName, deadline) }
         let moved = target(parent, name).attributes
         let exchanged = flags.contains(.exchange) ? target(newParent, newName).attributes : nil
         // Renaming a name to itself removes nothing.
@@ -431,17 +463,8 @@ extension FileSystem {
             let change = Change.rename(
                 parent: parent, name: name, newParent: newParent, newName: newName, flags: flags,
                 holders: holders, whiteout: whiteout, by: remover)
-            return try afterContent(of: change, deadline) { () throws(FileError) in
+            return try giveName(by: change, deadline) { () throws(FileError) in
                 try checkLoss(of: parent, name, cancellation)
-                return try self.change(change, deadline) { () throws(FileError) in
-                    try delegations.awaitKernel(before: change, deadline)
-                    // The session may have ended meanwhile, and lost its journal.
-                    try delegations.confirm(deadline)
-                    try checkLoss(of: parent, name, cancellation)
-                    return try askFor(change, deadline)
-                } use: { outcome, _ in
-                    outcome
-                }
             }
         }
         let (old, new) = (
@@ -454,7 +477,7 @@ extension FileSystem {
         references.rename(moved.inode, from: old, to: new)
     }
 
-    /// A file with lost writes must not replace another file.
+    /// A file with lost writes must not get a new name.
     private func checkLoss(
         of parent: InodeID, _ name: [UInt8], _ cancellation: Cancellation?
     ) throws(FileError) {

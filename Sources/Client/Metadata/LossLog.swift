@@ -145,6 +145,10 @@ final class LossLog: Sendable {
     /// The number of affected files since the client started, and the first of their paths.
     var summary: (count: Int, paths: [String]) { state.withLock { ($0.count, $0.firstPaths) } }
 
+    /// Whether a file has a loss that neither its own sync nor one of the mount has reported.
+    func isUnreported(_ inode: InodeID) -> Bool {
+        state.withLock { $0.failsSync && $0.pending.contains(inode) }
+    }
     /// The error for a sync of one file or directory.
     func takeError(of inode: InodeID, for report: SyncReport?) -> FileError? {
         state.withLock { $0.pending.take(of: inode, for: report) }

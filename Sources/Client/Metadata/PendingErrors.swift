@@ -48,6 +48,11 @@ package struct PendingErrors {
         if let duplicate = records.updateValue(entry, forKey: inode) { recovery?.remove(duplicate) }
     }
 
+    /// Whether `take` would return an error.
+    func contains(_ inode: InodeID) -> Bool {
+        errors[inode] != nil || errors[Self.anyInode] != nil && hasReported[inode] != true
+    }
+
     /// The error for a sync.
     package mutating func take(of inode: InodeID, for report: SyncReport? = nil) -> FileError? {
         let own = remove(inode, after: report)
